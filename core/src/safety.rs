@@ -97,6 +97,12 @@ rules! {
     StopWithinRight = "lease-stop-within-right",
     /// R12: elections continue when the region lists more ballots than the merged log can hold.
     OverflowRecovery = "r12-overflow-recovery" if feature = "rules-off",
+    /// Firmware kit: the leader repairs the redundant structures of a shared memory chip.
+    RepairChip = "fram-repair" if feature = "rules-off",
+    /// Firmware kit: a read of an SPI chip's status register sends a harmless argument.
+    HarmlessStatusRead = "fram-harmless-status-read" if feature = "rules-off",
+    /// Firmware kit: the arbiter suspends a peer that keeps hanging on the bus.
+    SuspendPeer = "fram-suspend-peer" if feature = "rules-off",
 }
 
 /// Whether R12 holds. Only test builds name that rule, because the released [`Rule`] cannot grow.

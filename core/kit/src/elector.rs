@@ -86,6 +86,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
             return ControlFlow::Break(outcome);
         }
         self.report_leader(elector);
+        self.disk.scrub_between_turns(&self.clock, elector);
         ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))
     }
 
@@ -131,6 +132,7 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
 
     fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>) {
         self.report_leader(elector);
+        self.disk.scrub_between_turns(&self.clock, elector);
         self.sleep(deadline, None);
         self.deliver_elector_input(elector);
     }

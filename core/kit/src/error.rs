@@ -79,6 +79,9 @@ pub enum Error {
     /// Warning, at most once a minute: a disk request has exceeded `write_time_max`.
     #[cfg(feature = "kv")]
     WriteTime,
+    /// Warning, at most once a minute: the peer keeps hanging on the bus, so the arbiter holds it in reset.
+    #[cfg(feature = "embedded-hal")]
+    PeerHangs,
 }
 
 impl fmt::Display for Error {
@@ -101,6 +104,8 @@ impl fmt::Display for Error {
             }
             #[cfg(feature = "shared-memory")]
             Self::SharedMemoryConfig => "shared memory needs the defaults of can_fence, lease, host, boot and server_addr",
+            #[cfg(feature = "embedded-hal")]
+            Self::PeerHangs => "the peer keeps hanging on the bus, and is held in reset: repair or replace that board",
             Self::Buffer => "the disk buffer is too small, expected 4096 * transfer_blocks bytes",
             Self::NoVoter => "an elector needs a voter configuration",
             Self::VoterFeature => "a voter needs the `voter` feature of ostrakon-kit",

@@ -74,8 +74,21 @@
 //! | `embedded-hal-async` | The same as async drivers | `embedded-hal-async` 1.0 buses | `async`, `embedded-hal` |
 //! | `rand_core` | `WithRng` | a `rand_core` generator or a closure | |
 //! | `defmt` | Event logging, and `defmt::Format` for errors, commands, states and counters | | |
+//! | `rules-off` | Lets tests disable safety rules. Never use it with a real device | | |
 
 #![no_std]
+
+/// Whether a rule of `ostrakon_core::safety` holds. Only test builds name the kit's rules, and can disable them.
+#[cfg(any(feature = "shared-memory", feature = "embedded-hal"))]
+macro_rules! holds {
+    ($rule:ident) => {{
+        #[cfg(feature = "rules-off")]
+        let holds = ostrakon_core::safety::holds(ostrakon_core::safety::Rule::$rule);
+        #[cfg(not(feature = "rules-off"))]
+        let holds = true;
+        holds
+    }};
+}
 
 #[cfg(feature = "async")]
 pub mod asynch;

@@ -3,8 +3,8 @@
 
 use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{
-    Ballot, Config, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome, FenceParam, FenceRequest,
-    Instant, IoId, Leadership, PeerSignal, Remains,
+    Ballot, Config, DiskOutcome, DiskRequest, Duration, Elector, Event, FenceOutcome, FenceParam,
+    FenceRequest, Instant, IoId, Leadership, PeerSignal, Remains,
 };
 
 use crate::Error;
@@ -209,4 +209,8 @@ pub trait Disk {
     fn take_fault(&mut self, _clock: &impl Clock) -> Option<Fault> {
         None
     }
+
+    /// Lets the disk check and repair its redundant data, after each turn of an elector. It may block until
+    /// the elector's next deadline. A wrapper around another disk should forward this call.
+    fn scrub_between_turns(&mut self, _clock: &impl Clock, _elector: &mut Elector) {}
 }

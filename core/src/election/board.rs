@@ -9,7 +9,9 @@ use super::stages::fence_predecessors::Victim;
 use super::stages::follow::TimerKind;
 use super::voter::Voter;
 use crate::bounds::{ACTIVITY_WINDOW, STALLED_MIN};
+use crate::format::{PackedEntry, SUPER_COPIES};
 use crate::platform::time::{Duration, Instant};
+use crate::superblock::SuperView;
 
 /// How much later than its standby the last leader may boot without being fenced.
 const BOOT_SKEW_MAX: Duration = Duration::from_secs(5);
@@ -25,6 +27,32 @@ impl Election {
     pub(crate) const fn use_board_timing(&mut self, is_power_on: bool) {
         self.voter.inputs.is_power_on = is_power_on;
         self.voter.inputs.is_board = true;
+    }
+
+    /// Makes a leader read the region, and overwrite one block that counts as damaged (R10).
+    pub(crate) fn repair_region(&mut self, now: Instant) {
+        self.voter.inputs.repairs_region = self.elected().is_some();
+        self.check_leadership(now);
+    }
+
+    /// Encodes this leader's claim for the superblock copy `copy`, unless it leaves that copy out.
+    ///
+    /// The bytes equal those of the claim, so writing them is as safe as a late write of the claim (R8).
+    pub(crate) fn encode_claim(&self, view: &SuperView, copy: usize, block: &mut [u8]) -> bool {
+        let Some(own) = self.elected() else { return false };
+        // After a failed write, updates leave one copy out.
+        let is_left_out = view.state.alone && view.first_to_write() == copy;
+        let may_write = view.live_server() == Some(own) && !is_left_out;
+        if may_write {
+            let entry = PackedEntry::from(&self.voter.entry(own));
+            view.state.encode_led(
+                Some(&entry),
+                SUPER_COPIES[copy],
+                self.voter.config.checksum,
+                block,
+            );
+        }
+        may_write
     }
 
     /// Prolongs the pause that a following elector has just begun, if a peer is taking over. That peer needs

@@ -6,7 +6,7 @@
 //! A write that fails may still land for W (`write_time_max`), so no region write follows it until then (R2).
 
 use crate::bounds::{
-    ACTIVITY_WINDOW, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE, HELPERS_MAX, LEFT_OUT_MAX,
+    ACTIVITY_WINDOW, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE, HELPERS_MAX,
     LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, STANDBY_PAUSE, VOTERS_MAX,
 };
 use crate::election::rules::seal::Blocks;
@@ -309,7 +309,9 @@ impl Election {
     /// Normally that is a block which lacks the ballot being sealed. To erase a void or purged ballot, it
     /// is a block which still lists it.
     fn choose_block(&mut self) -> Option<usize> {
-        let random = self.voter.random();
+        let tolerated = self.voter.damage_tolerated();
+        // A clear top bit makes the choice prefer a damaged block.
+        let random = self.voter.random() >> u8::from(core::mem::take(&mut self.voter.inputs.repairs_region));
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
         let writable = self.voter.seen.overflow.writable();
@@ -317,7 +319,7 @@ impl Election {
         // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
         // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
         let is_careful = self.stage.is_sealed() && seal.carriers().count() >= SEAL_BLOCKS;
-        if self.stage.is_sealed() && damage.count() <= LEFT_OUT_MAX {
+        if self.stage.is_sealed() && damage.count() <= tolerated {
             damage = Blocks::NONE;
             if let (true, Some(index)) = (is_careful, seal.own_carrier())
                 && writable.has(index)

@@ -50,6 +50,8 @@ pub(super) struct Inputs {
     pub(super) is_board: bool,
     /// This board has seen no leader since it booted.
     pub(super) is_power_on: bool,
+    /// The next write goes to a damaged block, even if few are damaged.
+    pub(super) repairs_region: bool,
     /// As the platform set it. [`Voter::eagerness`] gives the effective value.
     pub(super) eagerness: Eagerness,
     /// The platform says that other hosts cannot reach this one.
@@ -187,6 +189,7 @@ impl Voter {
                 has_heartbeat: false,
                 is_board: false,
                 is_power_on: false,
+                repairs_region: false,
                 eagerness: Eagerness::Usual,
                 is_cut_off: false,
                 disk_is_clone: false,
@@ -268,6 +271,15 @@ impl Voter {
     /// The log entry of this node's ballot.
     pub(super) fn entry(&self, ballot: Ballot) -> LogEntry {
         self.settings.entry(&self.config, ballot)
+    }
+
+    /// How many damaged blocks the owner of a sealed ballot leaves as they are.
+    pub(super) const fn damage_tolerated(&self) -> usize {
+        if self.inputs.repairs_region {
+            0
+        } else {
+            crate::bounds::LEFT_OUT_MAX
+        }
     }
 
     /// Merges a log entry (R1). Returns `false` if it does not fit.

@@ -229,6 +229,21 @@ impl Elector {
         }
     }
 
+    /// For the firmware kit, which has found a damaged block in the quorum region: a leader reads the region,
+    /// and overwrites one block that an earlier call has found damaged too.
+    #[doc(hidden)]
+    pub fn repair_region(&mut self, now: Instant) {
+        self.election.repair_region(now);
+    }
+
+    /// For the firmware kit, which has found the superblock copy 0 or 1 damaged: encodes what belongs there
+    /// into `block`. Returns `false` if nothing does. Write it only under `Leadership::Lead`, before the next turn.
+    #[doc(hidden)]
+    pub fn encode_claim(&self, copy: usize, block: &mut [u8]) -> bool {
+        let view = self.supers.view();
+        view.is_some_and(|view| self.election.encode_claim(view, copy, block))
+    }
+
     /// The ballot of another elector that leads, as long as its heartbeat advances.
     pub const fn follows(&self) -> Option<Ballot> {
         self.heartbeat.live_leader()

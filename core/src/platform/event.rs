@@ -330,6 +330,30 @@ pub enum Fault {
     /// Another shared memory chip was swapped in, or a fence has left this leader running. The firmware kit
     /// reports this, and ends the run.
     DiskSwapped,
+    /// The leader has found one redundant part of a shared memory chip damaged, and has repaired it. Nothing
+    /// was lost. A reset during a write causes this too, but frequent repairs mean a noisy bus.
+    Repaired(ChipPart),
+    /// The status register of an SPI chip protects a part of the shared memory area against writes. The
+    /// firmware kit reports this when it first finds these bits.
+    BlockProtection {
+        /// The register's bits WPEN (0x80), BP1 (0x08) and BP0 (0x04).
+        status: u8,
+    },
+}
+
+/// A redundant structure of a shared memory chip.
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum ChipPart {
+    /// A copy of the settings, or its header.
+    Settings,
+    /// One of the two labels.
+    Label,
+    /// A copy of the superblock.
+    Superblock,
+    /// A block of the quorum region.
+    VoteBlock,
 }
 
 const _: () = assert!(PEERS_MAX <= u16::MAX as usize);

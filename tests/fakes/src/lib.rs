@@ -7,11 +7,14 @@
 mod board;
 mod clock;
 mod disk;
+pub mod hal;
+pub mod i2c_chip;
+pub mod spi_chip;
 mod task;
 mod wire;
 
 pub use board::{MockBoard, fence_param};
 pub use clock::VirtualClock;
 pub use disk::{AsyncRamDisk, DISK_BLOCKS, DiskCall, RamDisk, format_volume};
-pub use task::{WakeFlag, poll_once, until};
+pub use task::{WakeFlag, poll_once, until, yield_now};
 pub use wire::Wire;

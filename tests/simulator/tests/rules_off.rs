@@ -85,7 +85,10 @@ macro_rules! rules_off {
 
         #[test]
         fn every_safety_rule_has_a_negative_control() {
-            let left_out = [$(Rule::$rule,)* Rule::OverflowRecovery];
+            // `tests/boards/tests/rules_off.rs` has the last three.
+            let left_out = [
+                $(Rule::$rule,)* Rule::OverflowRecovery, Rule::RepairChip, Rule::HarmlessStatusRead, Rule::SuspendPeer,
+            ];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();
             assert_eq!(kept, BY_EXHAUSTIVE_SEARCH);
         }

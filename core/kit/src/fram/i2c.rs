@@ -18,6 +18,8 @@ type Message = [u8; OFFSET_BYTES + TRANSFER_BYTES_MAX];
 /// A chip above 64 KiB has each further 64 KiB at the next device address.
 pub struct I2cFram<I, C> {
     address: u8,
+    /// The last transaction has failed, and so may not have ended with a STOP.
+    may_hold_scl: bool,
     bus: I,
     clear_bus: C,
 }
@@ -46,6 +48,7 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
     pub const fn new(bus: I, address: u8, clear_bus: C) -> Self {
         Self {
             address,
+            may_hold_scl: false,
             bus,
             clear_bus,
         }
@@ -58,7 +61,8 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
             && bank < BANKS_MAX
             && self.address & bank as u8 == 0
             && length <= TRANSFER_BYTES_MAX;
-        if !is_valid || !(self.clear_bus)() {
+        // After a NACK, some HALs keep SCL low. No pin can clear that, but their next transaction does.
+        if !is_valid || !((self.clear_bus)() || self.may_hold_scl) {
             return Err(DiskError::Failed);
         }
         Ok(Part {
@@ -67,6 +71,12 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
             length: (length as u32).min(BANK_BYTES - offset % BANK_BYTES) as usize,
         })
     }
+
+    /// Takes the result of the last transaction of a part.
+    fn end<E>(&mut self, result: Result<(), E>) -> Result<(), DiskError> {
+        self.may_hold_scl = result.is_err();
+        result.map_err(transfer_failed)
+    }
 }
 
 impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
@@ -74,9 +84,8 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
         while !bytes.is_empty() {
             let part = self.begin(offset, bytes.len())?;
             let (data, rest) = bytes.split_at_mut(part.length);
-            self.bus
-                .write_read(part.address, &part.offset, data)
-                .map_err(transfer_failed)?;
+            let received = self.bus.write_read(part.address, &part.offset, data);
+            self.end(received)?;
             (offset, bytes) = (offset + part.length as u32, rest);
         }
         Ok(())
@@ -89,7 +98,8 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
             let (data, rest) = bytes.split_at(part.length);
             let sent = self.bus.write(part.address, part.encode(data, &mut message));
             // A HAL may return before its last byte is sent. This read keeps the bus held until then.
-            self.bus.read(part.address, &mut [0]).map_err(transfer_failed)?;
+            let received = self.bus.read(part.address, &mut [0]);
+            self.end(received)?;
             sent.map_err(classify)?;
             (offset, bytes) = (offset + part.length as u32, rest);
         }
@@ -105,10 +115,8 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
         while !bytes.is_empty() {
             let part = self.begin(offset, bytes.len())?;
             let (data, rest) = bytes.split_at_mut(part.length);
-            self.bus
-                .write_read(part.address, &part.offset, data)
-                .await
-                .map_err(transfer_failed)?;
+            let received = self.bus.write_read(part.address, &part.offset, data).await;
+            self.end(received)?;
             (offset, bytes) = (offset + part.length as u32, rest);
         }
         Ok(())
@@ -119,14 +127,15 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
         while !bytes.is_empty() {
             let part = self.begin(offset, bytes.len())?;
             let (data, rest) = bytes.split_at(part.length);
-            let sent = self
-                .bus
-                .write(part.address, part.encode(data, &mut message))
-                .await;
-            self.bus
-                .read(part.address, &mut [0])
-                .await
-                .map_err(transfer_failed)?;
+            // embassy-rp's async write ends at the flag of any earlier STOP, with bytes still queued, and its
+            // next call would discard them. So the read that waits for them is part of the same transaction.
+            let message = part.encode(data, &mut message);
+            let sent = self.bus.write_read(part.address, message, &mut [0]).await;
+            let received = match sent {
+                Ok(()) => Ok(()),
+                Err(_) => self.bus.read(part.address, &mut [0]).await,
+            };
+            self.end(received)?;
             sent.map_err(classify)?;
             (offset, bytes) = (offset + part.length as u32, rest);
         }

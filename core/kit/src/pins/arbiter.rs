@@ -6,13 +6,16 @@
 //!
 //! Kessels' algorithm needs the same wires, but its exclusion depends on the turn lines, which a
 //! reset changes.
+//!
+//! A peer that hangs again after each reset would cost `hold_max` per transfer, so it is *suspended*: held in
+//! reset for a while. The lines mean the same meanwhile, so the peer need not know about suspensions.
 
 use embedded_hal::delay::DelayNs;
 use embedded_hal::digital::{InputPin, OutputPin};
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{DiskError, Duration, Instant};
 
-use super::{ResetPeer, transfer_failed};
+use super::{EitherPin, ResetPeer, delay_at_least, transfer_failed};
 use crate::Clock;
 
 /// The time within which a raised request must reach the peer's input.
@@ -20,6 +23,13 @@ const SETTLE_US: u32 = 5;
 const POLL_INTERVAL_US: u32 = 50;
 /// Replaces a shorter `hold_max` while the peer's request is stuck.
 const STUCK_HOLD_MAX: Duration = Duration::from_secs(60);
+/// The peer is suspended at this many hangs in a row.
+const HANGS_TO_SUSPEND: u8 = 3;
+// The next two count this board's transfers instead of time, because each call may bring a new clock.
+/// Hangs are in a row if fewer transfers than this lie between them.
+const PROBATION_TRANSFERS: u16 = 128;
+/// The length of a suspension. A takeover needs fewer transfers, and an idle leader about half a minute for them.
+const SUSPENSION_TRANSFERS: u16 = 1_024;
 
 /// One board's pair of arbitration lines. Each needs a pull-down, so that it is low while its board is in
 /// reset or has no power.
@@ -35,6 +45,13 @@ impl<P> Lines<P> {
     }
 }
 
+impl<A, B> Lines<EitherPin<A, B>> {
+    /// Like [`new`](Lines::new), for pins of different types.
+    pub const fn mixed(request: A, turn: B) -> Self {
+        Self::new(EitherPin::First(request), EitherPin::Second(turn))
+    }
+}
+
 /// Shares a bus fairly between two boards, and resets a peer that hangs on it.
 pub struct Arbiter<O, I, R, D> {
     is_second: bool,
@@ -44,6 +61,10 @@ pub struct Arbiter<O, I, R, D> {
     /// The peer's request has not been low since its reset. The fault may be in this board's input, so this
     /// board must neither block the peer nor keep resetting it.
     is_stuck: bool,
+    /// The peer's hangs in a row. Only those count that a reset has ended, so a stuck input suspends nobody.
+    hangs: u8,
+    /// This board's transfers until the peer's suspension ends, and then until its hangs are forgotten.
+    transfers_left: u16,
     /// How long this board has waited without such progress. It adds up across calls, so that a hung
     /// peer is reset even if each call's limit is below `hold_max`.
     blocked_for: Duration,
@@ -91,6 +112,8 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             own_turn: false,
             peer_turn: false,
             is_stuck: false,
+            hangs: 0,
+            transfers_left: 0,
             blocked_for: Duration::ZERO,
             hold_max,
             own,
@@ -107,6 +130,34 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     pub fn with_buffer(mut self, enable: O) -> Self {
         self.buffer_enable = Some(enable);
         self
+    }
+
+    /// Like [`with_buffer`](Self::with_buffer), for a pin whose type differs from that of the lines.
+    #[must_use]
+    pub fn with_mixed_buffer<E: OutputPin>(self, enable: E) -> Arbiter<EitherPin<O, E>, I, R, D> {
+        Arbiter {
+            is_second: self.is_second,
+            own_turn: self.own_turn,
+            peer_turn: self.peer_turn,
+            is_stuck: self.is_stuck,
+            hangs: self.hangs,
+            transfers_left: self.transfers_left,
+            blocked_for: self.blocked_for,
+            hold_max: self.hold_max,
+            own: Lines::new(
+                EitherPin::First(self.own.request),
+                EitherPin::First(self.own.turn),
+            ),
+            peer: self.peer,
+            buffer_enable: Some(EitherPin::Second(enable)),
+            reset: self.reset,
+            delay: self.delay,
+        }
+    }
+
+    /// Whether the peer keeps hanging on the bus, and is held in reset for now.
+    pub const fn is_peer_suspended(&self) -> bool {
+        self.transfers_left > PROBATION_TRANSFERS
     }
 
     /// Waits for the bus, and returns what is left of `limit`. Call [`release`](Self::release) afterwards.
@@ -183,22 +234,22 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         let is_held = self.try_take()?;
         let hold_max = if self.is_stuck {
             self.hold_max.max(STUCK_HOLD_MAX)
+        } else if self.is_peer_suspended() {
+            // A fence or a mere reset pulse has let the peer boot again.
+            Duration::ZERO
         } else {
             self.hold_max
         };
         if is_held {
             self.blocked_for = Duration::ZERO;
+            self.count_transfer();
             if let Some(enable) = &mut self.buffer_enable {
                 // After a reset, only a resistor disables the peer's buffer.
-                self.delay.delay_us(SETTLE_US);
+                delay_at_least(&mut self.delay, SETTLE_US);
                 enable.set_low().map_err(transfer_failed)?;
             }
         } else if self.blocked_for >= hold_max {
-            // A fence needs an election, which needs the bus. So only the arbiter can remove this peer.
-            #[cfg(feature = "defmt")]
-            defmt::warn!("resetting the peer, which holds the bus");
-            self.is_stuck |= self.reset.reset_peer();
-            self.is_stuck &= self.peer.request.is_high().map_err(transfer_failed)?;
+            self.reset_hung_peer()?;
             self.blocked_for = Duration::ZERO;
         }
         let now = clock.now();
@@ -219,6 +270,39 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         Ok(is_held.then(|| wait.deadline.since(now)))
     }
 
+    /// A fence needs an election, which needs the bus. So only the arbiter can remove a peer that holds the bus.
+    fn reset_hung_peer(&mut self) -> Result<(), DiskError> {
+        #[cfg(feature = "defmt")]
+        defmt::warn!("resetting the peer, which holds the bus");
+        let is_reset = self.reset.hold_peer_in_reset();
+        // The peer is still in reset, so that a fast boot cannot look like a stuck line.
+        let is_requested = self.peer.request.is_high().map_err(transfer_failed);
+        self.is_stuck = (self.is_stuck || is_reset) && is_requested != Ok(false);
+        if !is_reset || self.is_stuck {
+            (self.hangs, self.transfers_left) = (0, 0);
+        } else if !self.is_peer_suspended() {
+            self.hangs = self.hangs.saturating_add(1);
+            self.transfers_left = PROBATION_TRANSFERS;
+            if self.hangs >= HANGS_TO_SUSPEND && holds!(SuspendPeer) {
+                self.transfers_left += SUSPENSION_TRANSFERS;
+            }
+        }
+        if !self.is_peer_suspended() {
+            self.reset.release_peer();
+        }
+        is_requested.map(drop)
+    }
+
+    fn count_transfer(&mut self) {
+        // The suspension lasts until the release has worked.
+        if self.transfers_left != PROBATION_TRANSFERS + 1 || self.reset.release_peer() {
+            self.transfers_left = self.transfers_left.saturating_sub(1);
+        }
+        if self.transfers_left == 0 {
+            self.hangs = 0;
+        }
+    }
+
     fn try_take(&mut self) -> Result<bool, DiskError> {
         self.read_peer_turn()?;
         if (self.is_stuck || !self.has_priority()) && self.peer.request.is_high().map_err(transfer_failed)? {
@@ -231,7 +315,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         }
         self.is_stuck = false;
         self.own.request.set_high().map_err(transfer_failed)?;
-        self.delay.delay_us(SETTLE_US);
+        delay_at_least(&mut self.delay, SETTLE_US);
         if self.peer.request.is_high().map_err(transfer_failed)? {
             return Ok(false);
         }

@@ -43,6 +43,10 @@ where
             self.driver.write(offset, bytes, limit)
         })?
     }
+
+    fn block_protection(&self) -> u8 {
+        self.driver.block_protection()
+    }
 }
 
 #[cfg(feature = "blocking")]
@@ -121,6 +125,10 @@ where
         let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
         let result = self.driver.write(offset, bytes, limit).await;
         self.arbiter.release().and(result)
+    }
+
+    fn block_protection(&self) -> u8 {
+        self.driver.block_protection()
     }
 }
 

@@ -6,6 +6,9 @@ use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Ins
 use super::ResetPeer;
 use crate::{Board, Error};
 
+/// A suspended peer is reported at most this often.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The fence parameter of the [`PinBoard`] in this slot: `A` or `B`.
 pub const fn fence_param(slot: Slot) -> FenceParam {
     let mut param = FenceParam([0; _]);
@@ -18,6 +21,7 @@ pub const fn fence_param(slot: Slot) -> FenceParam {
 pub struct PinBoard<R, E, L> {
     slot: Slot,
     is_leader: bool,
+    reports_peer_from: Instant,
     outcome_after_reset: FenceOutcome,
     sleep: fn(Duration),
     on_event: fn(&Event),
@@ -34,6 +38,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
         Self {
             slot,
             is_leader: false,
+            reports_peer_from: Instant(0),
             outcome_after_reset: FenceOutcome::Done,
             sleep: |_| {},
             on_event: |_| {},
@@ -96,7 +101,11 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         })
     }
 
-    fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
+    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
+        if self.reset.is_peer_in_reset() && now >= self.reports_peer_from {
+            self.reports_peer_from = now + REPORT_INTERVAL;
+            self.warn(Error::PeerHangs);
+        }
         let is_leader = matches!(leadership, Leadership::Lead { .. });
         if core::mem::replace(&mut self.is_leader, is_leader) != is_leader {
             (self.on_leadership)(is_leader);

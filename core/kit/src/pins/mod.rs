@@ -9,6 +9,7 @@ mod arbiter;
 ))]
 mod arbitrated;
 mod board;
+mod either;
 mod reset;
 
 pub use arbiter::{Arbiter, Lines};
@@ -19,9 +20,17 @@ pub use arbiter::{Arbiter, Lines};
 ))]
 pub use arbitrated::Arbitrated;
 pub use board::{PinBoard, fence_param};
+pub use either::EitherPin;
 pub use reset::{ResetLine, ResetPeer};
 
 /// Converts any error of a HAL.
 pub(crate) fn transfer_failed<E>(_: E) -> ostrakon_core::DiskError {
     ostrakon_core::DiskError::Failed
+}
+
+/// Waits for at least `time_us`, even with a delay that only counts timer ticks, as `embassy_time::Delay` does.
+/// Its first tick can come at once, so a first, minimal delay waits for that tick.
+pub(crate) fn delay_at_least(delay: &mut impl embedded_hal::delay::DelayNs, time_us: u32) {
+    delay.delay_ns(1);
+    delay.delay_us(time_us);
 }

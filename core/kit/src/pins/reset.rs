@@ -1,9 +1,11 @@
 //! The line that resets the peer. The arbiter and the board share it.
 
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
 
 use embedded_hal::delay::DelayNs;
 use embedded_hal::digital::{InputPin, OutputPin};
+
+use super::delay_at_least;
 
 /// Long enough to discharge the usual capacitor on a reset input.
 const PULSE_US_MIN: u32 = 1_000;
@@ -12,6 +14,22 @@ const PULSE_US_MIN: u32 = 1_000;
 pub trait ResetPeer {
     /// Returns `true` only once the peer's program has stopped and its outputs are released.
     fn reset_peer(&mut self) -> bool;
+
+    /// Like [`reset_peer`](Self::reset_peer), but keeps the peer in reset until the next `release_peer` or
+    /// `reset_peer`. The default only resets it, and the arbiter then repeats that whenever it is back.
+    fn hold_peer_in_reset(&mut self) -> bool {
+        self.reset_peer()
+    }
+
+    /// Lets a peer that is held in reset boot. Returns `false` on failure.
+    fn release_peer(&mut self) -> bool {
+        true
+    }
+
+    /// Whether the peer is held in reset, which a [`PinBoard`](super::PinBoard) reports.
+    fn is_peer_in_reset(&self) -> bool {
+        false
+    }
 }
 
 impl<F: FnMut() -> bool> ResetPeer for F {
@@ -27,14 +45,16 @@ impl<F: FnMut() -> bool> ResetPeer for F {
 pub struct ResetLine<P, D> {
     parts: RefCell<(P, D)>,
     pulse_us: u32,
+    is_low: Cell<bool>,
 }
 
 impl<P: OutputPin + InputPin, D: DelayNs> ResetLine<P, D> {
-    /// `pin` must be released (high).
+    /// `pin` must be released (high), and must not have been low while it was configured.
     pub const fn new(pin: P, delay: D) -> Self {
         Self {
             parts: RefCell::new((pin, delay)),
             pulse_us: PULSE_US_MIN,
+            is_low: Cell::new(false),
         }
     }
 
@@ -49,13 +69,31 @@ impl<P: OutputPin + InputPin, D: DelayNs> ResetLine<P, D> {
 
 impl<P: OutputPin + InputPin, D: DelayNs> ResetPeer for &ResetLine<P, D> {
     fn reset_peer(&mut self) -> bool {
+        let was_low = self.hold_peer_in_reset();
+        self.release_peer() && was_low
+    }
+
+    fn hold_peer_in_reset(&mut self) -> bool {
         let Ok(mut parts) = self.parts.try_borrow_mut() else {
             return false;
         };
         let (pin, delay) = &mut *parts;
         let is_driven = pin.set_low().is_ok();
-        delay.delay_us(self.pulse_us);
-        let was_low = pin.is_low().unwrap_or(false);
-        pin.set_high().is_ok() && is_driven && was_low
+        self.is_low.set(true);
+        delay_at_least(delay, self.pulse_us);
+        pin.is_low().unwrap_or(false) && is_driven
+    }
+
+    fn release_peer(&mut self) -> bool {
+        let is_released = self
+            .parts
+            .try_borrow_mut()
+            .is_ok_and(|mut parts| parts.0.set_high().is_ok());
+        self.is_low.set(self.is_low.get() && !is_released);
+        is_released
+    }
+
+    fn is_peer_in_reset(&self) -> bool {
+        self.is_low.get()
     }
 }

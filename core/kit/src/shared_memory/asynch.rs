@@ -24,6 +24,11 @@ pub trait AsyncSharedMemory {
     /// # Errors
     /// If the transfer fails or times out.
     async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError>;
+
+    /// As [`SharedMemory::block_protection`](super::SharedMemory::block_protection).
+    fn block_protection(&self) -> u8 {
+        0
+    }
 }
 
 /// Marks a [`MemoryDisk`] whose driver is async.
@@ -35,8 +40,33 @@ pub struct Async<M> {
     memory: M,
 }
 
+impl<M> Async<M> {
+    const fn new(memory: M) -> Self {
+        Self {
+            is_transferring: false,
+            memory,
+        }
+    }
+}
+
+/// [`erase_area`](super::erase_area) for an async driver.
+///
+/// # Errors
+/// As for `erase_area`.
+pub async fn erase_area_async(
+    memory: impl AsyncSharedMemory,
+    area: Area,
+    buffer: &mut [u8],
+) -> Result<(), Error> {
+    super::erase::erase(Async::new(memory), area, buffer).await
+}
+
 impl<M: AsyncSharedMemory> Bus for Async<M> {
     const IS_BLOCKING: bool = false;
+
+    fn status_bits(&self) -> u8 {
+        self.memory.block_protection()
+    }
 
     async fn transfer(
         &mut self,
@@ -67,27 +97,23 @@ impl<'a, M: AsyncSharedMemory> MemoryDisk<'a, Async<M>> {
         area: Area,
         buffer: &'a mut [u8; BUFFER_BYTES],
     ) -> Result<Self, Error> {
-        let mut disk = Self::unopened(
-            Async {
-                is_transferring: false,
-                memory,
-            },
-            area,
-            buffer,
-        );
+        let mut disk = Self::unopened(Async::new(memory), area, buffer);
         disk.chip.open_or_format().await?;
         Ok(disk)
     }
 }
 
 impl<C: Clock, M: AsyncSharedMemory, B: Board> Kit<C, MemoryDisk<'_, Async<M>>, B> {
-    /// [`poll_elector`](Kit::poll_elector) for an async driver. It awaits at most one disk request.
+    /// [`poll_elector`](Kit::poll_elector) for an async driver. It awaits at most one disk request, and on
+    /// the leader the checks of the chip that fit before the next deadline.
     pub async fn poll_elector_async(
         &mut self,
         elector: &mut Elector,
     ) -> ControlFlow<Result<Unmounted, crate::Error>, Duration> {
         self.disk.execute(&self.clock).await;
-        self.poll_elector(elector)
+        self.poll_elector(elector)?;
+        self.disk.scrub(&self.clock, elector).await;
+        ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))
     }
 
     /// [`load`](Kit::load) for an async driver.

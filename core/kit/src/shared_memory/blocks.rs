@@ -25,11 +25,13 @@ const NEW_SUPERBLOCK: SuperBlock = match Geometry::plan(ELECTOR_VOLUME_BLOCKS, 0
     Err(_) => panic!("the smallest volume has a geometry"),
 };
 
-/// The length of a block's first read, which covers a typical frame.
-const FIRST_READ_BYTES: usize = 100;
+/// A block's first read grows to the longest frame seen, between these lengths. They cover a vote block with
+/// one log entry, and one with two.
+pub(super) const FIRST_READ_BYTES_MIN: u8 = 80;
+const FIRST_READ_BYTES_MAX: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum BlockKind {
+pub(super) enum BlockKind {
     Region,
     /// Has two frames, of which the first valid one counts. Core relies on atomic superblock writes once
     /// a write to the other copy has failed.
@@ -99,7 +101,7 @@ impl BlockRequest {
 impl<M: Bus> Chip<'_, M> {
     /// Reads a block's first valid frame, and returns where its payload is in the buffer. `None` if all its
     /// frames are torn. A misread must not look like that, because core eventually treats such a block as empty.
-    fn read_frames(
+    pub(super) fn read_frames(
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
@@ -118,8 +120,9 @@ impl<M: Bus> Chip<'_, M> {
                 };
                 (length > bytes.len()).then_some(length)
             };
-            let proof: Proof<'_> = &move |bytes, _| frame::is_proven(first, bytes) || longer(bytes).is_some();
-            let mut length = FIRST_READ_BYTES;
+            let proof: Proof<'_> =
+                &move |bytes: &[u8], _| frame::is_proven(first, bytes) || longer(bytes).is_some();
+            let mut length = self.first_read_bytes.into();
             // Each longer read starts over, because the peer may write between two transfers.
             loop {
                 self.read(clock, operation, (self.area.frame_offset(first), length), proof)
@@ -129,7 +132,10 @@ impl<M: Bus> Chip<'_, M> {
                     let at = usize::from(index) * frame_bytes;
                     if let Some(payload) = frame::payload(first + index, bytes.get(at..).unwrap_or_default())
                     {
-                        return Ok(Some(at + PAYLOAD_AT..at + PAYLOAD_AT + payload.len()));
+                        let end = PAYLOAD_AT + payload.len();
+                        self.first_read_bytes =
+                            self.first_read_bytes.max(end.min(FIRST_READ_BYTES_MAX) as u8);
+                        return Ok(Some(at + PAYLOAD_AT..at + end));
                     }
                 }
                 let Some(next) = longer(bytes) else {

@@ -5,6 +5,7 @@ use core::task::{Context, Poll, Waker};
 
 use ostrakon_core::{DiskError, Duration};
 
+use super::blocks::FIRST_READ_BYTES_MIN;
 use super::{Area, TRANSFER_BYTES_MAX};
 
 /// A blocking driver for byte-writable, non-volatile memory that both boards reach.
@@ -32,6 +33,12 @@ pub trait SharedMemory {
     /// # Errors
     /// If the transfer fails or times out.
     fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError>;
+
+    /// The bits WPEN, BP1 and BP0 of an SPI chip's status register, as the last call found them. The kit
+    /// reports them if they protect a part of the area. A wrapper should forward this call.
+    fn block_protection(&self) -> u8 {
+        0
+    }
 }
 
 pub(super) use sealed::{Bus, Direction};
@@ -49,6 +56,8 @@ mod sealed {
     pub trait Bus {
         const IS_BLOCKING: bool;
 
+        fn status_bits(&self) -> u8;
+
         fn transfer(
             &mut self,
             direction: Direction,
@@ -61,6 +70,10 @@ mod sealed {
 
 impl<M: SharedMemory> Bus for M {
     const IS_BLOCKING: bool = true;
+
+    fn status_bits(&self) -> u8 {
+        self.block_protection()
+    }
 
     fn transfer(
         &mut self,
@@ -93,11 +106,22 @@ pub(super) struct Chip<'a, M> {
     pub(super) area: Area,
     /// The area has a label, which can prove that the bus works.
     pub(super) is_formatted: bool,
+    pub(super) first_read_bytes: u8,
     pub(super) buffer: &'a mut [u8; TRANSFER_BYTES_MAX],
     pub(super) bus: M,
 }
 
-impl<M: Bus> Chip<'_, M> {
+impl<'a, M: Bus> Chip<'a, M> {
+    pub(super) const fn new(bus: M, area: Area, buffer: &'a mut [u8; TRANSFER_BYTES_MAX]) -> Self {
+        Self {
+            area,
+            is_formatted: false,
+            first_read_bytes: FIRST_READ_BYTES_MIN,
+            buffer,
+            bus,
+        }
+    }
+
     /// The result of the last read.
     #[inline(never)]
     pub(super) fn received(&self, length: usize) -> &[u8] {

@@ -4,12 +4,15 @@ use core::pin::pin;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::event::Fault;
-use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId, VoterConfig};
+use ostrakon_core::{
+    Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId, VoterConfig,
+};
 
 use super::blocks::BlockRequest;
 use super::bus::{Bus, Chip, run_blocking};
 use super::format::TRANSFER_TIME_MAX;
 use super::layout::LOG_ENTRIES_MAX;
+use super::scrub::Scrub;
 use super::swap::SwapDetector;
 use super::{Area, Error, FENCE_PARAM_BYTES_MAX, SharedMemory, TRANSFER_BYTES_MAX};
 use crate::sectors::{DiskOp, FailureTracker, PendingRequest};
@@ -36,18 +39,20 @@ enum Progress {
 
 /// A [`Disk`] for two electors, in an [`Area`] of a shared memory chip.
 pub struct MemoryDisk<'a, M> {
-    pending: Option<BlockRequest>,
+    pub(super) pending: Option<BlockRequest>,
     progress: Progress,
     failures: FailureTracker,
-    swap: SwapDetector,
+    pub(super) swap: SwapDetector,
+    pub(super) scrub: Scrub,
     has_reported_swap: bool,
     /// The chip has refused a write since the last `take_fault`.
-    has_refused: bool,
-    reports_refusal_from: Instant,
+    pub(super) has_refused: bool,
+    pub(super) reports_refusal_from: Instant,
+    reported_status: u8,
     pub(super) write_time_max: Duration,
     /// The sequence number of the settings that this board last loaded or saved.
     pub(super) known_sequence: u64,
-    block: &'a mut [u8],
+    pub(super) block: &'a mut [u8],
     pub(super) chip: Chip<'a, M>,
 }
 
@@ -59,7 +64,7 @@ impl<'a, M: SharedMemory> MemoryDisk<'a, M> {
     ///
     /// # Errors
     /// If the area holds foreign data, if the chip was formatted with another area or layout version, or
-    /// if it does not work. Trying again is safe.
+    /// if it does not work. Trying again is safe: pass a [`Borrowed`](super::Borrowed) driver to keep it.
     pub fn open_or_format(memory: M, area: Area, buffer: &'a mut [u8; BUFFER_BYTES]) -> Result<Self, Error> {
         let mut disk = Self::unopened(memory, area, buffer);
         run_blocking(pin!(disk.chip.open_or_format()))?;
@@ -77,18 +82,15 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
             progress: Progress::Submitted,
             failures: FailureTracker::new(LOSS_TIME_MIN),
             swap: SwapDetector::NEW,
+            scrub: Scrub::NEW,
             has_reported_swap: false,
             has_refused: false,
             reports_refusal_from: Instant(0),
+            reported_status: 0,
             write_time_max: TRANSFER_TIME_MAX,
             known_sequence: 0,
             block,
-            chip: Chip {
-                area,
-                is_formatted: false,
-                buffer,
-                bus,
-            },
+            chip: Chip::new(bus, area, buffer),
         }
     }
 
@@ -214,9 +216,23 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         if self.swap.is_swapped && !core::mem::replace(&mut self.has_reported_swap, true) {
             return Some(Fault::DiskSwapped);
         }
+        let status = self.chip.bus.status_bits();
+        if core::mem::replace(&mut self.reported_status, status) != status
+            && self.chip.area.is_protected_by(status)
+        {
+            return Some(Fault::BlockProtection { status });
+        }
         (core::mem::take(&mut self.has_refused) && clock.now() >= self.reports_refusal_from).then(|| {
             self.reports_refusal_from = clock.now() + REPORT_INTERVAL;
             Fault::WriteProtected
         })
+    }
+
+    #[inline(never)]
+    fn scrub_between_turns(&mut self, clock: &impl Clock, elector: &mut Elector) {
+        self.scrub.follow(clock.now(), elector);
+        if M::IS_BLOCKING {
+            run_blocking(pin!(self.scrub(clock, elector)));
+        }
     }
 }

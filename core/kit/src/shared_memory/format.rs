@@ -30,13 +30,6 @@ const fn new_operation() -> Operation {
     Operation::until(Instant(TRANSFER_TIME_MAX.0))
 }
 
-/// A reset can keep a write from repairing a flipped bit. The outer markers get no such tolerance, because
-/// they show whether an overwrite went beyond a label.
-const fn is_marker(byte: u8, frame: u8) -> bool {
-    is_written_as(byte, marker(frame))
-        || (0 < frame && frame < FRAMES - 1 && (byte ^ marker(frame)).is_power_of_two())
-}
-
 /// The state of a search for foreign data.
 #[derive(Default)]
 struct Scan {
@@ -64,7 +57,9 @@ impl Scan {
             let mut formatted = label.get(in_label as usize).copied();
             if self.frame < FRAMES && offset == area.frame_offset(self.frame) + MARKER_AT as u32 {
                 formatted = Some(marker(self.frame));
-                self.lacks_marker |= !is_marker(byte, self.frame);
+                // The outer markers show whether an overwrite went beyond a label. Noise may have hit any other.
+                let is_outer = self.frame == 0 || self.frame == FRAMES - 1;
+                self.lacks_marker |= is_outer && !is_written_as(byte, marker(self.frame));
                 self.frame += 1;
             }
             if formatted.is_none_or(|written| !is_written_as(byte, written))
@@ -92,8 +87,8 @@ impl<M: Bus> Chip<'_, M> {
                     (0, Some(offset), _) if is_confirmed => return Err(Error::Foreign { offset }),
                     (1, Some(_), true) if is_confirmed => return Err(Error::LabelCorrupt),
                     (0, ..) | (1, None, _) | (1, _, true) => {}
-                    // One label and all markers prove a format too. The other label is not repaired, because
-                    // someone's data may have replaced it.
+                    // One label and the outer markers prove a format too. The other label is not repaired here,
+                    // because someone's data may have replaced it.
                     _ => {
                         self.is_formatted = true;
                         return Ok(());
@@ -126,16 +121,27 @@ impl<M: Bus> Chip<'_, M> {
                     }
                     Some(_) => (last, &label),
                 };
-                self.write(
-                    &stopped_clock,
-                    &mut new_operation(),
-                    (offset, bytes),
-                    Effect::Harmless,
-                )
-                .await
-                .map_err(|error| Error::of_write(offset, error))?;
+                self.write_unclocked(offset, bytes).await?;
             }
             Ok(())
+        }
+    }
+
+    /// Writes before an elector and its clock run.
+    pub(super) fn write_unclocked(
+        &mut self,
+        offset: u32,
+        bytes: &[u8],
+    ) -> impl Future<Output = Result<(), Error>> {
+        async move {
+            self.write(
+                &stopped_clock,
+                &mut new_operation(),
+                (offset, bytes),
+                Effect::Harmless,
+            )
+            .await
+            .map_err(|error| Error::of_write(offset, error))
         }
     }
 
@@ -145,7 +151,7 @@ impl<M: Bus> Chip<'_, M> {
             let mut count: u8 = 0;
             for index in 0..2 {
                 let place = (area.label_offsets()[index], LABEL_BYTES);
-                self.read(&stopped_clock, &mut new_operation(), place, &|bytes, _| {
+                self.read(&stopped_clock, &mut new_operation(), place, &|bytes: &[u8], _| {
                     area.has_label(bytes)
                 })
                 .await?;
@@ -163,7 +169,7 @@ impl<M: Bus> Chip<'_, M> {
             while offset < self.area.chip_bytes {
                 let length = TRANSFER_BYTES_MAX.min((self.area.chip_bytes - offset) as usize);
                 // A later scan need not reread bytes that it finds blank again.
-                let proof: Proof<'_> = &|bytes, reads| {
+                let proof: Proof<'_> = &|bytes: &[u8], reads: u8| {
                     reads > 1 || !is_first && bytes.iter().all(|&byte| Some(byte) == scan.blank)
                 };
                 self.read(&stopped_clock, &mut new_operation(), (offset, length), proof)

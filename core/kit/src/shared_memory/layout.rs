@@ -36,6 +36,8 @@ const SETTINGS_AT: usize = SMALL_FRAMES_AT + (HEADER_FRAME - SUPER_FRAME) as usi
 /// Both settings headers and the last label.
 const TAIL_BYTES: usize = 2 * HEADER_FRAME_BYTES + LABEL_BYTES;
 
+/// The settings are transferred in pieces of this size, between which the elector runs.
+pub(super) const CHUNK_BYTES: usize = 128;
 /// The longest transfer that a driver must handle.
 pub const TRANSFER_BYTES_MAX: usize = REGION_FRAME_BYTES;
 /// The size of an area without settings. Each byte of settings needs two more.
@@ -81,6 +83,7 @@ impl Area {
         }
     }
 
+    #[inline(never)]
     pub(super) const fn settings_offset(&self, copy: usize) -> u32 {
         self.start + (SETTINGS_AT + copy * self.settings_bytes()) as u32
     }
@@ -93,6 +96,13 @@ impl Area {
             }
             _ => self.end - (TAIL_BYTES - (frame - HEADER_FRAME) as usize * HEADER_FRAME_BYTES) as u32,
         }
+    }
+
+    /// Whether these bits of an SPI chip's status register protect a part of the area. BP1 and BP0 protect
+    /// the chip's upper quarter, its upper half, or all of it.
+    pub(super) const fn is_protected_by(&self, status: u8) -> bool {
+        let level = status >> 2 & 3;
+        level > 0 && self.end > self.chip_bytes - (self.chip_bytes >> (3 - level))
     }
 
     pub(super) const fn label_offsets(&self) -> [u32; 2] {

@@ -14,21 +14,28 @@
 #[cfg(feature = "async")]
 mod asynch;
 mod blocks;
+mod borrowed;
 mod bus;
 mod disk;
+mod erase;
 mod error;
 mod format;
 mod frame;
 mod hash;
+mod header;
 mod layout;
 mod packing;
+mod repair;
+mod scrub;
 mod settings;
 mod swap;
 mod verify;
 
 #[cfg(feature = "async")]
-pub use asynch::{Async, AsyncSharedMemory};
+pub use asynch::{Async, AsyncSharedMemory, erase_area_async};
+pub use borrowed::Borrowed;
 pub use bus::SharedMemory;
 pub use disk::{BUFFER_BYTES, MemoryDisk};
+pub use erase::erase_area;
 pub use error::Error;
 pub use layout::{AREA_BYTES_MIN, Area, FENCE_PARAM_BYTES_MAX, SETTINGS_BYTES_MAX, TRANSFER_BYTES_MAX};

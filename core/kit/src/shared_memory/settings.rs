@@ -6,84 +6,42 @@
 use core::ops::ControlFlow;
 use core::pin::pin;
 
-use ostrakon_core::{Ballot, Elector, Leadership};
+use ostrakon_core::platform::event::{ChipPart, Fault};
+use ostrakon_core::{Ballot, DiskError, Elector, Leadership};
 
 use super::bus::{Bus, run_blocking};
-use super::frame::{self, PAYLOAD_AT};
-use super::hash::{FNV_BASIS, extend_hash};
-use super::layout::{HEADER_FRAME, HEADER_FRAME_BYTES, read_u32};
+use super::hash::{FNV_BASIS, extend_hash, hash};
+use super::header::{Header, Headers, newest_copy};
+use super::layout::{CHUNK_BYTES, HEADER_FRAME, HEADER_FRAME_BYTES};
 use super::verify::{Operation, Proof, Streak};
-use super::{Area, Error, MemoryDisk, SharedMemory};
+use super::{Error, MemoryDisk, SharedMemory};
 use crate::retry::Effect;
 use crate::{Board, Clock, Disk, Kit};
 
-const CHUNK_BYTES: usize = 128;
 /// The most turns between two chunks. A heartbeat needs three: to submit, to read and to write.
 const TURNS_MAX: u8 = 3;
 /// How often a load starts over because the leader has saved meanwhile, or bits were misread.
 const ATTEMPTS_MAX: u8 = 8;
 /// Failed attempts that read the same bytes. A save may explain the last one, and a bus outage one more.
 const FAILURES_TO_CORRUPTION: u8 = 3;
-const HEADER_BYTES: usize = 16;
-
-/// Describes one copy. Sequence number 0 means that nothing was ever saved.
-#[derive(Clone, Copy)]
-struct Header {
-    sequence: u64,
-    length: usize,
-    hash: u32,
-}
-
-impl Header {
-    fn decode(area: &Area, copy: usize, tail: &[u8]) -> Option<Self> {
-        let payload = frame::payload(HEADER_FRAME + copy as u8, &tail[copy * HEADER_FRAME_BYTES..])?;
-        if payload.len() != HEADER_BYTES {
-            return payload.is_empty().then_some(Self {
-                sequence: 0,
-                length: 0,
-                hash: FNV_BASIS,
-            });
-        }
-        let header = Self {
-            sequence: u64::from_le_bytes(*payload.first_chunk()?),
-            length: read_u32(payload, 8) as usize,
-            hash: read_u32(payload, 12),
-        };
-        (header.length <= area.settings_bytes() && header.sequence < u64::MAX).then_some(header)
-    }
-
-    fn encode(frame: u8, sequence: u64, settings: &[u8]) -> [u8; PAYLOAD_AT + HEADER_BYTES] {
-        let mut bytes: [u8; PAYLOAD_AT + HEADER_BYTES] = [0; _];
-        let payload = &mut bytes[PAYLOAD_AT..];
-        payload[..8].copy_from_slice(&sequence.to_le_bytes());
-        payload[8..12].copy_from_slice(&(settings.len() as u32).to_le_bytes());
-        payload[12..].copy_from_slice(&extend_hash(FNV_BASIS, settings).to_le_bytes());
-        frame::finish(frame, &mut bytes);
-        bytes
-    }
-}
-
-/// Whether both headers are valid or clearly unused. A misread one could hide the newest record.
-fn are_proven(headers: &[u8]) -> bool {
-    frame::is_proven(HEADER_FRAME, headers)
-        && frame::is_proven(
-            HEADER_FRAME + 1,
-            headers.get(HEADER_FRAME_BYTES..).unwrap_or_default(),
-        )
-}
+/// How often a copy is verified and rewritten before its write fails.
+const PASSES_MAX: u8 = 8;
 
 /// The record with the highest sequence number.
 struct Newest {
-    sequence: u64,
+    header: Header,
     /// A copy that holds it, which a save must overwrite last.
     copy: usize,
-    /// `None` if no copy of it is intact.
-    length: Option<usize>,
+    is_intact: bool,
+    /// The header of that copy is corrupt, and so is the data of the other one. One stray write can do both.
+    lacks_header: bool,
 }
 
 impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
     /// Reads the settings into `buffer`, on either board. Returns `None` if none were ever saved. The
     /// result is never older than an acknowledged save, or than an earlier load on either board.
+    ///
+    /// The leader also checks the second copy, and repairs it. A repair that fails does not fail the load.
     ///
     /// The elector keeps running during the call. Poll it again before you sleep.
     ///
@@ -95,8 +53,7 @@ impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         elector: &mut Elector,
         buffer: &'b mut [u8],
     ) -> Result<Option<&'b [u8]>, Error> {
-        let newest = run_blocking(pin!(self.read_newest(elector, buffer)))?;
-        self.accept(&newest, buffer)
+        run_blocking(pin!(self.load_settings(elector, buffer)))
     }
 
     /// Replaces the settings atomically and durably. The elector runs as during a [`load`](Self::load).
@@ -110,23 +67,43 @@ impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
 }
 
 impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
-    #[cfg(feature = "async")]
-    pub(super) async fn load_settings<'b>(
+    pub(super) fn load_settings<'b>(
         &mut self,
         elector: &mut Elector,
         buffer: &'b mut [u8],
-    ) -> Result<Option<&'b [u8]>, Error> {
-        let newest = self.read_newest(elector, buffer).await?;
-        self.accept(&newest, buffer)
-    }
-
-    /// Ends a load. A caller that has seen the record, or its corruption, may replace it.
-    fn accept<'b>(&mut self, newest: &Newest, buffer: &'b [u8]) -> Result<Option<&'b [u8]>, Error> {
-        let needed = newest.length.unwrap_or(0);
-        let settings = buffer.get(..needed).ok_or(Error::BufferTooSmall { needed })?;
-        self.disk.known_sequence = newest.sequence;
-        newest.length.ok_or(Error::SettingsCorrupt)?;
-        Ok((newest.sequence > 0).then_some(settings))
+    ) -> impl Future<Output = Result<Option<&'b [u8]>, Error>> {
+        async move {
+            // Only a board that led during the whole read knows that no save is in progress.
+            let ballot = self.leads_under(elector);
+            let newest = self.read_newest(elector, buffer).await?;
+            let needed = if newest.is_intact {
+                newest.header.length as usize
+            } else {
+                0
+            };
+            let settings = buffer.get(..needed).ok_or(Error::BufferTooSmall { needed })?;
+            // A caller that has seen the record, or its corruption, may replace it.
+            self.disk.known_sequence = newest.header.sequence;
+            if !newest.is_intact {
+                return Err(Error::SettingsCorrupt);
+            }
+            if newest.header.sequence == 0 {
+                return Ok(None);
+            }
+            if let Some(ballot) = ballot
+                && holds!(RepairChip)
+            {
+                match self
+                    .write_copies(elector, ballot, &newest, (&newest.header, settings))
+                    .await
+                {
+                    Err(error @ Error::Kit(_)) => return Err(error),
+                    Err(Error::Unwritable { .. }) => self.disk.has_refused = true,
+                    _ => {}
+                }
+            }
+            Ok(Some(settings))
+        }
     }
 
     pub(super) fn save_settings(
@@ -142,59 +119,101 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             }
             let ballot = self.leads_under(elector).ok_or(Error::NotLeader)?;
             let newest = self.read_newest(elector, &mut []).await?;
-            if newest.sequence != self.disk.known_sequence {
+            if newest.header.sequence != self.disk.known_sequence {
                 return Err(Error::Stale);
             }
-            for step in 0..2 {
-                let copy = (1 - newest.copy) ^ step;
-                let frame = HEADER_FRAME + copy as u8;
-                let header = Header::encode(frame, newest.sequence + 1, settings);
-                // One more write than there are chunks: the header.
-                for chunk in 0..found.div_ceil(CHUNK_BYTES) + 1 {
+            let header = Header::new(newest.header.sequence + 1, settings);
+            self.write_copies(elector, ballot, &newest, (&header, settings))
+                .await?;
+            self.disk.known_sequence = header.sequence;
+            Ok(())
+        }
+    }
+
+    /// Makes both copies hold `record`. That is a save if it succeeds `newest`, and otherwise a repair.
+    ///
+    /// The steps are: the header that `newest` lacks, the other copy, and in a save the copy of `newest`. So
+    /// a crash at any byte leaves a record that a load can return.
+    fn write_copies(
+        &mut self,
+        elector: &mut Elector,
+        ballot: Ballot,
+        newest: &Newest,
+        record: (&Header, &[u8]),
+    ) -> impl Future<Output = Result<(), Error>> {
+        async move {
+            self.disk.scrub.skip_settings();
+            let is_save = record.0.sequence != newest.header.sequence;
+            for step in usize::from(!newest.lacks_header)..2 + usize::from(is_save) {
+                let record = if step == 0 {
+                    (&newest.header, &[][..])
+                } else {
+                    record
+                };
+                let is_new = is_save && step > 0;
+                let copy = newest.copy ^ (step % 2);
+                if self.write_copy(elector, ballot, (copy, is_new), record).await? && !is_new {
+                    elector.report_fault(Fault::Repaired(ChipPart::Settings));
+                }
+            }
+            Ok(())
+        }
+    }
+
+    /// Writes a copy's data, and then its header. Unless the record is new, it writes only what differs.
+    /// Returns whether it wrote anything.
+    fn write_copy(
+        &mut self,
+        elector: &mut Elector,
+        ballot: Ballot,
+        (copy, is_new): (usize, bool),
+        (header, settings): (&Header, &[u8]),
+    ) -> impl Future<Output = Result<bool, Error>> {
+        async move {
+            let frame = HEADER_FRAME + copy as u8;
+            let header = header.encode(frame);
+            let mut has_written = false;
+            // A flipped address bit can send a chunk onto an earlier one. So the header follows only a pass
+            // that has found every chunk right.
+            for pass in 0..PASSES_MAX {
+                let mut is_verified = true;
+                let mut at = 0;
+                while at < settings.len() || is_verified {
                     self.run_due_turns(elector).await?;
                     if self.leads_under(elector) != Some(ballot) {
                         return Err(Error::Deposed);
                     }
+                    let is_header = at >= settings.len();
                     let area = &self.disk.chip.area;
-                    let at = chunk * CHUNK_BYTES;
-                    let (offset, bytes): (u32, &[u8]) = if at < found {
-                        (
-                            area.settings_offset(copy) + at as u32,
-                            &settings[at..found.min(at + CHUNK_BYTES)],
-                        )
+                    let (offset, bytes) = if is_header {
+                        (area.frame_offset(frame), &header[..])
                     } else {
-                        (area.frame_offset(frame), &header)
+                        let end = settings.len().min(at + CHUNK_BYTES);
+                        (area.settings_offset(copy) + at as u32, &settings[at..end])
                     };
                     // No turn runs between the retries, so the peer cannot take over without a fence.
                     let operation = &mut self.new_operation();
-                    self.disk
-                        .chip
-                        .write(&self.clock, operation, (offset, bytes), Effect::Harmless)
-                        .await
-                        .map_err(|error| Error::of_write(offset, error))?;
+                    let chip = &mut self.disk.chip;
+                    let is_known_to_differ = is_new && (pass == 0 || is_header);
+                    if is_known_to_differ || chip.differs(&self.clock, operation, (offset, bytes)).await? {
+                        chip.write(&self.clock, operation, (offset, bytes), Effect::Harmless)
+                            .await
+                            .map_err(|error| Error::of_write(offset, error))?;
+                        has_written = true;
+                        is_verified = false;
+                    }
+                    if is_header {
+                        return Ok(has_written);
+                    }
+                    at += CHUNK_BYTES;
                 }
             }
-            self.disk.known_sequence = newest.sequence + 1;
-            Ok(())
+            Err(DiskError::Failed.into())
         }
     }
 
     fn new_operation(&self) -> Operation {
         Operation::until(self.clock.now() + self.disk.write_time_max)
-    }
-
-    /// Lets the elector run, and then reads into the chip's buffer.
-    fn read_chunk(
-        &mut self,
-        elector: &mut Elector,
-        place: (u32, usize),
-        proof: Proof<'_>,
-    ) -> impl Future<Output = Result<(), Error>> {
-        async move {
-            self.run_due_turns(elector).await?;
-            let operation = &mut self.new_operation();
-            Ok(self.disk.chip.read(&self.clock, operation, place, proof).await?)
-        }
     }
 
     fn leads_under(&self, elector: &Elector) -> Option<Ballot> {
@@ -215,33 +234,39 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             let area = self.disk.chip.area;
             let mut failures = Streak::NEW;
             for attempt in 0..ATTEMPTS_MAX {
-                // One transfer shows both headers at the same instant. Even valid ones need a second read: a
-                // misread bit can complete a torn header, whose record the next load would not return.
-                let place = (area.frame_offset(HEADER_FRAME), 2 * HEADER_FRAME_BYTES);
-                self.read_chunk(elector, place, &|bytes, reads| reads > 1 && are_proven(bytes))
+                self.run_due_turns(elector).await?;
+                let mut headers: Headers = [None; _];
+                let operation = &mut self.new_operation();
+                self.disk
+                    .chip
+                    .read_headers(&self.clock, operation, &mut headers)
                     .await?;
-                let tail = &self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES];
-                let headers = [0, 1].map(|copy| Header::decode(&area, copy, tail));
-                let mut all_reads = extend_hash(FNV_BASIS, tail);
+                let mut all_reads = hash(&self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES]);
                 // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of each.
-                let proof: Proof<'_> = &|_, reads| attempt == 0 || reads > 1;
-                let sequence_of = |copy: usize| -> u64 { headers[copy].map_or(0, |header| header.sequence) };
-                let sequence = sequence_of(0).max(sequence_of(1));
+                let proof: Proof<'_> = &|_: &[u8], reads: u8| attempt == 0 || reads > 1;
+                let first = newest_copy(&headers);
                 let mut newest = Newest {
-                    sequence,
-                    copy: 0,
-                    length: None,
+                    header: headers[first].unwrap_or(Header::UNUSED),
+                    copy: first,
+                    is_intact: false,
+                    lacks_header: false,
                 };
-                for (copy, header) in headers.iter().enumerate() {
-                    let Some(header) = header.as_ref().filter(|header| header.sequence == sequence) else {
+                for step in 0..2 {
+                    let copy = first ^ step;
+                    // The other header's hash can prove a copy whose own header is corrupt.
+                    let header = headers[copy].or(headers[first]);
+                    let Some(header) = header.filter(|header| header.sequence == newest.header.sequence)
+                    else {
                         continue;
                     };
                     let mut hash = FNV_BASIS;
                     let mut at: usize = 0;
-                    while at < header.length {
-                        let length = CHUNK_BYTES.min(header.length - at);
-                        self.read_chunk(elector, (area.settings_offset(copy) + at as u32, length), proof)
-                            .await?;
+                    while at < header.length as usize {
+                        let length = CHUNK_BYTES.min(header.length as usize - at);
+                        self.run_due_turns(elector).await?;
+                        let operation = &mut self.new_operation();
+                        let place = (area.settings_offset(copy) + at as u32, length);
+                        self.disk.chip.read(&self.clock, operation, place, proof).await?;
                         let chunk = self.disk.chip.received(length);
                         hash = extend_hash(hash, chunk);
                         if let Some(target) = buffer.get_mut(at..at + length) {
@@ -250,9 +275,13 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         at += length;
                     }
                     all_reads = extend_hash(all_reads, &hash.to_le_bytes());
-                    newest.copy = copy;
                     if hash == header.hash {
-                        newest.length = Some(header.length);
+                        newest = Newest {
+                            header,
+                            copy,
+                            is_intact: true,
+                            lacks_header: headers[copy].is_none(),
+                        };
                         return Ok(newest);
                     }
                 }
@@ -272,7 +301,11 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 if !M::IS_BLOCKING {
                     self.disk.execute(&self.clock).await;
                 }
-                if let ControlFlow::Break(Err(error)) = self.poll_elector(elector) {
+                // To the scrubber, a save in progress would look like damage.
+                self.disk.scrub.is_paused = true;
+                let polled = self.poll_elector(elector);
+                self.disk.scrub.is_paused = false;
+                if let ControlFlow::Break(Err(error)) = polled {
                     // The board has stepped down, and the caller's next poll must not make it lead again.
                     elector.force();
                     self.has_lost_chip |= error == crate::Error::DiskLost;

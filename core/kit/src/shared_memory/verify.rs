@@ -19,7 +19,18 @@ const TRANSFERS_MAX: u8 = 64;
 const REFUSALS: u8 = 5;
 
 /// Decides whether a read counts early, given its bytes and how often in a row they were read.
-pub(super) type Proof<'a> = &'a (dyn Fn(&[u8], u8) -> bool + Sync);
+pub(super) type Proof<'a> = &'a (dyn Proves + Sync);
+
+/// Has one method where `Fn` has three, which takes less code for each closure.
+pub(super) trait Proves {
+    fn holds(&self, bytes: &[u8], reads: u8) -> bool;
+}
+
+impl<F: Fn(&[u8], u8) -> bool> Proves for F {
+    fn holds(&self, bytes: &[u8], reads: u8) -> bool {
+        self(bytes, reads)
+    }
+}
 
 /// Counts how often in a row the same content was seen.
 #[derive(Clone, Copy)]
@@ -152,16 +163,32 @@ impl<M: Bus> Chip<'_, M> {
                 agreement.streak = Streak::NEW;
                 return Err(DiskError::Failed);
             }
-            None if proof(self.received(length), 1) => return Ok(true),
+            None if proof.holds(self.received(length), 1) => return Ok(true),
             None => {
                 let bytes = self.received(length);
                 let reads = agreement.streak.extend(hash(bytes));
                 // A bus that alternates between dead and working must not pass with a single check.
                 agreement.label = self.is_formatted.then_some(0);
-                return Ok(reads >= EQUAL_READS || proof(bytes, reads));
+                return Ok(reads >= EQUAL_READS || proof.holds(bytes, reads));
             }
         }
         Ok(false)
+    }
+
+    /// Whether the chip holds anything but `bytes`. Its content is then in the buffer.
+    pub(super) fn differs(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+        (offset, bytes): (u32, &[u8]),
+    ) -> impl Future<Output = Result<bool, DiskError>> {
+        async move {
+            self.read(clock, operation, (offset, bytes.len()), &|found: &[u8], _| {
+                found == bytes
+            })
+            .await?;
+            Ok(self.received(bytes.len()) != bytes)
+        }
     }
 
     /// Writes `bytes`, and reads them back, because SPI reports no error for a missing or protected chip.
@@ -176,7 +203,7 @@ impl<M: Bus> Chip<'_, M> {
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
             // A dead bus could read uniform bytes back without having written them.
-            let proof: Proof<'_> = &|found, _| found == bytes && !is_dead_bus_pattern(bytes);
+            let proof: Proof<'_> = &|found: &[u8], _| found == bytes && !is_dead_bus_pattern(bytes);
             loop {
                 let limit = operation.time_left(clock)?;
                 self.buffer[..bytes.len()].copy_from_slice(bytes);

@@ -12,7 +12,7 @@ use ostrakon_kit::sdmmc::Sdmmc;
 use ostrakon_kit::sdmmc::embedded_sdmmc::{Block, BlockCount, BlockDevice, BlockIdx};
 use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Driver, Error, Kit, WithRng};
 
-use crate::hal::{Delay, HOLD_MAX, LIMIT, Pin};
+use ostrakon_fakes::hal::{Delay, HOLD_MAX, LIMIT, Pin};
 
 #[derive(Default)]
 struct Backplane {

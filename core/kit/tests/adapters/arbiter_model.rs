@@ -11,7 +11,7 @@ use ostrakon_core::volume::Slot;
 use ostrakon_core::{Duration, Instant};
 use ostrakon_kit::pins::{Arbiter, Lines};
 
-use crate::hal::{Delay, LIMIT, Pin};
+use ostrakon_fakes::hal::{Delay, LIMIT, Pin};
 
 /// Longer delays are pauses between two polls.
 const SETTLE_US_MAX: u64 = 10;

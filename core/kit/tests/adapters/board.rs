@@ -8,7 +8,7 @@ use ostrakon_core::*;
 use ostrakon_kit::Board;
 use ostrakon_kit::pins::{PinBoard, ResetLine, ResetPeer, fence_param};
 
-use crate::hal::{Delay, Pin};
+use ostrakon_fakes::hal::{Delay, Pin};
 
 fn ballot() -> Ballot {
     Ballot {

@@ -5,10 +5,9 @@
 mod arbiter;
 mod arbiter_model;
 mod board;
-mod hal;
 mod i2c;
-mod i2c_chip;
 mod pair;
 mod released_hals;
 mod resets;
 mod spi;
+mod suspension;

@@ -14,8 +14,8 @@ use ostrakon_kit::{Clock, Kit};
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use crate::hal::{Delay, HOLD_MAX, LIMIT, Pin};
-use crate::i2c_chip::{Chip, Line, driver};
+use ostrakon_fakes::hal::{Delay, HOLD_MAX, LIMIT, Pin};
+use ostrakon_fakes::i2c_chip::{Chip, Line, driver};
 
 pub(crate) const CHIP_BYTES: usize = 32 << 10;
 const SLOTS: [Slot; 2] = [Slot::First, Slot::Second];

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use ostrakon_kit::shared_memory::{MemoryDisk, SharedMemory};
 use ostrakon_seeds::Scale;
 
-use crate::hal::LIMIT;
-use crate::i2c_chip::{Chip, Line, RELEASE_ORDERS, bus_clear, driver, fork};
 use crate::pair::{CHIP_BYTES, MARGIN_BYTES, Pair, area};
+use ostrakon_fakes::hal::LIMIT;
+use ostrakon_fakes::i2c_chip::{Chip, Line, RELEASE_ORDERS, bus_clear, driver, fork};
 
 const RECORDS: [u32; 2] = [0x1020_3040, 0x2143_6587];
 const LABEL_BYTES: usize = 24;

@@ -1,92 +1,23 @@
 //! The SPI driver on a model of the command set.
 
+use std::mem::MaybeUninit;
+
 use embassy_futures::block_on;
 use ostrakon_core::DiskError;
-use ostrakon_kit::embedded_hal::spi::{ErrorKind, ErrorType, Operation, SpiDevice};
-use ostrakon_kit::embedded_hal_async;
+use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_fakes::spi_chip::Chip;
+use ostrakon_fakes::{MockBoard, VirtualClock};
+use ostrakon_kit::Kit;
 use ostrakon_kit::fram::SpiFram;
-use ostrakon_kit::shared_memory::{AsyncSharedMemory, Error, MemoryDisk, SharedMemory};
+use ostrakon_kit::shared_memory::{Area, AsyncSharedMemory, Error, MemoryDisk, SharedMemory};
 
-use crate::hal::LIMIT;
 use crate::pair::{CHIP_BYTES, area};
-
-#[derive(Default)]
-struct Chip {
-    memory: Vec<u8>,
-    address_bytes: usize,
-    /// As on an MRAM, it stays set after a write.
-    write_latch: bool,
-    protects_upper_half: bool,
-    /// What the controller reads if MISO is disconnected.
-    floating: Option<u8>,
-}
-
-impl Chip {
-    fn new(bytes: usize, address_bytes: usize) -> Self {
-        Self {
-            memory: vec![0; bytes],
-            address_bytes,
-            ..Self::default()
-        }
-    }
-
-    /// `earlier` has the bytes since chip select fell.
-    fn exchange(&mut self, earlier: &mut Vec<u8>, byte: u8) -> u8 {
-        let mut reply: u8 = 0;
-        match &earlier[..] {
-            [0x05, ..] => reply = u8::from(self.write_latch) << 1 | u8::from(self.protects_upper_half) << 3,
-            [opcode @ (0x02 | 0x03), rest @ ..] if rest.len() >= self.address_bytes => {
-                let (address, data) = rest.split_at(self.address_bytes);
-                let start: usize = address.iter().fold(0, |sum, &byte| sum << 8 | usize::from(byte));
-                let at = (start + data.len()) % self.memory.len();
-                reply = self.memory[at];
-                if *opcode == 0x02
-                    && self.write_latch
-                    && !(self.protects_upper_half && at >= self.memory.len() / 2)
-                {
-                    self.memory[at] = byte;
-                }
-            }
-            _ => {}
-        }
-        earlier.push(byte);
-        self.floating.unwrap_or(reply)
-    }
-}
-
-impl ErrorType for Chip {
-    type Error = ErrorKind;
-}
-
-impl SpiDevice for Chip {
-    fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), ErrorKind> {
-        let mut sent: Vec<u8> = Vec::new();
-        for operation in operations {
-            match operation {
-                Operation::Write(bytes) => {
-                    for &byte in *bytes {
-                        self.exchange(&mut sent, byte);
-                    }
-                }
-                Operation::Read(bytes) => bytes.fill_with(|| self.exchange(&mut sent, 0)),
-                _ => return Err(ErrorKind::Other),
-            }
-        }
-        self.write_latch = sent == [0x06] || self.write_latch && sent != [0x04];
-        Ok(())
-    }
-}
-
-impl embedded_hal_async::spi::SpiDevice for Chip {
-    async fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), ErrorKind> {
-        SpiDevice::transaction(self, operations)
-    }
-}
+use ostrakon_fakes::hal::LIMIT;
 
 #[test]
 fn addresses_each_chip_size_and_never_wraps() {
-    for (bytes, address_bytes) in [(32 << 10, 2), (64 << 10, 2), (128 << 10, 3)] {
-        let mut chip = Chip::new(bytes as usize, address_bytes);
+    for bytes in [32 << 10, 64 << 10, 128 << 10] {
+        let mut chip = Chip::new(vec![0; bytes as usize]);
         let mut fram = SpiFram::new(&mut chip, bytes);
         let mut found: [u8; 2] = [0; _];
         SharedMemory::write(&mut fram, bytes - 4, b"ab", LIMIT).unwrap();
@@ -114,27 +45,84 @@ fn format(chip: &mut Chip) -> Option<Error> {
 #[test]
 fn unreadable_chip_is_not_mistaken_for_blank() {
     for floating in [Some(0), Some(0xff)] {
-        let mut chip = Chip {
-            floating,
-            ..Chip::new(CHIP_BYTES, 2)
-        };
+        let mut chip = Chip::new(vec![0; CHIP_BYTES]);
+        chip.floating = floating;
         assert_eq!(format(&mut chip), Some(Error::Bus(DiskError::Failed)));
         let mut fram = SpiFram::new(&mut chip, 1);
         assert!(block_on(AsyncSharedMemory::read(&mut fram, 0, &mut [0], LIMIT)).is_err());
+        assert!(SharedMemory::write(&mut fram, 0, &[1], LIMIT).is_err());
         assert!(chip.memory.iter().all(|&byte| byte == 0));
     }
 }
 
 #[test]
 fn format_reports_block_protection() {
-    let mut chip = Chip {
-        protects_upper_half: true,
-        ..Chip::new(CHIP_BYTES, 2)
-    };
+    let mut chip = Chip::new(vec![0; CHIP_BYTES]);
+    chip.protection = 0x08;
     assert!(matches!(
         format(&mut chip),
         Some(Error::Unwritable { offset: 16_384.. })
     ));
-    chip.protects_upper_half = false;
+    chip.protection = 0;
     assert_eq!(format(&mut chip), None);
+}
+
+#[test]
+fn no_flipped_bit_changes_the_protection_or_makes_a_read_write() {
+    type Call = fn(&mut SpiFram<&mut Chip>) -> Result<(), DiskError>;
+    let reads: [Call; 2] = [
+        |fram| SharedMemory::read(fram, 0x0c8c, &mut [0; 4], LIMIT),
+        |fram| block_on(AsyncSharedMemory::read(fram, 0x0c8c, &mut [0; 4], LIMIT)),
+    ];
+    let writes: [Call; 2] = [
+        |fram| SharedMemory::write(fram, 0x0c8c, &[0xff; 4], LIMIT),
+        |fram| block_on(AsyncSharedMemory::write(fram, 0x0c8c, &[0xff; 4], LIMIT)),
+    ];
+    for (calls, may_write) in [(reads, false), (writes, true)] {
+        // A blank chip is probed with the latch set.
+        for (fill, protection) in [(0, 0), (0, 0x84), (7, 0), (7, 0x84)] {
+            for (call, bit) in (0..256).flat_map(|bit| calls.map(|call| (call, bit))) {
+                let mut chip = Chip::new(vec![fill; 4096]);
+                (chip.protection, chip.flips_after) = (protection, Some(bit));
+                _ = call(&mut SpiFram::new(&mut chip, 4096));
+                // The probe sends the register's own value, so a flip in that value alone does nothing.
+                assert_eq!(chip.protection, protection, "bit {bit}");
+                assert!(may_write || chip.memory == [fill; 4096], "bit {bit}");
+                assert!(bit < 255 || chip.flips_after.is_some(), "the call has more bits");
+            }
+        }
+    }
+}
+
+#[test]
+fn protection_within_the_area_is_reported_with_its_bits() {
+    // The upper quarter begins at 24,576.
+    for (end, status, reports) in [
+        (24_577, 0x84, 1),
+        (24_576, 0x84, 0),
+        (24_576, 0x08, 1),
+        (32_768, 0x80, 0),
+    ] {
+        let area = Area::new(32_768, 0..end).unwrap();
+        let mut chip = Chip::new(vec![0; CHIP_BYTES]);
+        let mut buffer = [0; _];
+        MemoryDisk::open_or_format(SpiFram::new(&mut chip, 32_768), area, &mut buffer).unwrap();
+        chip.protection = status;
+        let mut fram = SpiFram::new(&mut chip, 32_768);
+        let disk = MemoryDisk::open_or_format(&mut fram, area, &mut buffer).unwrap();
+        let mut kit = Kit::new(VirtualClock::default(), disk, MockBoard::new(1, 1), ());
+        let mut place = MaybeUninit::uninit();
+        let elector = kit.start_elector(&mut place, |_| {}).unwrap();
+        assert!((0..5).all(|_| kit.poll_elector(elector).is_continue()));
+        let report = Event::Fault(Fault::BlockProtection { status });
+        assert_eq!(
+            kit.board()
+                .events
+                .iter()
+                .filter(|event| **event == report)
+                .count(),
+            reports
+        );
+        assert_eq!(SharedMemory::block_protection(&fram), status);
+    }
 }

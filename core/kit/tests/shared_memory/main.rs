@@ -8,4 +8,5 @@ mod format;
 mod noise;
 mod ordinary_disk;
 mod outage;
+mod repair;
 mod settings;

@@ -9,8 +9,8 @@ use ostrakon_kit::shared_memory::Error;
 
 use crate::chip::{Chip, Node};
 
-const COPIES: [usize; 2] = [24_600, 28_648];
-const HEADERS: [usize; 2] = [32_696, 32_720];
+pub(crate) const COPIES: [usize; 2] = [24_600, 28_648];
+pub(crate) const HEADERS: [usize; 2] = [32_696, 32_720];
 const HEADER_BYTES: usize = 23;
 
 /// A record that ends with its own CRC, as many settings structures do.
@@ -83,7 +83,8 @@ fn consecutive_torn_saves_never_roll_back_visible_record() {
         for cuts in (0..=SAVE_BYTES).flat_map(|first| (0..=SAVE_BYTES).map(move |second| [first, second])) {
             chip.0.borrow_mut().bytes.clone_from(&start);
             for (new, cut) in [(record(2, 12), cuts[0]), (record(3, 12), cuts[1])] {
-                let old = leader.load().unwrap();
+                // The load must not repair what the previous save has left.
+                let old = chip.cut_after(0, || leader.load()).unwrap();
                 assert_eq!(
                     chip.cut_after(cut, || leader.save(&new)).is_ok(),
                     cut == SAVE_BYTES
@@ -121,12 +122,12 @@ fn load_that_races_a_save_returns_the_old_or_the_new_record() {
 
 #[test]
 fn one_corrupt_copy_is_tolerated_and_two_are_reported() {
-    for [one, other] in [COPIES, HEADERS, [COPIES[1], HEADERS[0]], [HEADERS[1], COPIES[0]]] {
-        let (chip, mut leader, _) = pair();
+    for [one, other] in [COPIES, HEADERS, [COPIES[1], COPIES[0]], [HEADERS[1], COPIES[0]]] {
+        let (chip, mut leader, mut standby) = pair();
         leader.save(b"first").unwrap();
         chip.0.borrow_mut().bytes[one] ^= 1;
         chip.cut_after(3, || leader.save(b"torn")).unwrap_err();
-        assert_eq!(leader.load(), Ok(Some(b"first".to_vec())));
+        assert_eq!(standby.load(), Ok(Some(b"first".to_vec())));
         chip.0.borrow_mut().bytes[other] ^= 1;
         assert_eq!(leader.load(), Err(Error::SettingsCorrupt));
         leader.save(b"second").unwrap();

@@ -7,9 +7,9 @@
 
 use super::{Next, Transition, VoterStage};
 use crate::bounds::{
-    ACTIVITY_WINDOW, BACKOFF_MAX, BELL_INTERVAL, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX,
-    LOOK_INTERVAL, PONG_TIME, RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_CHECK_INTERVAL,
-    STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, VOTER_JOIN_TIME, YIELD_MEMORY_TIME,
+    ACTIVITY_WINDOW, BACKOFF_MAX, BELL_INTERVAL, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LOOK_INTERVAL,
+    PONG_TIME, RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_CHECK_INTERVAL, STALLED_MIN, TURN_MAX,
+    UNREACHABLE_AFTER, VOTER_JOIN_TIME, YIELD_MEMORY_TIME,
 };
 use crate::election::LeaderFacts;
 use crate::election::rules::succession;
@@ -323,7 +323,7 @@ impl Lead {
     fn write(&mut self, now: Instant, voter: &Voter) -> Next {
         // Repair the region if more than K blocks are damaged. Collects are so slow then that a
         // lease may expire.
-        let damaged = voter.seen.seal.damage().count() > LEFT_OUT_MAX;
+        let damaged = voter.seen.seal.damage().count() > voter.damage_tolerated();
         if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
             self.reseal_at = now + RESEAL_INTERVAL;
         }

@@ -7,19 +7,23 @@ use ostrakon_kit::embedded_hal::delay::DelayNs;
 use ostrakon_kit::embedded_hal::digital::{ErrorKind, ErrorType, InputPin, OutputPin};
 use ostrakon_kit::embedded_hal_async;
 
-pub(crate) const LIMIT: Duration = Duration::from_millis(200);
-pub(crate) const HOLD_MAX: Duration = Duration::from_millis(50);
+/// The guide's W.
+pub const LIMIT: Duration = Duration::from_millis(200);
+/// The guide's `hold_max`.
+pub const HOLD_MAX: Duration = Duration::from_millis(50);
 
 /// The closure receives the level to drive, or `None` for a read. It returns the line's level, or `None` for
 /// an error.
-pub(crate) struct Pin<'a>(Box<dyn FnMut(Option<bool>) -> Option<bool> + 'a>);
+pub struct Pin<'a>(Box<dyn FnMut(Option<bool>) -> Option<bool> + 'a>);
 
 impl<'a> Pin<'a> {
-    pub(crate) fn new(access: impl FnMut(Option<bool>) -> Option<bool> + 'a) -> Self {
+    /// A pin that calls `access`.
+    pub fn new(access: impl FnMut(Option<bool>) -> Option<bool> + 'a) -> Self {
         Self(Box::new(access))
     }
 
-    pub(crate) fn wire(level: &'a std::cell::Cell<bool>) -> Self {
+    /// A pin on a plain wire.
+    pub fn wire(level: &'a std::cell::Cell<bool>) -> Self {
         Self::new(|driven| {
             level.set(driven.unwrap_or(level.get()));
             Some(level.get())
@@ -53,10 +57,11 @@ impl InputPin for Pin<'_> {
 
 /// The closure receives microseconds.
 #[derive(Clone)]
-pub(crate) struct Delay<'a>(Rc<dyn Fn(u64) + 'a>);
+pub struct Delay<'a>(Rc<dyn Fn(u64) + 'a>);
 
 impl<'a> Delay<'a> {
-    pub(crate) fn new(wait: impl Fn(u64) + 'a) -> Self {
+    /// A delay that calls `wait`.
+    pub fn new(wait: impl Fn(u64) + 'a) -> Self {
         Self(Rc::new(wait))
     }
 }
@@ -70,6 +75,6 @@ impl DelayNs for Delay<'_> {
 impl embedded_hal_async::delay::DelayNs for Delay<'_> {
     async fn delay_ns(&mut self, time_ns: u32) {
         DelayNs::delay_ns(self, time_ns);
-        embassy_futures::yield_now().await;
+        crate::yield_now().await;
     }
 }

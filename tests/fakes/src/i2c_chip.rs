@@ -5,23 +5,28 @@
 
 use std::cell::RefCell;
 
+use ostrakon_kit::embedded_hal::delay::DelayNs;
 use ostrakon_kit::embedded_hal::i2c::{ErrorKind, ErrorType, I2c, NoAcknowledgeSource, Operation};
 use ostrakon_kit::embedded_hal_async;
 use ostrakon_kit::fram::{I2cFram, clear_i2c_bus};
 
 use crate::hal::{Delay, Pin};
 
-pub(crate) const ADDRESS: u8 = 0x50;
+/// The chip's device address.
+pub const ADDRESS: u8 = 0x50;
 const BANK_BYTES: usize = 1 << 16;
 
+/// A wire of the bus.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Line {
+pub enum Line {
+    /// The clock.
     Scl,
+    /// The data.
     Sda,
 }
 
 /// After a reset, either line may rise first.
-pub(crate) const RELEASE_ORDERS: [[Line; 2]; 2] = [[Line::Scl, Line::Sda], [Line::Sda, Line::Scl]];
+pub const RELEASE_ORDERS: [[Line; 2]; 2] = [[Line::Scl, Line::Sda], [Line::Sda, Line::Scl]];
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 enum Phase {
@@ -34,9 +39,12 @@ enum Phase {
     Read,
 }
 
+/// How a write-protected chip treats data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Protection {
+pub enum Protection {
+    /// It acknowledges and ignores it.
     Silent,
+    /// It does not acknowledge it.
     Nack,
     /// The controller reports the missing acknowledgement as `Other`, as embassy-rp does.
     NackAsOther,
@@ -51,44 +59,56 @@ struct Protocol {
     is_busy: bool,
     must_acknowledge: bool,
     phase: Phase,
+    /// A whole byte has followed the last START.
+    has_byte: bool,
     clocks: u8,
     shift: u8,
     bank: usize,
     offset: u16,
 }
 
+/// The chip, and the state of its bus.
 #[derive(Default)]
-pub(crate) struct Chip {
-    pub(crate) memory: Vec<u8>,
-    pub(crate) protection: Option<Protection>,
+pub struct Chip {
+    /// The content. Its length is a power of two.
+    pub memory: Vec<u8>,
+    /// STOP conditions that did not follow a whole byte and its acknowledgement.
+    pub misplaced_stops: u32,
+    /// `None` for a writable chip.
+    pub protection: Option<Protection>,
     /// The position and the previous value of each byte that changed.
-    pub(crate) changes: Vec<(usize, u8)>,
+    pub changes: Vec<(usize, u8)>,
     protocol: Protocol,
 }
 
 impl Chip {
-    pub(crate) fn new(memory: Vec<u8>) -> RefCell<Self> {
+    /// A chip on an idle bus.
+    pub fn new(memory: Vec<u8>) -> RefCell<Self> {
         RefCell::new(Self {
             memory,
             ..Self::default()
         })
     }
 
-    pub(crate) fn level(&self, line: Line) -> bool {
+    /// Whether the line is high.
+    pub fn level(&self, line: Line) -> bool {
         !(self.protocol.board_pulls[line as usize] || line == Line::Sda && self.protocol.chip_pulls_sda)
     }
 
-    pub(crate) const fn is_busy(&self) -> bool {
+    /// Whether a START has had no STOP yet.
+    pub const fn is_busy(&self) -> bool {
         self.protocol.is_busy
     }
 
-    pub(crate) fn release(&mut self, order: [Line; 2]) {
+    /// Releases both lines, as a reset does.
+    pub fn release(&mut self, order: [Line; 2]) {
         for line in order {
             self.drive(line, true);
         }
     }
 
-    pub(crate) fn drive(&mut self, line: Line, level: bool) {
+    /// Pulls a line low, or releases it.
+    pub fn drive(&mut self, line: Line, level: bool) {
         let before = self.level(line);
         self.protocol.board_pulls[line as usize] = !level;
         match line {
@@ -96,6 +116,9 @@ impl Chip {
             Line::Scl if level => self.sample(),
             Line::Scl => self.output(),
             Line::Sda if self.level(Line::Scl) => {
+                self.misplaced_stops +=
+                    u32::from(level && !(self.protocol.has_byte && self.protocol.clocks == 1));
+                self.protocol.has_byte = false;
                 self.protocol.phase = if level { Phase::Idle } else { Phase::Device };
                 (self.protocol.is_busy, self.protocol.clocks) = (!level, 0);
             }
@@ -125,10 +148,45 @@ impl Chip {
         };
     }
 
+    /// The effect of nine clocks that begin at a byte boundary, without their edges. `bits` are the levels that
+    /// the controller drives, and the result those on the line.
+    fn clock_byte(&mut self, bits: u16) -> u16 {
+        let sent = if self.protocol.phase == Phase::Read {
+            self.memory[self.position()]
+        } else {
+            0xff
+        };
+        let byte = (bits >> 1) as u8 & sent;
+        let is_acknowledged = self.end_byte(byte) || bits & 1 == 0;
+        if !is_acknowledged {
+            self.protocol.phase = Phase::Idle;
+        }
+        self.protocol.board_pulls[Line::Sda as usize] = bits & 1 == 0;
+        self.output();
+        u16::from(byte) << 1 | u16::from(!is_acknowledged)
+    }
+
+    fn is_sending(&self) -> bool {
+        self.protocol.phase == Phase::Read && self.protocol.clocks == 0
+    }
+
+    /// The effect of reading and acknowledging these bytes, without their edges.
+    fn send_all(&mut self, bytes: &mut [u8]) {
+        match self.memory[self.position()..].get(..bytes.len()) {
+            Some(run) if self.memory.len() <= BANK_BYTES => {
+                bytes.copy_from_slice(run);
+                self.protocol.offset = self.protocol.offset.wrapping_add(bytes.len() as u16);
+                self.output();
+            }
+            _ => bytes.fill_with(|| (self.clock_byte(0x1fe) >> 1) as u8),
+        }
+    }
+
     /// Returns whether the chip acknowledges the byte.
     fn end_byte(&mut self, byte: u8) -> bool {
         let at = self.position();
         let state = &mut self.protocol;
+        state.has_byte = true;
         match state.phase {
             Phase::Idle => {}
             Phase::Device => {
@@ -156,7 +214,7 @@ impl Chip {
 }
 
 /// Runs `experiment`, and then undoes its effects on the chip.
-pub(crate) fn fork(chip: &RefCell<Chip>, experiment: impl FnOnce()) {
+pub fn fork(chip: &RefCell<Chip>, experiment: impl FnOnce()) {
     let protocol: Protocol = chip.borrow().protocol;
     let changes = chip.borrow().changes.len();
     experiment();
@@ -168,36 +226,75 @@ pub(crate) fn fork(chip: &RefCell<Chip>, experiment: impl FnOnce()) {
 }
 
 /// The kit's bus clear on this chip's lines.
-pub(crate) fn bus_clear(chip: &RefCell<Chip>) -> impl FnMut() -> bool {
+pub fn bus_clear(chip: &RefCell<Chip>) -> impl FnMut() -> bool {
+    timed_bus_clear(chip, Delay::new(drop))
+}
+
+/// The same with a delay that lets time pass.
+pub fn timed_bus_clear(chip: &RefCell<Chip>, mut delay: impl DelayNs) -> impl FnMut() -> bool {
     let [mut scl, mut sda]: [Pin<'_>; 2] = [Line::Scl, Line::Sda].map(|line| {
         Pin::new(move |level| {
             level.inspect(|&level| chip.borrow_mut().drive(line, level));
             Some(chip.borrow().level(line))
         })
     });
-    let mut delay: Delay<'_> = Delay::new(drop);
     move || clear_i2c_bus(&mut scl, &mut sda, &mut delay)
 }
 
 /// The kit's driver on a controller that calls `on_edge` after each change of a line.
-pub(crate) fn driver<E: FnMut()>(
+pub fn driver<E: FnMut()>(
     chip: &RefCell<Chip>,
     on_edge: E,
 ) -> I2cFram<Controller<'_, E>, impl FnMut() -> bool> {
-    I2cFram::new(Controller { chip, on_edge }, ADDRESS, bus_clear(chip))
+    I2cFram::new(Controller { chip, wire: on_edge }, ADDRESS, bus_clear(chip))
+}
+
+/// Observes and disturbs a controller's traffic. A closure is called after each edge.
+pub trait Wire {
+    /// Called after each change of a line.
+    fn on_edge(&mut self) {}
+
+    /// Whether the controller still drives the lines. It does not after a reset.
+    fn is_connected(&self) -> bool {
+        true
+    }
+
+    /// Whether the next byte may pass without calls of `on_edge`, which is much faster.
+    fn skips_edges(&mut self) -> bool {
+        false
+    }
+
+    /// Lets up to `count` bytes pass at once, without edges or flips. Returns how many.
+    fn skip_bytes(&mut self, _count: usize) -> usize {
+        0
+    }
+
+    /// The bits of the next byte that its receiver misreads. Bit 0 is the acknowledgement, and the controller
+    /// sends those in `own`.
+    fn flips(&mut self, _own: u16) -> u16 {
+        0
+    }
+}
+
+impl<F: FnMut()> Wire for F {
+    fn on_edge(&mut self) {
+        self();
+    }
 }
 
 /// Like some HALs, it sends a START before each operation, and fails on a busy bus.
-pub(crate) struct Controller<'a, E> {
-    pub(crate) chip: &'a RefCell<Chip>,
-    pub(crate) on_edge: E,
+pub struct Controller<'a, W> {
+    /// The chip on its bus.
+    pub chip: &'a RefCell<Chip>,
+    /// What lies between them.
+    pub wire: W,
 }
 
-impl<E: FnMut()> Controller<'_, E> {
+impl<W: Wire> Controller<'_, W> {
     fn drive(&mut self, line: Line, level: bool) {
-        if self.chip.borrow().protocol.board_pulls[line as usize] == level {
+        if self.wire.is_connected() && self.chip.borrow().protocol.board_pulls[line as usize] == level {
             self.chip.borrow_mut().drive(line, level);
-            (self.on_edge)();
+            self.wire.on_edge();
         }
     }
 
@@ -209,15 +306,23 @@ impl<E: FnMut()> Controller<'_, E> {
         seen
     }
 
-    fn byte(&mut self, byte: u8) -> u8 {
-        (0..8).fold(0, |seen, bit| {
-            seen << 1 | u8::from(self.bit(byte & 0x80 >> bit != 0))
-        })
+    /// Clocks a byte and its acknowledgement, of which the controller sends the bits in `own`.
+    fn exchange(&mut self, bits: u16, own: u16) -> u16 {
+        let flips = self.wire.flips(own);
+        let bits = bits ^ flips & own;
+        let is_aligned = self.chip.borrow().protocol.clocks == 0;
+        let seen = if is_aligned && self.wire.skips_edges() {
+            self.chip.borrow_mut().clock_byte(bits)
+        } else {
+            (0..9).fold(0, |seen, bit| {
+                seen << 1 | u16::from(self.bit(bits & 0x100 >> bit != 0))
+            })
+        };
+        seen ^ flips
     }
 
     fn send(&mut self, byte: u8) -> Result<(), ErrorKind> {
-        self.byte(byte);
-        (!self.bit(true))
+        (self.exchange(u16::from(byte) << 1 | 1, 0x1fe) & 1 == 0)
             .then_some(())
             .ok_or_else(|| match self.chip.borrow().protection {
                 Some(Protection::NackAsOther) => ErrorKind::Other,
@@ -239,9 +344,15 @@ impl<E: FnMut()> Controller<'_, E> {
         match operation {
             Operation::Write(bytes) => bytes.iter().try_for_each(|&byte| self.send(byte))?,
             Operation::Read(bytes) => {
-                for (remaining, byte) in (0..bytes.len()).rev().zip(bytes.iter_mut()) {
-                    *byte = self.byte(0xff);
-                    self.bit(remaining == 0);
+                let mut at = 0;
+                while at < bytes.len() {
+                    if self.chip.borrow().is_sending() {
+                        let count = self.wire.skip_bytes(bytes.len() - 1 - at);
+                        self.chip.borrow_mut().send_all(&mut bytes[at..at + count]);
+                        at += count;
+                    }
+                    bytes[at] = (self.exchange(0x1fe | u16::from(at + 1 == bytes.len()), 1) >> 1) as u8;
+                    at += 1;
                 }
             }
         }
@@ -249,11 +360,11 @@ impl<E: FnMut()> Controller<'_, E> {
     }
 }
 
-impl<E> ErrorType for Controller<'_, E> {
+impl<W> ErrorType for Controller<'_, W> {
     type Error = ErrorKind;
 }
 
-impl<E: FnMut()> I2c for Controller<'_, E> {
+impl<W: Wire> I2c for Controller<'_, W> {
     fn transaction(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
         if self.chip.borrow().is_busy() {
             return Err(ErrorKind::Bus);
@@ -266,9 +377,9 @@ impl<E: FnMut()> I2c for Controller<'_, E> {
     }
 }
 
-impl<E: FnMut()> embedded_hal_async::i2c::I2c for Controller<'_, E> {
+impl<W: Wire> embedded_hal_async::i2c::I2c for Controller<'_, W> {
     async fn transaction(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
-        embassy_futures::yield_now().await;
+        crate::yield_now().await;
         I2c::transaction(self, address, operations)
     }
 }

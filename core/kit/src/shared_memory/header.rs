@@ -1,0 +1,106 @@
+//! The header that commits a copy of the settings.
+
+use ostrakon_core::DiskError;
+
+use super::Area;
+use super::bus::{Bus, Chip};
+use super::frame::{self, MARKER_AT, PAYLOAD_AT};
+use super::hash::{FNV_BASIS, hash};
+use super::layout::{HEADER_FRAME, HEADER_FRAME_BYTES, read_u32};
+use super::verify::Operation;
+use crate::Clock;
+
+const HEADER_BYTES: usize = 16;
+
+/// Describes one copy. Sequence number 0 means that nothing was ever saved.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Header {
+    pub(super) sequence: u64,
+    pub(super) length: u32,
+    pub(super) hash: u32,
+}
+
+/// The header of each copy, or `None` where it is torn or corrupt.
+pub(super) type Headers = [Option<Header>; 2];
+
+impl Header {
+    pub(super) const UNUSED: Self = Self {
+        sequence: 0,
+        length: 0,
+        hash: FNV_BASIS,
+    };
+
+    pub(super) fn new(sequence: u64, settings: &[u8]) -> Self {
+        Self {
+            sequence,
+            length: settings.len() as u32,
+            hash: hash(settings),
+        }
+    }
+
+    fn decode(area: &Area, copy: usize, tail: &[u8]) -> Option<Self> {
+        let payload = frame::payload(HEADER_FRAME + copy as u8, &tail[copy * HEADER_FRAME_BYTES..])?;
+        if payload.len() != HEADER_BYTES {
+            return payload.is_empty().then_some(Self::UNUSED);
+        }
+        let header = Self {
+            sequence: u64::from_le_bytes(*payload.first_chunk()?),
+            length: read_u32(payload, 8),
+            hash: read_u32(payload, 12),
+        };
+        (header.length <= area.settings_bytes() as u32 && header.sequence < u64::MAX).then_some(header)
+    }
+
+    pub(super) fn encode(&self, frame: u8) -> [u8; PAYLOAD_AT + HEADER_BYTES] {
+        let mut bytes = [0; PAYLOAD_AT + HEADER_BYTES];
+        bytes[MARKER_AT] = frame::marker(frame);
+        if self.sequence > 0 {
+            let payload = &mut bytes[PAYLOAD_AT..];
+            payload[..8].copy_from_slice(&self.sequence.to_le_bytes());
+            payload[8..12].copy_from_slice(&self.length.to_le_bytes());
+            payload[12..].copy_from_slice(&self.hash.to_le_bytes());
+            frame::finish(frame, &mut bytes);
+        }
+        bytes
+    }
+}
+
+/// The first copy whose header is valid and has the highest sequence number, if any header is valid.
+pub(super) fn newest_copy(headers: &Headers) -> usize {
+    match headers {
+        [Some(first), Some(second)] => (second.sequence > first.sequence).into(),
+        [first, _] => first.is_none().into(),
+    }
+}
+
+/// Whether both headers are valid or clearly unused. A misread one could hide the newest record.
+fn are_proven(headers: &[u8]) -> bool {
+    frame::is_proven(HEADER_FRAME, headers)
+        && frame::is_proven(
+            HEADER_FRAME + 1,
+            headers.get(HEADER_FRAME_BYTES..).unwrap_or_default(),
+        )
+}
+
+impl<M: Bus> Chip<'_, M> {
+    /// One transfer shows both headers at the same instant. Even valid ones need a second read: a misread bit
+    /// can complete a torn header, whose record the next load would not return.
+    pub(super) fn read_headers(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+        headers: &mut Headers,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            let place = (self.area.frame_offset(HEADER_FRAME), 2 * HEADER_FRAME_BYTES);
+            self.read(clock, operation, place, &|bytes: &[u8], reads: u8| {
+                reads > 1 && are_proven(bytes)
+            })
+            .await?;
+            for (copy, header) in headers.iter_mut().enumerate() {
+                *header = Header::decode(&self.area, copy, self.buffer);
+            }
+            Ok(())
+        }
+    }
+}

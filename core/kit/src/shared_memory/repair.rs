@@ -1,0 +1,237 @@
+//! Checks a label, a superblock frame or the settings, and prepares its repair. `scrub` runs these on the leader.
+//!
+//! A repair writes only to a structure that is damaged, so a crash during one loses nothing.
+
+use ostrakon_core::{DiskError, Elector};
+
+use super::MemoryDisk;
+use super::bus::Bus;
+use super::frame::{self, MARKER_AT, PAYLOAD_AT};
+use super::hash::{FNV_BASIS, extend_hash};
+use super::header::{Header, Headers, newest_copy};
+use super::layout::{CHUNK_BYTES, HEADER_FRAME, LABEL_BYTES, Label, SMALL_FRAME_BYTES, SUPER_FRAME};
+use super::packing::pack;
+use super::verify::Operation;
+use crate::Clock;
+
+/// A stray frame is searched this far on each side of a label. Only elections write longer ones.
+const MARGIN_BYTES: usize = SMALL_FRAME_BYTES;
+const WINDOW_BYTES: usize = MARGIN_BYTES + LABEL_BYTES + MARGIN_BYTES;
+
+/// The result of one step of a check.
+#[derive(Clone, Copy)]
+pub(super) struct Finding {
+    /// This many bytes from the start of the disk's block buffer must be written to `offset`.
+    pub(super) length: usize,
+    pub(super) offset: u32,
+    /// The structure needs no further step.
+    pub(super) is_last: bool,
+    /// The structure was damaged, and is intact after this step.
+    pub(super) is_repaired: bool,
+}
+
+impl Finding {
+    /// Nothing is wrong, and the check is complete.
+    pub(super) const fn new() -> Self {
+        Self {
+            length: 0,
+            offset: 0,
+            is_last: true,
+            is_repaired: false,
+        }
+    }
+
+    const fn repair(&mut self, offset: u32, length: usize) {
+        (self.offset, self.length) = (offset, length);
+        self.is_repaired = true;
+    }
+}
+
+/// Whether the label in the middle of `window` has wrong bytes, and one valid frame covers them all.
+fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
+    let mut first_wrong = 0;
+    let mut last_wrong = 0;
+    for (at, &byte) in (MARGIN_BYTES..).zip(label) {
+        if window[at] != byte {
+            last_wrong = at;
+            if first_wrong == 0 {
+                first_wrong = at;
+            }
+        }
+    }
+    first_wrong > 0
+        && (0..first_wrong + 1).any(|start| {
+            let number = window[start + MARKER_AT] & !frame::marker(0);
+            frame::payload(number, &window[start..])
+                .is_some_and(|payload| !payload.is_empty() && last_wrong < start + PAYLOAD_AT + payload.len())
+        })
+}
+
+/// The progress of a comparison of both copies of the settings.
+pub(super) struct SettingsCheck {
+    /// The newest header, once it is read.
+    header: Option<Header>,
+    /// Whether each copy has that header.
+    has_header: [bool; 2],
+    /// The copy that is read first.
+    source: u8,
+    /// Only that copy is intact, and the other one is being rewritten from it.
+    is_copying: bool,
+    has_written: bool,
+    /// The bytes compared so far, and their hash in each copy.
+    at: u32,
+    hashes: [u32; 2],
+}
+
+impl SettingsCheck {
+    pub(super) const NEW: Self = Self {
+        header: None,
+        has_header: [false; _],
+        source: 0,
+        is_copying: false,
+        has_written: false,
+        at: 0,
+        hashes: [0; _],
+    };
+
+    pub(super) const fn restart(&mut self) {
+        self.header = None;
+    }
+}
+
+impl<M: Bus> MemoryDisk<'_, M> {
+    /// A label is repaired only if a stray frame has replaced it. Anything else may be someone's data.
+    pub(super) fn check_label(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+        found: &mut Finding,
+        index: usize,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            let chip = &mut self.chip;
+            let offset = chip.area.label_offsets()[index % 2];
+            let window = self
+                .block
+                .first_chunk_mut::<WINDOW_BYTES>()
+                .ok_or(DiskError::Failed)?;
+            let mut at = 0;
+            while at < WINDOW_BYTES {
+                // A stray write wraps at the end of the chip, so the window does too.
+                let chip_bytes = chip.area.chip_bytes;
+                let from = (offset + at as u32).wrapping_add(chip_bytes - MARGIN_BYTES as u32) % chip_bytes;
+                let length = (chip_bytes - from).min((WINDOW_BYTES - at) as u32) as usize;
+                // One read is enough, because a misread bit spoils the frame's checksum.
+                chip.read(clock, operation, (from, length), &|_: &[u8], _| true)
+                    .await?;
+                window[at..][..length].copy_from_slice(&chip.buffer[..length]);
+                at += length;
+            }
+            let label = chip.area.label();
+            if !holds_stray_frame(window, &label) {
+                return Ok(());
+            }
+            window[..LABEL_BYTES].copy_from_slice(&label);
+            found.repair(offset, LABEL_BYTES);
+            Ok(())
+        }
+    }
+
+    /// A corrupt frame gets the claim that core encodes. A valid frame with other content means a swapped
+    /// chip, and stays for `swap` to find.
+    pub(super) fn check_superblock(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+        found: &mut Finding,
+        elector: &Elector,
+        frame: u8,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            let chip = &mut self.chip;
+            let offset = chip.area.frame_offset(frame);
+            let proof = &move |bytes: &[u8], _| frame::is_proven(frame, bytes);
+            chip.read(clock, operation, (offset, SMALL_FRAME_BYTES), proof)
+                .await?;
+            let bytes = &mut chip.buffer[..SMALL_FRAME_BYTES];
+            let copy = usize::from(frame >= SUPER_FRAME + 2);
+            if frame::payload(frame, bytes).is_some() || !elector.encode_claim(copy, self.block) {
+                return Ok(());
+            }
+            let length = PAYLOAD_AT + pack(self.block, &mut bytes[PAYLOAD_AT..]).ok_or(DiskError::Failed)?;
+            frame::finish(frame, &mut bytes[..length]);
+            self.block[..SMALL_FRAME_BYTES].copy_from_slice(bytes);
+            found.repair(offset, length);
+            Ok(())
+        }
+    }
+
+    /// Reads the headers, or compares one chunk, or acts on the result.
+    ///
+    /// If only one copy has the newest record, a second comparison rewrites the chunks that differ. A header
+    /// is written only over data that matches it.
+    pub(super) fn check_settings(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+        found: &mut Finding,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            let chip = &mut self.chip;
+            let check = &mut self.scrub.settings;
+            if let Some(header) = &check.header {
+                let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
+                // At most one copy lacks the header.
+                let copy = usize::from(check.has_header[0]);
+                if check.at < header.length {
+                    let source = usize::from(check.source % 2);
+                    let length = CHUNK_BYTES.min((header.length - check.at) as usize);
+                    let chunk = &mut self.block[..length];
+                    let place = (chip.area.settings_offset(source) + check.at, length);
+                    chip.read(clock, operation, place, &|_: &[u8], reads: u8| reads > 1)
+                        .await?;
+                    chunk.copy_from_slice(&chip.buffer[..length]);
+                    found.offset = chip.area.settings_offset(1 - source) + check.at;
+                    let mut other = &*chunk;
+                    if chip.differs(clock, operation, (found.offset, chunk)).await? {
+                        if check.is_copying {
+                            found.length = length;
+                        } else {
+                            other = &chip.buffer[..length];
+                        }
+                    }
+                    check.hashes[source] = extend_hash(check.hashes[source], chunk);
+                    check.hashes[1 - source] = extend_hash(check.hashes[1 - source], other);
+                    check.at += CHUNK_BYTES as u32;
+                } else if is_intact[copy] && !check.has_header[copy] {
+                    let frame = HEADER_FRAME + copy as u8;
+                    let bytes = header.encode(frame);
+                    self.block[..bytes.len()].copy_from_slice(&bytes);
+                    (found.offset, found.length) = (chip.area.frame_offset(frame), bytes.len());
+                    check.has_header[copy] = true;
+                } else if is_intact[0] != is_intact[1] && !check.is_copying {
+                    check.is_copying = true;
+                    check.source = is_intact[1].into();
+                    (check.at, check.hashes) = (0, [FNV_BASIS; _]);
+                } else {
+                    found.is_repaired = check.has_written && is_intact[0] && is_intact[1];
+                    return Ok(());
+                }
+            } else {
+                let mut headers: Headers = [None; _];
+                chip.read_headers(clock, operation, &mut headers).await?;
+                let newest = newest_copy(&headers);
+                *check = SettingsCheck {
+                    header: headers[newest],
+                    has_header: [headers[0] == headers[1]; 2],
+                    hashes: [FNV_BASIS; _],
+                    ..SettingsCheck::NEW
+                };
+                check.has_header[newest] = true;
+            }
+            check.has_written |= found.length > 0;
+            found.is_last = check.header.is_none();
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Decides when the leader checks which redundant structure. `repair` has the checks.
+//!
+//! A flipped address bit sends a write to the wrong place, and its retry hides that. So the leader keeps making
+//! *passes* over the area, in short steps between the elector's requests.
+
+use ostrakon_core::platform::event::{ChipPart, Fault};
+use ostrakon_core::{DiskError, Duration, Elector, Instant, Leadership};
+
+use super::MemoryDisk;
+use super::blocks::BlockKind;
+use super::bus::Bus;
+use super::layout::{DOORBELL_FRAME, SUPER_FRAME};
+use super::repair::{Finding, SettingsCheck};
+use super::verify::Operation;
+use crate::Clock;
+use crate::retry::Effect;
+
+/// Steps take at most one part in this many of the time, which is 3.6 %.
+const PACE: u64 = 28;
+/// Added to each step's pause, so that a fast bus is not kept busy for nothing.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// Pays for core's read of the whole region, which precedes its repair.
+const REGION_REPAIR_PAUSE: Duration = Duration::from_secs(10);
+/// Steps run only when the elector is polled, so they may make up for this much idle time.
+const CATCH_UP_MAX: Duration = Duration::from_millis(150);
+/// A step begins only this long before the elector's next deadline. One chunk takes that long at 400 kHz.
+const IDLE_TIME_MIN: Duration = Duration::from_millis(3);
+
+// The steps of a pass count down. Those from 0 to 67 check the frame with that number.
+const FIRST_LABEL: u8 = DOORBELL_FRAME + 1;
+const LAST_LABEL: u8 = DOORBELL_FRAME;
+const SETTINGS: u8 = u8::MAX;
+
+pub(super) struct Scrub {
+    /// A load or a save is running.
+    pub(super) is_paused: bool,
+    /// As of the last turn.
+    leads: bool,
+    step: u8,
+    /// The last attempt at this step did not fit before the elector's deadline.
+    needs_more_time: bool,
+    next_step_at: Instant,
+    /// A vote block was damaged in this pass.
+    has_damage: bool,
+    /// One bit for each vote block that was damaged when it was last read.
+    damaged: [u8; SUPER_FRAME as usize / 8],
+    pub(super) settings: SettingsCheck,
+}
+
+impl Scrub {
+    pub(super) const NEW: Self = Self {
+        is_paused: false,
+        leads: false,
+        step: FIRST_LABEL,
+        needs_more_time: false,
+        next_step_at: Instant(0),
+        has_damage: false,
+        damaged: [0; _],
+        settings: SettingsCheck::NEW,
+    };
+
+    /// Called after every turn, so that no check of the settings outlives the ballot under which it began.
+    pub(super) fn follow(&mut self, now: Instant, elector: &Elector) {
+        self.leads = matches!(elector.leadership(now), Leadership::Lead { .. });
+        if !self.leads {
+            self.skip_settings();
+        }
+    }
+
+    /// Drops the check of the settings, because they may change.
+    pub(super) const fn skip_settings(&mut self) {
+        if self.step == SETTINGS {
+            self.step = FIRST_LABEL;
+        }
+    }
+
+    /// Records the state of a vote block. Returns whether it was repaired since the last pass.
+    fn note_vote_block(&mut self, frame: u8, is_damaged: bool) -> bool {
+        let bits = &mut self.damaged[usize::from(frame % SUPER_FRAME / 8)];
+        let was_damaged = *bits >> (frame % 8) & 1 == 1;
+        *bits ^= u8::from(was_damaged != is_damaged) << (frame % 8);
+        self.has_damage |= is_damaged;
+        was_damaged && !is_damaged
+    }
+}
+
+impl<M: Bus> MemoryDisk<'_, M> {
+    /// Runs the steps that are due, while the elector has nothing to do. A turn must just have confirmed the
+    /// ballot, and none runs until this returns.
+    pub(super) fn scrub(&mut self, clock: &impl Clock, elector: &mut Elector) -> impl Future<Output = ()> {
+        async move {
+            while self.scrub.leads && !self.scrub.is_paused && !self.swap.is_swapped && holds!(RepairChip) {
+                let now = clock.now();
+                let idle_until = elector.next_deadline().unwrap_or(now);
+                if self.pending.is_some() || idle_until < now + IDLE_TIME_MIN || now < self.scrub.next_step_at
+                {
+                    return;
+                }
+                // On a slow bus, a step may never fit. It then delays the elector as a chunk of a save does.
+                let is_retry = core::mem::take(&mut self.scrub.needs_more_time);
+                let deadline = if is_retry {
+                    now + self.write_time_max
+                } else {
+                    idle_until
+                };
+                let operation = &mut Operation::until(deadline);
+                let found = &mut Finding::new();
+                let (part, result) = match self.scrub.step {
+                    SETTINGS => (
+                        ChipPart::Settings,
+                        self.check_settings(clock, operation, found).await,
+                    ),
+                    step @ LAST_LABEL.. => (
+                        ChipPart::Label,
+                        self.check_label(clock, operation, found, step.into()).await,
+                    ),
+                    frame @ SUPER_FRAME.. => (
+                        ChipPart::Superblock,
+                        self.check_superblock(clock, operation, found, elector, frame)
+                            .await,
+                    ),
+                    frame => (
+                        ChipPart::VoteBlock,
+                        self.check_vote_block(clock, operation, found, elector, frame)
+                            .await,
+                    ),
+                };
+                // After any other error, the next pass tries again.
+                self.scrub.needs_more_time = result == Err(DiskError::TimedOut) && !is_retry;
+                found.is_last &= !self.scrub.needs_more_time;
+                if found.length > 0 {
+                    let operation = &mut Operation::until(clock.now() + self.write_time_max);
+                    let place = (found.offset, &self.block[..found.length]);
+                    if let Err(error) = self.chip.write(clock, operation, place, Effect::Harmless).await {
+                        self.has_refused |= error == DiskError::Medium;
+                        *found = Finding::new();
+                    }
+                }
+                if found.is_repaired {
+                    elector.report_fault(Fault::Repaired(part));
+                }
+                let scrub = &mut self.scrub;
+                if found.is_last {
+                    scrub.settings.restart();
+                    scrub.step = scrub.step.wrapping_sub(1);
+                    if scrub.step == SETTINGS - 1 {
+                        scrub.step = FIRST_LABEL;
+                    }
+                }
+                // No clock reaches times at which these overflow.
+                let pause_us = clock
+                    .now()
+                    .0
+                    .wrapping_sub(now.0)
+                    .wrapping_mul(PACE)
+                    .wrapping_add(PAUSE_MIN.0);
+                let earliest_us = scrub.next_step_at.0.max(now.0.saturating_sub(CATCH_UP_MAX.0));
+                scrub.next_step_at = Instant(earliest_us.wrapping_add(pause_us));
+            }
+        }
+    }
+
+    /// Only core may write a vote block (R2), so this asks it to, once per pass.
+    fn check_vote_block(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+        found: &mut Finding,
+        elector: &mut Elector,
+        frame: u8,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            let payload = self
+                .chip
+                .read_frames(clock, operation, (BlockKind::Region, frame))
+                .await?;
+            found.is_repaired = self.scrub.note_vote_block(frame, payload.is_none());
+            let now = clock.now();
+            // A leader stops if the chip refuses two of its writes to the region.
+            if frame == 0 && core::mem::take(&mut self.scrub.has_damage) && now >= self.reports_refusal_from {
+                self.scrub.next_step_at = now + REGION_REPAIR_PAUSE;
+                elector.repair_region(now);
+            }
+            Ok(())
+        }
+    }
+}

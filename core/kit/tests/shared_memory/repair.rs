@@ -1,0 +1,280 @@
+//! The leader's checks and repairs, and erasing an area.
+
+use std::ops::ControlFlow;
+
+use embassy_futures::block_on;
+use ostrakon_core::platform::event::{ChipPart, Event, Fault};
+use ostrakon_core::{DiskError, Duration};
+use ostrakon_kit::shared_memory::{
+    Area, AsyncSharedMemory, Borrowed, Error, SharedMemory, erase_area, erase_area_async,
+};
+use ostrakon_kit::{Clock, Order};
+
+use crate::chip::{CHIP_BYTES, Chip, Node, RANGE};
+use crate::format::LABELS;
+use crate::settings::{COPIES, HEADERS};
+
+const REGION: usize = 280;
+const SUPERBLOCKS: usize = 23_832;
+const DOORBELLS: std::ops::Range<usize> = 24_344..24_600;
+
+fn record() -> Vec<u8> {
+    (0..4_048).map(|at| (at % 251) as u8).collect()
+}
+
+fn leader_with_record() -> (Chip, Node) {
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
+    leader.save(&record()).unwrap();
+    run(&mut leader, 1);
+    (chip, leader)
+}
+
+fn run(node: &mut Node, seconds: u64) {
+    let end = node.time.now() + Duration::from_secs(seconds);
+    while node.time.now() < end {
+        let ControlFlow::Continue(time) = node.kit.poll_elector(node.elector) else {
+            panic!("the run has ended");
+        };
+        node.time.advance(time.max(Duration(200)));
+    }
+}
+
+/// Takes the repairs that were reported.
+fn repairs(node: &mut Node) -> Vec<ChipPart> {
+    let events = node.kit.board().events.drain(..);
+    events
+        .filter_map(|event| match event {
+            Event::Fault(Fault::Repaired(part)) => Some(part),
+            _ => None,
+        })
+        .collect()
+}
+
+/// The chip without the heartbeats.
+fn content(chip: &Chip) -> Vec<u8> {
+    let mut bytes = chip.bytes();
+    bytes[DOORBELLS].fill(0);
+    bytes
+}
+
+fn damage(chip: &Chip, offsets: &[usize]) {
+    for &at in offsets {
+        chip.0.borrow_mut().bytes[at] ^= 0x40;
+    }
+}
+
+/// Writes the last heartbeat to `offset`, as a flipped address bit does.
+fn stray_heartbeat(chip: &Chip, offset: usize) {
+    let bytes = chip.bytes();
+    let length = 7 + usize::from(bytes[DOORBELLS.start + 4]);
+    chip.clone()
+        .write(offset as u32, &bytes[DOORBELLS][..length], Duration(1))
+        .unwrap();
+}
+
+#[test]
+fn leader_restores_each_redundant_part_exactly() {
+    let (chip, mut leader) = leader_with_record();
+    let intact = content(&chip);
+    for (offsets, part) in [
+        (&[COPIES[0]][..], ChipPart::Settings),
+        (&[COPIES[1] + 130, COPIES[1] + 4_047], ChipPart::Settings),
+        (&[HEADERS[0]], ChipPart::Settings),
+        (&[HEADERS[1] + 6, COPIES[1]], ChipPart::Settings),
+        (&[HEADERS[0], COPIES[1]], ChipPart::Settings),
+        (&[SUPERBLOCKS], ChipPart::Superblock),
+        (&[SUPERBLOCKS + 3 * 128 + 6], ChipPart::Superblock),
+    ] {
+        damage(&chip, offsets);
+        run(&mut leader, 11);
+        assert_eq!(repairs(&mut leader), [part], "{offsets:?}");
+        assert!(content(&chip) == intact, "{offsets:?}");
+    }
+    damage(&chip, &[0, 128, 256, 384].map(|at| SUPERBLOCKS + at));
+    run(&mut leader, 25);
+    assert_eq!(repairs(&mut leader), [ChipPart::Superblock; 4]);
+    assert!(content(&chip) == intact && leader.kit.board().leads);
+}
+
+#[test]
+fn core_rewrites_damaged_vote_blocks() {
+    let (chip, mut leader) = leader_with_record();
+    let markers = [3, 63].map(|frame| REGION + frame * 368 + 6);
+    damage(&chip, &markers);
+    run(&mut leader, 50);
+    assert_eq!(repairs(&mut leader), [ChipPart::VoteBlock; 2]);
+    assert_eq!(markers.map(|at| chip.bytes()[at]), [0x83, 0xbf]);
+    assert_eq!(Node::leader(&chip, 2).kit.board().fenced.len(), 1);
+}
+
+#[test]
+fn load_repairs_only_on_the_leader_and_writes_only_the_damage() {
+    for (offsets, written, reports) in [
+        (&[COPIES[1] + 200][..], 128, 1),
+        (&[COPIES[0] + 200], 128, 1),
+        (&[HEADERS[1]], 23, 1),
+        (&[HEADERS[0], COPIES[1]], 23 + 128, 2),
+    ] {
+        let (chip, mut leader) = leader_with_record();
+        let intact = content(&chip);
+        let mut standby = Node::new(&chip, 2);
+        damage(&chip, offsets);
+        let damaged = content(&chip);
+        assert_eq!(standby.load(), Ok(Some(record())));
+        assert!(content(&chip) == damaged);
+        // The heartbeat that is due must not count below.
+        leader.kit.poll_elector(leader.elector).continue_value().unwrap();
+        leader.time.advance(Duration(1));
+        assert_eq!(chip.cut_after(0, || leader.load()), Ok(Some(record())));
+        assert_eq!(chip.cut_after(written, || leader.load()), Ok(Some(record())));
+        assert!(content(&chip) == intact, "{offsets:?}");
+        run(&mut leader, 1);
+        assert_eq!(repairs(&mut leader), vec![ChipPart::Settings; reports]);
+    }
+}
+
+#[test]
+fn standby_and_deposed_leader_repair_nothing() {
+    let (chip, mut leader) = leader_with_record();
+    let mut standby = Node::new(&chip, 2);
+    damage(&chip, &[COPIES[1], SUPERBLOCKS + 128]);
+    let damaged = content(&chip);
+    for _ in 0..3_000 {
+        for node in [&mut leader, &mut standby] {
+            node.time.advance(Duration(10_000));
+        }
+        // Undoes the leader's repairs.
+        chip.0.borrow_mut().bytes[COPIES[1]] = damaged[COPIES[1]];
+        chip.0.borrow_mut().bytes[SUPERBLOCKS + 128] = damaged[SUPERBLOCKS + 128];
+        assert!(standby.kit.poll_elector(standby.elector).is_continue());
+        assert!(content(&chip)[SUPERBLOCKS..] == damaged[SUPERBLOCKS..]);
+        assert!(leader.kit.poll_elector(leader.elector).is_continue());
+    }
+    assert!(leader.kit.board().leads);
+    chip.0.borrow_mut().bytes[COPIES[1]] = damaged[COPIES[1]];
+    leader.kit.board().orders.push(Order::Unmount);
+    assert_eq!(leader.load(), Ok(Some(record())));
+    assert_eq!(chip.bytes()[COPIES[1]], damaged[COPIES[1]]);
+}
+
+#[test]
+fn repair_or_save_that_is_cut_at_any_byte_keeps_a_split_record() {
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
+    let mut standby = Node::new(&chip, 2);
+    for cut in 0..80 {
+        leader.load().unwrap();
+        leader.save(b"old").unwrap();
+        damage(&chip, &[HEADERS[cut % 2], COPIES[1 - cut % 2]]);
+        _ = chip.cut_after(cut, || leader.save(b"new"));
+        let found = standby.load().unwrap().unwrap();
+        assert!(found == b"old" || found == b"new", "{cut}");
+    }
+}
+
+#[test]
+fn save_notices_a_chunk_that_a_stray_write_has_replaced() {
+    let (chip, mut leader) = leader_with_record();
+    let shared = chip.clone();
+    // By then the save has read the old record, and written the first chunks of the new one.
+    chip.interrupt_after(60, move || damage(&shared, &[COPIES[1]]));
+    leader.save(&[5; 4_048]).unwrap();
+    assert!(chip.bytes()[COPIES[0]..HEADERS[0]] == [5; 8_096]);
+}
+
+#[test]
+fn damaged_header_of_an_unused_record_is_repaired() {
+    let chip = Chip::blank(0xff);
+    let mut leader = Node::leader(&chip, 1);
+    for at in HEADERS {
+        damage(&chip, &[at]);
+        run(&mut leader, 11);
+        assert_eq!(repairs(&mut leader), [ChipPart::Settings]);
+    }
+    assert_eq!(leader.load(), Ok(None));
+}
+
+#[test]
+fn label_is_repaired_only_under_a_stray_frame() {
+    let (chip, mut leader) = leader_with_record();
+    let label = chip.bytes()[LABELS[0]..][..24].to_vec();
+    for (at, offset) in [
+        (LABELS[0], LABELS[0] - 20),
+        (LABELS[1], LABELS[1] - 8),
+        (LABELS[1], LABELS[1] + 16),
+    ] {
+        stray_heartbeat(&chip, offset);
+        run(&mut leader, 11);
+        assert!(repairs(&mut leader).contains(&ChipPart::Label));
+        assert_eq!(chip.bytes()[at..][..24], label);
+    }
+    // The frame does not explain the first byte.
+    stray_heartbeat(&chip, LABELS[1] + 16);
+    damage(&chip, &[LABELS[1]]);
+    let damaged = content(&chip);
+    run(&mut leader, 25);
+    assert!(repairs(&mut leader).is_empty() && content(&chip) == damaged);
+}
+
+#[test]
+fn damage_on_a_protected_chip_does_not_end_the_leadership() {
+    let (chip, mut leader) = leader_with_record();
+    damage(&chip, &[COPIES[0], SUPERBLOCKS, REGION + 6]);
+    chip.0.borrow_mut().is_write_protected = true;
+    run(&mut leader, 200);
+    assert_eq!(leader.load(), Ok(Some(record())));
+    assert!(leader.kit.board().leads && repairs(&mut leader).is_empty());
+}
+
+struct AsyncChip(Chip);
+
+impl AsyncSharedMemory for AsyncChip {
+    async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        self.0.read(offset, bytes, limit)
+    }
+
+    async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
+        self.0.write(offset, bytes, limit)
+    }
+}
+
+#[test]
+fn erase_clears_only_the_area_of_a_used_chip() {
+    let range = 256..CHIP_BYTES - 3;
+    let area = Area::new(CHIP_BYTES, range.clone()).unwrap();
+    for is_async in [false, true] {
+        let mut chip = Chip::blank(0x33);
+        assert_eq!(chip.open(range.clone()), Err(Error::Foreign { offset: 256 }));
+        let erased = if is_async {
+            block_on(erase_area_async(
+                Borrowed::new(&mut AsyncChip(chip.clone())),
+                area,
+                &mut [0; 368],
+            ))
+        } else {
+            erase_area(Borrowed::new(&mut chip), area, &mut [0; 368])
+        };
+        assert_eq!((erased, chip.open(range.clone())), (Ok(()), Ok(())));
+        assert!(chip.bytes().starts_with(&[0x33; 256]) && chip.bytes().ends_with(&[0x33; 3]));
+        assert_eq!(
+            erase_area(chip, area, &mut [0; 367]),
+            Err(Error::BufferTooSmall { needed: 368 })
+        );
+    }
+}
+
+#[test]
+fn interrupted_erase_leaves_the_area_intact_or_foreign() {
+    let area = Area::new(CHIP_BYTES, RANGE).unwrap();
+    let saved = leader_with_record().0.bytes();
+    for cut in [10, 24, 30, 48, 1_000, 30_000] {
+        let chip = Chip::with(saved.clone());
+        chip.cut_after(cut, || erase_area(chip.clone(), area, &mut [0; 368]))
+            .unwrap_err();
+        match chip.open(RANGE) {
+            Ok(()) => assert_eq!(Node::new(&chip, 2).load(), Ok(Some(record()))),
+            Err(error) => assert!(matches!(error, Error::Foreign { .. }), "{cut}: {error}"),
+        }
+    }
+}
