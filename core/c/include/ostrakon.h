@@ -211,6 +211,14 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // The `count` of OTHER_FAULT: another shared memory chip was swapped in. The run ends with DISK_LOST.
 #define OSTRAKON_FAULT_DISK_SWAPPED 9
 
+// The `count` of OTHER_FAULT: the leader has repaired a part of a shared memory chip, and nothing was lost.
+// `needed` is 1 for the settings, 2 for a label, 3 for the superblock, and 4 for a vote block.
+#define OSTRAKON_FAULT_REPAIRED 10
+
+// The `count` of OTHER_FAULT: an SPI chip's status register protects a part of the area. `needed` has its
+// bits WPEN (0x80), BP1 (0x08) and BP0 (0x04).
+#define OSTRAKON_FAULT_BLOCK_PROTECTION 11
+
 // The `count` of OTHER: the disk has recovered.
 #define OSTRAKON_NEWS_DISK_RETURNED 1
 
@@ -1119,6 +1127,8 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_FRAM = 172,
     // The configuration has a lease, which a pin board cannot enforce.
     OSTRAKON_KIT_ERROR_LEASE = 173,
+    // A warning, at most once a minute: the peer keeps hanging on the bus, and is held in reset.
+    OSTRAKON_KIT_ERROR_PEER_HANGS = 174,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -2063,7 +2073,7 @@ typedef struct ostrakon_pins {
 // One bus transaction: `command` is sent, then `data`, and then `reply` is received. Skip a part whose
 // length is 0.
 //
-// On SPI, keep chip select low throughout. On I2C there is no `data`: send a repeated START between the
+// On SPI, keep chip select low throughout, and send 0x00 while you receive. On I2C there is no `data`: send a repeated START between the
 // other two parts, and a STOP at the end.
 typedef struct ostrakon_transfer {
     // The first bytes to send.
@@ -3039,6 +3049,14 @@ int32_t ostrakon_spi_fram_init(struct ostrakon_pin_board *pin_board,
 #endif
 
 #if defined(OSTRAKON_KIT)
+// The bits WPEN (0x80), BP1 (0x08) and BP0 (0x04) of the SPI chip's status register, as the last transfer
+// found them, for example after UNWRITABLE. Returns 0 if the pin board has no such chip.
+//
+// `pin_board` is null or valid.
+uint32_t ostrakon_spi_fram_block_protection(struct ostrakon_pin_board *pin_board);
+#endif
+
+#if defined(OSTRAKON_KIT)
 // Initializes a kit for an elector on a shared memory chip. The memory needs
 // `OSTRAKON_KIT_SHARED_MEMORY_BYTES`. The board's disk fields are ignored. Call `ostrakon_kit_start` next.
 //
@@ -3055,9 +3073,23 @@ int32_t ostrakon_kit_init_shared_memory(void *memory,
 #endif
 
 #if defined(OSTRAKON_KIT)
+// Fills the chip's area with zeros, so that the next `ostrakon_kit_init_shared_memory` formats it. Whatever it
+// holds is lost, including the settings of a formatted area. Repeat an interrupted erase.
+//
+// Call this on an operator's command, before the kit is initialized and while the peer is off or in reset.
+// Never call it in response to an error. `buffer` is used for the transfers, and needs 368 bytes: with fewer,
+// the result is MEMORY_TOO_SMALL.
+//
+// `chip` is null or valid; `buffer` is null or has `bytes` bytes.
+int32_t ostrakon_shared_memory_erase(const struct ostrakon_shared_memory *chip,
+                                     void *buffer,
+                                     size_t bytes);
+#endif
+
+#if defined(OSTRAKON_KIT)
 // Reads the settings on either controller, and sets `*length`, also with SETTINGS_BUFFER. Returns NOTHING
 // if none were ever saved. The result is never older than an acknowledged save or an earlier load. After
-// an error, the content of `buffer` is unspecified.
+// an error, the content of `buffer` is unspecified. The leader also checks the second copy, and repairs it.
 //
 // Call it between turns or from `sleep`. It runs turns itself, and the next turn is due at once.
 //

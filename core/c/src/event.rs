@@ -197,6 +197,14 @@ pub const OSTRAKON_FAULT_WRITE_PROTECTED: u32 = 8;
 /// The `count` of OTHER_FAULT: another shared memory chip was swapped in. The run ends with DISK_LOST.
 pub const OSTRAKON_FAULT_DISK_SWAPPED: u32 = 9;
 
+/// The `count` of OTHER_FAULT: the leader has repaired a part of a shared memory chip, and nothing was lost.
+/// `needed` is 1 for the settings, 2 for a label, 3 for the superblock, and 4 for a vote block.
+pub const OSTRAKON_FAULT_REPAIRED: u32 = 10;
+
+/// The `count` of OTHER_FAULT: an SPI chip's status register protects a part of the area. `needed` has its
+/// bits WPEN (0x80), BP1 (0x08) and BP0 (0x04).
+pub const OSTRAKON_FAULT_BLOCK_PROTECTION: u32 = 11;
+
 /// The `count` of OTHER: the disk has recovered.
 pub const OSTRAKON_NEWS_DISK_RETURNED: u32 = 1;
 
@@ -490,6 +498,12 @@ impl From<&Fault> for ostrakon_event {
             }
             Fault::WriteProtected => with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_WRITE_PROTECTED, 0),
             Fault::DiskSwapped => with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_DISK_SWAPPED, 0),
+            &Fault::Repaired(part) => {
+                with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_REPAIRED, part as u32 + 1)
+            }
+            &Fault::BlockProtection { status } => {
+                with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_BLOCK_PROTECTION, status.into())
+            }
             _ => with(Detail::OtherFault),
         }
     }

@@ -103,6 +103,8 @@ pub enum ostrakon_kit_error {
     Fram = 172,
     /// The configuration has a lease, which a pin board cannot enforce.
     Lease = 173,
+    /// A warning, at most once a minute: the peer keeps hanging on the bus, and is held in reset.
+    PeerHangs = 174,
 }
 
 impl ostrakon_kit_error {
@@ -159,6 +161,7 @@ impl ostrakon_kit_error {
             171 => c"the board already has a fence, follow or fence_param: leave them 0, and call ostrakon_pin_board_init once",
             172 => c"the FRAM driver needs an initialized pin board without a chip, a transfer function, and on I2C a 7-bit address such as 0x50",
             173 => c"a pin board cannot enforce a lease: set lease_us to 0",
+            174 => c"the peer keeps hanging on the bus, and is held in reset: repair or replace that board",
             #[cfg(feature = "store")]
             200.. => return crate::ostrakon_kv_error::text(code),
             _ => return None,
@@ -211,6 +214,7 @@ impl From<Error> for ErrorCode {
             Error::FenceParamLength(_) => Kit::FenceParamLength,
             Error::SharedMemoryConfig => Kit::SharedMemoryConfig,
             Error::Lease => Kit::Lease,
+            Error::PeerHangs => Kit::PeerHangs,
             Error::Entropy => Kit::Entropy,
             Error::StillLeads => Kit::StillLeads,
             Error::ClockLost => Kit::ClockLost,

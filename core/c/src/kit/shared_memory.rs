@@ -2,6 +2,7 @@
 
 use core::ffi::c_void;
 use core::mem::{MaybeUninit, offset_of};
+use core::ptr::NonNull;
 
 use ::ostrakon_kit::shared_memory::{self, Area, BUFFER_BYTES, Error, MemoryDisk, SharedMemory};
 use ::ostrakon_kit::{Clock, Kit};
@@ -10,6 +11,7 @@ use ostrakon_core::{Ballot, DiskError, Duration, FenceOutcome, Instant};
 use super::board::{BoardCalls, disk_result};
 use super::elector::ElectorKit;
 use super::error::{ErrorCode, KitOutcome, code};
+use super::pins::{is_pin_board, ostrakon_pin_board, ostrakon_spi_fram_block_protection};
 use super::{Controller, KitBody, PollResult, RunState, enter, init};
 use crate::convert::{self, Outcome, check_pointer, read_callbacks, write_out};
 use crate::guard::enter_body;
@@ -66,8 +68,24 @@ pub struct ostrakon_shared_memory {
     pub area_end: u32,
 }
 
-/// Calling these callbacks is sound because the C caller guarantees their contract.
-struct MemoryCalls(ostrakon_shared_memory);
+/// Calling these callbacks is sound because the C caller guarantees their contract. The pin board, if there is
+/// one, knows the chip's protection.
+struct MemoryCalls(ostrakon_shared_memory, Option<NonNull<ostrakon_pin_board>>);
+
+impl MemoryCalls {
+    /// # Safety
+    /// `chip` is null or valid, except that its callbacks may be null.
+    unsafe fn from_c(chip: *const ostrakon_shared_memory) -> KitOutcome<(Self, Area)> {
+        const REQUIRED: [usize; 2] = [
+            offset_of!(ostrakon_shared_memory, read),
+            offset_of!(ostrakon_shared_memory, write),
+        ];
+        // SAFETY: the caller guarantees the pointer.
+        let chip = unsafe { read_callbacks(chip, &REQUIRED) }?;
+        let area = Area::new(chip.chip_bytes, chip.area_start..chip.area_end)?;
+        Ok((Self(chip, None), area))
+    }
+}
 
 impl SharedMemory for MemoryCalls {
     fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
@@ -80,6 +98,14 @@ impl SharedMemory for MemoryCalls {
     fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
         // SAFETY: see `MemoryCalls`.
         disk_result(unsafe { (self.0.write)(self.0.context, offset, bytes.as_ptr(), bytes.len(), limit.0) })
+    }
+
+    fn block_protection(&self) -> u8 {
+        // SAFETY: a pin board is valid forever.
+        self.1.map_or(
+            0,
+            |pin_board| unsafe { ostrakon_spi_fram_block_protection(pin_board.as_ptr()) } as u8,
+        )
     }
 }
 
@@ -223,15 +249,13 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
     chip: *const ostrakon_shared_memory,
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
-    const REQUIRED: [usize; 2] = [
-        offset_of!(ostrakon_shared_memory, read),
-        offset_of!(ostrakon_shared_memory, write),
-    ];
     // SAFETY: the caller guarantees the pointers. `init` checks that the memory includes the buffer.
     let make = || unsafe {
         let board = read_diskless_board(board)?;
-        let chip = read_callbacks(chip, &REQUIRED)?;
-        let area = Area::new(chip.chip_bytes, chip.area_start..chip.area_end)?;
+        let (mut chip, area) = MemoryCalls::from_c(chip)?;
+        if is_pin_board(board.follow) {
+            chip.1 = NonNull::new(board.context.cast());
+        }
         init::<ELECTOR_OFFSET, _>(
             (memory, bytes),
             OSTRAKON_KIT_SHARED_MEMORY_BYTES,
@@ -240,7 +264,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
             |rest| {
                 let buffer: *mut [u8; BUFFER_BYTES] = rest.byte_add(OSTRAKON_ELECTOR_BYTES).cast();
                 buffer.write_bytes(0, 1);
-                let disk = MemoryDisk::open_or_format(MemoryCalls(chip), area, &mut *buffer)?;
+                let disk = MemoryDisk::open_or_format(chip, area, &mut *buffer)?;
                 // The clock starts after the format, which may outlast a period of the counter.
                 Ok(MemoryKit(ElectorKit {
                     elector: rest.cast(),
@@ -252,9 +276,35 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
     code(make())
 }
 
+/// Fills the chip's area with zeros, so that the next `ostrakon_kit_init_shared_memory` formats it. Whatever it
+/// holds is lost, including the settings of a formatted area. Repeat an interrupted erase.
+///
+/// Call this on an operator's command, before the kit is initialized and while the peer is off or in reset.
+/// Never call it in response to an error. `buffer` is used for the transfers, and needs 368 bytes: with fewer,
+/// the result is MEMORY_TOO_SMALL.
+///
+/// # Safety
+/// `chip` is null or valid; `buffer` is null or has `bytes` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_shared_memory_erase(
+    chip: *const ostrakon_shared_memory,
+    buffer: *mut c_void,
+    bytes: usize,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let erase = || unsafe {
+        let (chip, area) = MemoryCalls::from_c(chip)?;
+        match shared_memory::erase_area(chip, area, convert::bytes_mut(buffer.cast(), bytes)?) {
+            Err(Error::BufferTooSmall { .. }) => Err(ostrakon_kit_error::MemoryTooSmall.into()),
+            erased => Ok(erased?),
+        }
+    };
+    code(erase())
+}
+
 /// Reads the settings on either controller, and sets `*length`, also with SETTINGS_BUFFER. Returns NOTHING
 /// if none were ever saved. The result is never older than an acknowledged save or an earlier load. After
-/// an error, the content of `buffer` is unspecified.
+/// an error, the content of `buffer` is unspecified. The leader also checks the second copy, and repairs it.
 ///
 /// Call it between turns or from `sleep`. It runs turns itself, and the next turn is due at once.
 ///

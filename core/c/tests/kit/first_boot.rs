@@ -44,16 +44,20 @@ extern "C" fn write(context: *mut c_void, offset: u32, bytes: *const u8, length:
     0
 }
 
-fn init_on_chip(controller: &mut Controller, area_start: u32) -> i32 {
-    const BYTES: usize = OSTRAKON_KIT_SHARED_MEMORY_BYTES;
-    let chip = ostrakon_shared_memory {
+fn chip(controller: &Controller, area_start: u32) -> ostrakon_shared_memory {
+    ostrakon_shared_memory {
         context: controller.board.context,
         read,
         write,
         chip_bytes: 32_768,
         area_start,
         area_end: 32_768,
-    };
+    }
+}
+
+fn init_on_chip(controller: &mut Controller, area_start: u32) -> i32 {
+    const BYTES: usize = OSTRAKON_KIT_SHARED_MEMORY_BYTES;
+    let chip = chip(controller, area_start);
     controller.memory = vec![u64::MAX; BYTES / 8];
     let memory: *mut c_void = controller.memory.as_mut_ptr().cast();
     // SAFETY: all pointers are valid, and the memory stays.
@@ -138,4 +142,35 @@ fn pair_shares_settings_on_a_chip() {
     assert_eq!(save(&pair.a, b"fan"), 0);
     assert_eq!(load(&pair.b, &mut buffer[..2]), (Kit::SettingsBuffer as i32, 3));
     assert_eq!((load(&pair.b, &mut buffer), &buffer), ((0, 3), b"fan"));
+}
+
+#[test]
+fn used_chip_is_erased_on_request_and_then_repairs_itself() {
+    const COPIES: [usize; 2] = [24_600, 28_648];
+    let mut pair = blank_pair();
+    pair.world.disk.borrow_mut()[..32_768].fill(0x55);
+    pair.a.board.fence_param[8..].fill(0);
+    assert_eq!(init_on_chip(&mut pair.a, 256), Kit::Foreign as i32);
+    let mut buffer = [0_u8; 368];
+    for (bytes, expected) in [(367, Kit::MemoryTooSmall as i32), (368, 0)] {
+        // SAFETY: all pointers are valid.
+        let error =
+            unsafe { ostrakon_shared_memory_erase(&chip(&pair.a, 256), buffer.as_mut_ptr().cast(), bytes) };
+        assert_eq!(error, expected);
+    }
+    assert_eq!((init_on_chip(&mut pair.a, 256), pair.a.start()), (0, 0));
+    pair.run_until(|pair| pair.a.leads());
+    assert_eq!((save(&pair.a, b"fan"), pair.world.disk.borrow()[255]), (0, 0x55));
+    // The first repair is a load's, and the second needs no call.
+    for (repairs, at) in (1..).zip(COPIES) {
+        pair.world.disk.borrow_mut()[at] = 0;
+        if repairs == 1 {
+            assert_eq!(load(&pair.a, &mut buffer), (0, 3));
+            assert_eq!(pair.world.disk.borrow()[at], b'f');
+        }
+        pair.run_until(|pair| {
+            *pair.a.hardware.other_faults.borrow() == vec![(OSTRAKON_FAULT_REPAIRED, 1); repairs]
+        });
+        assert_eq!(pair.world.disk.borrow()[at], b'f');
+    }
 }

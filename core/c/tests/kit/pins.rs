@@ -6,6 +6,7 @@ use std::ptr::null_mut;
 use std::slice;
 
 use ostrakon_c::*;
+use ostrakon_fakes::spi_chip::{self, FILLER};
 
 const LIMIT_US: u64 = 200_000;
 
@@ -20,6 +21,17 @@ struct Hardware {
     /// The address and the sent bytes of each transfer.
     sent: Vec<(u32, Vec<u8>)>,
     write_result: u32,
+    spi_chip: spi_chip::Chip,
+    /// The SPI chip sends its status only once per command.
+    has_single_status: bool,
+    /// The peer hangs on the bus as soon as it is out of reset.
+    has_hanging_peer: bool,
+    /// The next transfer gets no acknowledgement, and leaves SCL low until the one after it.
+    nacks_without_stop: bool,
+    holds_scl: bool,
+    warnings: Vec<i32>,
+    /// The `count` and `needed` of each event with the detail OTHER_FAULT.
+    other_faults: Vec<(u32, u32)>,
 }
 
 impl Hardware {
@@ -37,12 +49,15 @@ fn hardware<'a>(context: *mut c_void) -> &'a mut Hardware {
 extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
     let board = hardware(context);
     match (pin, level) {
+        (ostrakon_pin::BufferEnable, 1) if board.has_hanging_peer => {
+            board.levels[ostrakon_pin::PeerRequest as usize] = board.levels[ostrakon_pin::Reset as usize];
+        }
         (ostrakon_pin::Reset, 0) if board.is_reset_shorted => return,
         (ostrakon_pin::Reset, 0) => {
             board.resets += 1;
             board.levels[ostrakon_pin::PeerRequest as usize] = 0;
         }
-        (ostrakon_pin::Scl, 0) => board.stuck_clocks -= 1,
+        (ostrakon_pin::Scl, 0) => board.stuck_clocks = board.stuck_clocks.saturating_sub(1),
         _ => {}
     }
     board.levels[pin as usize] = level;
@@ -50,10 +65,14 @@ extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
 
 extern "C" fn get(context: *mut c_void, pin: ostrakon_pin) -> u32 {
     let board = hardware(context);
+    if pin == ostrakon_pin::Scl && board.holds_scl {
+        return 0;
+    }
     board.levels[pin as usize] * u32::from(pin != ostrakon_pin::Sda || board.stuck_clocks == 0)
 }
 
 extern "C" fn delay_us(context: *mut c_void, time_us: u32) {
+    assert!(time_us >= 5);
     hardware(context).now_us += u64::from(time_us);
 }
 
@@ -83,17 +102,53 @@ extern "C" fn sectors<P>(context: *mut c_void, _: u64, _: P, _: usize, limit_us:
     flush(context, limit_us)
 }
 
-/// Replies with the first byte of the previous transfer, which imitates an SPI chip's write latch.
+extern "C" fn warn(context: *mut c_void, error: i32) {
+    hardware(context).warnings.push(error);
+}
+
+unsafe extern "C" fn tell(context: *mut c_void, event: *const ostrakon_event) {
+    // SAFETY: the kit passes an event.
+    let event = unsafe { &*event };
+    if event.detail == ostrakon_detail::OtherFault {
+        hardware(context).other_faults.push((event.count, event.needed));
+    }
+}
+
+/// Sends 0xff while it receives.
+unsafe extern "C" fn spi_transfer(context: *mut c_void, transfer: *const ostrakon_transfer) -> u32 {
+    let board = hardware(context);
+    assert!(board.holds_bus());
+    // SAFETY: the driver passes a transfer with its buffers.
+    unsafe {
+        let transfer = &*transfer;
+        let command = slice::from_raw_parts(transfer.command, transfer.command_length);
+        for &byte in command
+            .iter()
+            .chain(slice::from_raw_parts(transfer.data, transfer.data_length))
+        {
+            board.spi_chip.exchange(byte);
+        }
+        let reply = slice::from_raw_parts_mut(transfer.reply, transfer.reply_length);
+        reply.fill_with(|| board.spi_chip.exchange(FILLER));
+        if board.has_single_status && matches!(command, [5, _]) {
+            reply.fill(0xff);
+        }
+    }
+    board.spi_chip.deselect();
+    0
+}
+
 unsafe extern "C" fn transfer(context: *mut c_void, transfer: *const ostrakon_transfer) -> u32 {
     let board = hardware(context);
     assert!(board.holds_bus() && board.stuck_clocks == 0);
     // SAFETY: the driver passes a transfer with its buffers.
     unsafe {
         let transfer = &*transfer;
-        let reply = board.sent.last().and_then(|(_, bytes)| bytes.first());
-        transfer
-            .reply
-            .write_bytes(*reply.unwrap_or(&0), transfer.reply_length);
+        board.holds_scl = std::mem::take(&mut board.nacks_without_stop);
+        if board.holds_scl {
+            return OSTRAKON_TRANSFER_NACK;
+        }
+        transfer.reply.write_bytes(0, transfer.reply_length);
         let command = slice::from_raw_parts(transfer.command, transfer.command_length);
         let data = slice::from_raw_parts(transfer.data, transfer.data_length);
         board.sent.push((transfer.address, [command, data].concat()));
@@ -129,6 +184,8 @@ impl Port {
             (*board).counter = counter;
             (*board).random = random;
             (*board).sleep = Some(sleep);
+            (*board).warn = Some(warn);
+            (*board).tell = Some(tell);
             (*board).disk_read = sectors;
             (*board).disk_write = sectors;
             (*board).disk_flush = flush;
@@ -160,6 +217,21 @@ impl Port {
     fn init_i2c(&self, address: u32) -> i32 {
         // SAFETY: all pointers are valid forever.
         unsafe { ostrakon_i2c_fram_init(self.pin_board, Some(transfer), address, self.chip) }
+    }
+
+    fn init_spi(&self) {
+        assert_eq!(self.init(), 0);
+        // SAFETY: all pointers are valid forever.
+        assert_eq!(
+            unsafe { ostrakon_spi_fram_init(self.pin_board, Some(spi_transfer), self.chip) },
+            0
+        );
+        hardware(self.pins.context).spi_chip = spi_chip::Chip::new(vec![0; 128 << 10]);
+    }
+
+    fn read(&self) -> u32 {
+        // SAFETY: the tests initialize the chip first.
+        unsafe { ((*self.chip).read)((*self.chip).context, 0x1_0203, &mut 0, 1, LIMIT_US) }
     }
 
     fn write(&self) -> u32 {
@@ -235,14 +307,74 @@ fn i2c_driver_clears_the_bus_and_reports_a_refused_write() {
 }
 
 #[test]
-fn spi_driver_sends_write_enable_before_each_write() {
+fn i2c_driver_ends_a_transfer_that_the_hal_left_open() {
     let port = Port::new();
-    assert_eq!(port.init(), 0);
+    assert_eq!((port.init(), port.init_i2c(0x50)), (0, 0));
+    hardware(port.pins.context).nacks_without_stop = true;
+    assert_eq!(
+        [port.read(), port.read()],
+        [ostrakon_disk_outcome::Failed as u32, 0]
+    );
+    // Someone else holds SCL now.
+    hardware(port.pins.context).holds_scl = true;
+    assert_eq!(port.read(), ostrakon_disk_outcome::Failed as u32);
+}
+
+#[test]
+fn spi_driver_writes_whether_or_not_the_chip_repeats_its_status() {
+    for has_single_status in [false, true] {
+        let port = Port::new();
+        port.init_spi();
+        hardware(port.pins.context).has_single_status = has_single_status;
+        assert_eq!(port.write(), 0);
+        let chip = &hardware(port.pins.context).spi_chip;
+        assert!(chip.changes == [(0x1_0203, 0)] && chip.memory[0x1_0203] == 9 && !chip.write_latch);
+    }
+}
+
+#[test]
+fn no_flipped_bit_changes_the_protection_of_an_spi_chip() {
+    let port = Port::new();
+    port.init_spi();
+    for (protection, bit) in (0..256).flat_map(|bit| [(0, bit), (0x84, bit)]) {
+        let chip = &mut hardware(port.pins.context).spi_chip;
+        chip.memory.fill(0);
+        (chip.protection, chip.flips_after) = (protection, Some(bit));
+        port.write();
+        let chip = &hardware(port.pins.context).spi_chip;
+        assert_eq!(chip.protection, protection, "bit {bit}");
+        assert!(bit < 255 || chip.flips_after.is_some(), "the call has more bits");
+    }
+}
+
+#[test]
+fn kit_reports_block_protection_and_a_hanging_peer() {
+    let port = Port::new();
+    let mut kit: *mut ostrakon_kit = null_mut();
+    let memory: *mut [u64; OSTRAKON_KIT_SHARED_MEMORY_BYTES / 8] = zeroed_static();
+    let config: *mut ostrakon_config = zeroed_static();
+    port.init_spi();
     // SAFETY: all pointers are valid forever.
-    let error = unsafe { ostrakon_spi_fram_init(port.pin_board, Some(transfer), port.chip) };
-    assert_eq!((error, port.write()), (0, 0));
-    let expected: [Vec<u8>; 5] = [vec![6], vec![5], vec![2, 1, 2, 3, 9], vec![4], vec![5]];
-    assert_eq!(hardware(port.pins.context).sent, expected.map(|bytes| (0, bytes)));
+    unsafe {
+        (*port.chip).area_end = 128 << 10;
+        let bytes = OSTRAKON_KIT_SHARED_MEMORY_BYTES;
+        assert_eq!(
+            ostrakon_kit_init_shared_memory(memory.cast(), bytes, port.board, port.chip, &mut kit),
+            0
+        );
+        assert_eq!(ostrakon_elector_config_default(config), ostrakon_error::None);
+        assert_eq!(ostrakon_kit_start(kit, config), 0);
+        hardware(port.pins.context).spi_chip.protection = 0x84;
+        hardware(port.pins.context).has_hanging_peer = true;
+        for _ in 0..20 {
+            assert_eq!(ostrakon_kit_turn(kit, &mut 0, null_mut()), 0);
+        }
+        assert_eq!(ostrakon_spi_fram_block_protection(port.pin_board), 0x84);
+    }
+    let board = hardware(port.pins.context);
+    assert_eq!(board.other_faults, [(OSTRAKON_FAULT_BLOCK_PROTECTION, 0x84)]);
+    assert_eq!(board.warnings, [ostrakon_kit_error::PeerHangs as i32]);
+    assert_eq!((board.resets, board.levels[ostrakon_pin::Reset as usize]), (3, 0));
 }
 
 #[test]

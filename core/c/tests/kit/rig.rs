@@ -53,6 +53,8 @@ pub(crate) struct Hardware {
     /// The result of the call that `follow` made to the kit.
     pub(crate) reentry: Cell<i32>,
     pub(crate) events: RefCell<Vec<ostrakon_event_kind>>,
+    /// The `count` and `needed` of each event with the detail OTHER_FAULT.
+    pub(crate) other_faults: RefCell<Vec<(u32, u32)>>,
     pub(crate) warnings: RefCell<Vec<i32>>,
     pub(crate) link: Cell<Option<ostrakon_link_state>>,
     /// The port sends only after a flush.
@@ -126,6 +128,14 @@ extern "C" fn guard(context: *mut c_void, now_us: u64, until_us: u64) {
 }
 
 extern "C" fn tell(context: *mut c_void, event: *const ostrakon_event) {
+    // SAFETY: the kit passes an event.
+    let told = unsafe { &*event };
+    if told.detail == ostrakon_detail::OtherFault {
+        hardware(context)
+            .other_faults
+            .borrow_mut()
+            .push((told.count, told.needed));
+    }
     // SAFETY: the kit passes an event.
     hardware(context)
         .events
@@ -205,6 +215,7 @@ impl Controller {
             watchdog_us: Cell::new(0),
             reentry: Cell::new(0),
             events: RefCell::default(),
+            other_faults: RefCell::default(),
             warnings: RefCell::default(),
             link: Cell::new(None),
             queued: RefCell::default(),

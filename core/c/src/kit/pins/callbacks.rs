@@ -7,8 +7,11 @@ use ::ostrakon_kit::pins::{ResetPeer, fence_param};
 use super::{Gpio, State};
 use crate::{
     ostrakon_ballot, ostrakon_board, ostrakon_event, ostrakon_fence_outcome, ostrakon_fence_request,
-    ostrakon_leadership, ostrakon_leadership_kind, ostrakon_remains,
+    ostrakon_kit_error, ostrakon_leadership, ostrakon_leadership_kind, ostrakon_remains,
 };
+
+/// A suspended peer is reported at most this often. A second has 2^20 µs here, which needs no division.
+const REPORT_INTERVAL_S: u32 = 60;
 
 /// Makes a callback that calls the wrapped board's, with that board's context.
 macro_rules! forward {
@@ -91,10 +94,23 @@ pub(in crate::kit) fn is_pin_board(callback: Follow) -> bool {
 }
 
 #[inline(never)]
-unsafe extern "C" fn follow(state: *mut c_void, _: u64, leadership: *const ostrakon_leadership) -> u32 {
+unsafe extern "C" fn follow(state: *mut c_void, now_us: u64, leadership: *const ostrakon_leadership) -> u32 {
     // SAFETY: the kit passes the state and a leadership, and the C caller guarantees its callback.
     unsafe {
         let state: &State = &*state.cast();
+        let body = &state.body;
+        let now_s = (now_us >> 20) as u32;
+        if body
+            .arbiter
+            .try_borrow()
+            .is_ok_and(|arbiter| arbiter.is_peer_suspended())
+            && now_s >= body.reports_peer_from_s.get()
+            && let Some(warn) = body.board.warn
+        {
+            body.reports_peer_from_s
+                .set(now_s.saturating_add(REPORT_INTERVAL_S));
+            warn(body.board.context, ostrakon_kit_error::PeerHangs as i32);
+        }
         let is_leader = (*leadership).kind == ostrakon_leadership_kind::Lead;
         if state.body.is_leader.replace(is_leader) != is_leader {
             (state.pins.on_leadership)(state.pins.context, is_leader.into());

@@ -9,32 +9,35 @@ use ::ostrakon_kit::shared_memory::SharedMemory;
 use ostrakon_core::{DiskError, Duration};
 
 use super::hal::{Bus, Gpio};
-use super::{State, failure, ostrakon_pin, ostrakon_pin_board, ostrakon_transfer_fn};
+use super::{State, failure, ostrakon_pin, ostrakon_pin_board, ostrakon_transfer, ostrakon_transfer_fn};
 use crate::convert::check_pointer;
 use crate::kit::error::{KitOutcome, code};
 use crate::{ostrakon_disk_outcome, ostrakon_kit_error, ostrakon_shared_memory};
 
 #[derive(Clone, Copy)]
 pub(super) struct Chip {
-    bus: Bus,
+    transfer: unsafe extern "C" fn(*mut c_void, *const ostrakon_transfer) -> u32,
     bytes: u32,
     address: u8,
 }
 
+/// A driver is built for each call, so what it must remember stays in the `State`.
 trait Protocol {
-    fn driver(chip: Chip, gpio: Gpio) -> impl SharedMemory;
+    fn driver(chip: Chip, bus: Bus, gpio: Gpio) -> impl SharedMemory;
 }
 
 struct I2c;
 
 impl Protocol for I2c {
-    fn driver(chip: Chip, mut gpio: Gpio) -> impl SharedMemory {
-        I2cFram::new(chip.bus, chip.address, move || {
+    fn driver(chip: Chip, bus: Bus, mut gpio: Gpio) -> impl SharedMemory {
+        // A failed transaction may have left SCL low, which only the next one can clear.
+        let has_failed = bus.has_failed;
+        I2cFram::new(bus, chip.address, move || {
             clear_i2c_bus(
                 &mut gpio.pin(ostrakon_pin::Scl),
                 &mut gpio.pin(ostrakon_pin::Sda),
                 &mut gpio,
-            )
+            ) || has_failed.get()
         })
     }
 }
@@ -42,21 +45,30 @@ impl Protocol for I2c {
 struct Spi;
 
 impl Protocol for Spi {
-    fn driver(chip: Chip, _: Gpio) -> impl SharedMemory {
-        SpiFram::new(chip.bus, chip.bytes)
+    fn driver(chip: Chip, bus: Bus, _: Gpio) -> impl SharedMemory {
+        SpiFram::new(bus, chip.bytes)
     }
 }
 
 impl State {
-    fn with_chip(
+    fn with_driver<P: Protocol>(
         &'static self,
         limit_us: u64,
-        transfer: impl FnOnce(Chip, Gpio, Duration) -> Result<(), DiskError>,
+        transfer: impl FnOnce(&mut dyn SharedMemory, Duration) -> Result<(), DiskError>,
     ) -> u32 {
         self.with_bus(limit_us, |limit| {
-            let chip = self.body.chip.get().ok_or(DiskError::Failed);
-            chip.and_then(|chip| transfer(chip, Gpio(&self.pins), limit))
-                .map_or_else(failure, |()| ostrakon_disk_outcome::Done as u32)
+            let Some(chip) = self.body.chip.get() else {
+                return failure(DiskError::Failed);
+            };
+            let bus = Bus {
+                has_failed: &self.body.has_transfer_failed,
+                context: self.pins.context,
+                transfer: chip.transfer,
+            };
+            let mut driver = P::driver(chip, bus, Gpio(&self.pins));
+            let result = transfer(&mut driver, limit);
+            self.body.block_protection.set(driver.block_protection());
+            result.map_or_else(failure, |()| ostrakon_disk_outcome::Done as u32)
         })
     }
 }
@@ -71,9 +83,7 @@ unsafe extern "C" fn read<P: Protocol>(
     // SAFETY: the kit passes the state and its buffer.
     let (state, bytes): (&State, &mut [u8]) =
         unsafe { (&*state.cast(), slice::from_raw_parts_mut(bytes, length)) };
-    state.with_chip(limit_us, |chip, gpio, limit| {
-        P::driver(chip, gpio).read(offset, bytes, limit)
-    })
+    state.with_driver::<P>(limit_us, |driver, limit| driver.read(offset, bytes, limit))
 }
 
 unsafe extern "C" fn write<P: Protocol>(
@@ -85,9 +95,7 @@ unsafe extern "C" fn write<P: Protocol>(
 ) -> u32 {
     // SAFETY: the kit passes the state and its buffer.
     let (state, bytes): (&State, &[u8]) = unsafe { (&*state.cast(), slice::from_raw_parts(bytes, length)) };
-    state.with_chip(limit_us, |chip, gpio, limit| {
-        P::driver(chip, gpio).write(offset, bytes, limit)
-    })
+    state.with_driver::<P>(limit_us, |driver, limit| driver.write(offset, bytes, limit))
 }
 
 /// # Safety
@@ -106,10 +114,7 @@ unsafe fn init<P: Protocol>(
             return Err(ostrakon_kit_error::Fram.into());
         };
         state.body.chip.set(Some(Chip {
-            bus: Bus {
-                context: state.pins.context,
-                transfer,
-            },
+            transfer,
             bytes: (*chip).chip_bytes,
             address: address as u8,
         }));
@@ -149,4 +154,18 @@ pub unsafe extern "C" fn ostrakon_spi_fram_init(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     code(unsafe { init::<Spi>(pin_board, transfer, 0, chip) })
+}
+
+/// The bits WPEN (0x80), BP1 (0x08) and BP0 (0x04) of the SPI chip's status register, as the last transfer
+/// found them, for example after UNWRITABLE. Returns 0 if the pin board has no such chip.
+///
+/// # Safety
+/// `pin_board` is null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_spi_fram_block_protection(pin_board: *mut ostrakon_pin_board) -> u32 {
+    // SAFETY: the caller guarantees the pointer.
+    match unsafe { State::from_c(pin_board) } {
+        Ok(Some(state)) => state.body.block_protection.get().into(),
+        _ => 0,
+    }
 }

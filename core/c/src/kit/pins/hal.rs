@@ -1,10 +1,13 @@
 //! Presents the C callbacks for pins and transfers as `embedded-hal` traits. Calling them is sound because
 //! the C caller guarantees their contracts.
 
+use core::cell::Cell;
 use core::convert::Infallible;
 use core::ffi::c_void;
+use core::slice;
 
 use ::ostrakon_kit::embedded_hal::delay::DelayNs;
+use ::ostrakon_kit::embedded_hal::digital::OutputPin;
 use ::ostrakon_kit::embedded_hal::{digital, i2c, spi};
 use ::ostrakon_kit::pins::{ResetLine, ResetPeer};
 
@@ -24,7 +27,10 @@ impl Gpio {
 
 impl DelayNs for Gpio {
     fn delay_ns(&mut self, time_ns: u32) {
-        self.delay_us(time_ns.div_ceil(1000));
+        // The kit asks for less only to reach a timer tick, which a callback that waits long enough does not need.
+        if time_ns >= 1000 {
+            self.delay_us(time_ns.div_ceil(1000));
+        }
     }
 
     fn delay_us(&mut self, time_us: u32) {
@@ -35,8 +41,16 @@ impl DelayNs for Gpio {
 
 impl ResetPeer for Gpio {
     fn reset_peer(&mut self) -> bool {
+        self.hold_peer_in_reset() & self.release_peer()
+    }
+
+    fn hold_peer_in_reset(&mut self) -> bool {
         (&ResetLine::new(self.pin(ostrakon_pin::Reset), *self).with_pulse_us(self.0.reset_pulse_us))
-            .reset_peer()
+            .hold_peer_in_reset()
+    }
+
+    fn release_peer(&mut self) -> bool {
+        self.pin(ostrakon_pin::Reset).set_high().is_ok()
     }
 }
 
@@ -74,7 +88,7 @@ impl digital::InputPin for Pin {
 /// One bus transaction: `command` is sent, then `data`, and then `reply` is received. Skip a part whose
 /// length is 0.
 ///
-/// On SPI, keep chip select low throughout. On I2C there is no `data`: send a repeated START between the
+/// On SPI, keep chip select low throughout, and send 0x00 while you receive. On I2C there is no `data`: send a repeated START between the
 /// other two parts, and a STOP at the end.
 #[repr(C)]
 #[derive(Debug)]
@@ -105,8 +119,9 @@ pub type ostrakon_transfer_fn =
     Option<unsafe extern "C" fn(context: *mut c_void, transfer: *const ostrakon_transfer) -> u32>;
 
 /// A bus that supports the transactions of the FRAM drivers.
-#[derive(Clone, Copy)]
 pub(super) struct Bus {
+    /// Whether the last transaction has failed.
+    pub(super) has_failed: &'static Cell<bool>,
     pub(super) context: *mut c_void,
     pub(super) transfer: unsafe extern "C" fn(*mut c_void, *const ostrakon_transfer) -> u32,
 }
@@ -123,7 +138,22 @@ impl Bus {
             address: address.into(),
         };
         // SAFETY: see the module's comment.
-        unsafe { (self.transfer)(self.context, &transfer) }
+        let result = unsafe { (self.transfer)(self.context, &transfer) };
+        self.has_failed.set(result != 0);
+        result
+    }
+
+    /// Reads an SPI chip's status into the second byte, which the driver has set to the value that it expects.
+    ///
+    /// The callback sends an unknown byte while it receives. So this sends both bytes first, and receives the
+    /// status when the chip repeats it. Only a chip that leaves the line floating by then is asked directly.
+    fn read_status(&self, [opcode, status]: &mut [u8; 2]) -> u32 {
+        let expected = *status;
+        let result = self.run(0, &[*opcode, expected], &[], slice::from_mut(status));
+        if result == 0 && *status != expected && matches!(*status, 0 | 0xff) {
+            return self.run(0, &[*opcode], &[], slice::from_mut(status));
+        }
+        result
     }
 }
 
@@ -155,8 +185,11 @@ impl spi::ErrorType for Bus {
 
 impl spi::SpiDevice for Bus {
     fn transaction(&mut self, operations: &mut [spi::Operation<'_, u8>]) -> Result<(), Self::Error> {
-        use spi::Operation::{Read, Write};
+        use spi::Operation::{Read, TransferInPlace, Write};
         let result = match operations {
+            [TransferInPlace(bytes)] => {
+                self.read_status(bytes.first_chunk_mut().ok_or(spi::ErrorKind::Other)?)
+            }
             [Write(command)] => self.run(0, command, &[], &mut []),
             [Write(command), Write(data)] => self.run(0, command, data, &mut []),
             [Write(command), Read(reply)] => self.run(0, command, &[], reply),

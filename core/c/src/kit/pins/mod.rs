@@ -87,6 +87,10 @@ struct State {
 struct Body {
     peer: Slot,
     is_leader: Cell<bool>,
+    has_transfer_failed: Cell<bool>,
+    block_protection: Cell<u8>,
+    /// The second from which a suspended peer is reported again.
+    reports_peer_from_s: Cell<u32>,
     chip: Cell<Option<fram::Chip>>,
     arbiter: RefCell<Arbiter<Pin, Pin, Gpio, Gpio>>,
     /// The caller's callbacks.
@@ -203,6 +207,9 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
         (&raw mut (*state).body).write(Body {
             peer,
             is_leader: Cell::new(false),
+            has_transfer_failed: Cell::new(false),
+            block_protection: Cell::new(0),
+            reports_peer_from_s: Cell::new(0),
             chip: Cell::new(None),
             arbiter: RefCell::new(arbiter(slot, Gpio(&(*state).pins))),
             board: inner,
