@@ -92,6 +92,9 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "sim" => search("--package ostrakon-simulator"),
         // It runs the offline tools of platform-linux, which refuses the flags of `search`.
         "sim-copies" => Command::new(build("sim-copies", !wants_help)?),
+        "sim-memory" if arguments.contains(&"--rules-off") => {
+            search("--package ostrakon-boards --bin sim-memory --features rules-off")
+        }
         "sim-memory" => search("--package ostrakon-boards --bin sim-memory"),
         "model" => search("--package ostrakon-model"),
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),

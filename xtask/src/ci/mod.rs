@@ -334,7 +334,8 @@ fn clippy() -> Result<Vec<String>> {
 
 /// Shares the build directory of the tests, and replaces their `sim`. The next test build restores it.
 fn rules_off() -> Result<Vec<String>> {
-    all(cargo("test --workspace --test rules_off").arg("--features=ostrakon-simulator/rules-off"))
+    all(cargo("test --workspace --test rules_off")
+        .arg("--features=ostrakon-simulator/rules-off,ostrakon-boards/rules-off"))
 }
 
 /// `deny.toml` has the rules.

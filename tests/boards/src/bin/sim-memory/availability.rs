@@ -2,9 +2,12 @@
 
 use ostrakon_core::FenceOutcome;
 
-use crate::chassis::{BOOT_US, Bus, MS, Outage, SECOND, Setup};
+use crate::chassis::{BOOT_US, Bus, Chassis, MS, Outage, SECOND, Setup};
 use crate::noise::Noise;
 use crate::pair::Pair;
+
+/// A pass over the chip takes less than half of this.
+const REPAIR_SECONDS_MAX: u64 = 60;
 
 /// Runs without faults until one board leads, and the other has followed it for a while.
 pub(crate) fn settle(pair: &mut Pair) -> usize {
@@ -75,9 +78,9 @@ pub(crate) fn power_cut(pair: &mut Pair) -> u64 {
 pub(crate) fn write_protection(pair: &mut Pair, time_us: u64) -> u64 {
     downtime_us(pair, |pair, leader| {
         let resets = pair.chassis().counts.resets;
-        pair.chassis().is_write_protected = true;
+        pair.chassis().protect(true);
         pair.run(time_us);
-        pair.chassis().is_write_protected = false;
+        pair.chassis().protect(false);
         assert!(
             pair.chassis().boards[leader].has_seen_protection,
             "write protection is not reported"
@@ -88,6 +91,57 @@ pub(crate) fn write_protection(pair: &mut Pair, time_us: u64) -> u64 {
             "write protection causes resets"
         );
     })
+}
+
+/// Flips bits in the leader's commands until a write lands on the settings or a superblock. Checks that the
+/// leader repairs that by itself, without a load or a save.
+pub(crate) fn stray_write(pair: &mut Pair) {
+    let strays = |chassis: &Chassis| chassis.strays_on_settings + chassis.strays_on_superblocks;
+    let await_redundancy = |pair: &mut Pair| {
+        let is_repaired = (0..REPAIR_SECONDS_MAX).any(|_| {
+            pair.run(SECOND);
+            pair.chassis().chip.is_redundant()
+        });
+        assert!(is_repaired, "a stray write is not repaired");
+    };
+    downtime_us(pair, |pair, _| {
+        // A save replaces a record that earlier noise has destroyed.
+        let saves = pair.chassis().counts.saves;
+        pair.run_until(60 * SECOND, |chassis| chassis.counts.saves > saves);
+        pair.chassis().is_quiet = true;
+        await_redundancy(pair);
+        let before = strays(&pair.chassis());
+        for _ in 0..200 {
+            if strays(&pair.chassis()) == before {
+                pair.chassis().flips_next_command = true;
+                pair.run_until(10 * SECOND, |chassis| !chassis.flips_next_command);
+                pair.run(50 * MS);
+            }
+        }
+        await_redundancy(pair);
+        pair.chassis().is_quiet = false;
+    });
+}
+
+/// The leader's HAL hangs in each transaction, and the board boots in 1 ms.
+pub(crate) fn hanging_leader(pair: &mut Pair) {
+    downtime_us(pair, |pair, leader| {
+        let resets = pair.chassis().counts.resets;
+        let time_us_max = takeover_us_max(&pair.chassis().setup) + 10 * SECOND;
+        pair.chassis().boot_us = MS;
+        pair.chassis().hanging_board = Some(leader);
+        assert!(
+            pair.run_until(time_us_max, |chassis| chassis.boards[1 - leader].leads),
+            "a hanging board keeps its healthy peer from leading"
+        );
+        let resets = pair.chassis().counts.resets - resets;
+        assert!(
+            resets < 30,
+            "a hanging board keeps its healthy peer from leading for {resets} resets"
+        );
+        pair.chassis().boot_us = BOOT_US;
+        pair.chassis().hanging_board = None;
+    });
 }
 
 /// The longest takeover while both boards keep loading their settings.
@@ -198,22 +252,23 @@ mod tests {
     #[test]
     fn swapped_chip_ends_leadership_before_standby_takes_over() {
         // Chips that name no leader, either board, or a clean stop, with lower and higher terms.
+        let content = |pair: &Pair| pair.chassis().chip.with_memory(|memory| memory.clone());
         let mut donor = Pair::new(Setup::new(Bus::Spi), 99);
         donor.run_until(SECOND, |chassis| chassis.counts.elections > 0);
-        let mut chips = vec![donor.chassis().chip.clone()];
+        let mut chips = vec![content(&donor)];
         for _ in 0..3 {
             let leader = settle(&mut donor);
-            chips.push(donor.chassis().chip.clone());
+            chips.push(content(&donor));
             donor.chassis().boards[leader].must_resign = true;
             donor.run_until(SECOND, |chassis| chassis.leader().is_none());
             donor.run(20 * MS);
-            chips.push(donor.chassis().chip.clone());
+            chips.push(content(&donor));
         }
         for chip in chips {
             for mut pair in pairs(Bus::Spi).take(3) {
                 settle(&mut pair);
                 pair.run(pair.below(SECOND));
-                pair.chassis().chip.clone_from(&chip);
+                pair.chassis().chip.with_memory(|memory| memory.clone_from(&chip));
                 assert!(pair.run_until(150 * MS, |chassis| chassis.leader().is_none()));
                 assert!(pair.chassis().counts.swaps > 0);
                 settle(&mut pair);

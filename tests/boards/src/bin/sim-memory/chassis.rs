@@ -1,29 +1,25 @@
-//! The simulated hardware: one chip, an arbitrated bus, and two boards that can reset each other.
+//! The simulated hardware: one chip, and two boards that can reset each other. `hal` connects the kit to it.
 
 use std::cell::{RefCell, RefMut};
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
 use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{
-    Ballot, DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
-    PeerSignal, Remains,
+    Ballot, DiskError, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal,
+    Remains,
 };
-use ostrakon_kit::shared_memory::AsyncSharedMemory;
 use ostrakon_kit::{Board, Clock};
 
-use crate::noise::{Noise, flip_bits};
+use crate::chip::Chip;
+use crate::noise::Noise;
+use crate::wires::Transaction;
 
 pub(crate) const MS: u64 = 1_000;
 pub(crate) const SECOND: u64 = 1_000_000;
 pub(crate) const NEVER: u64 = u64::MAX;
-pub(crate) const CHIP_BYTES: u32 = 32 << 10;
-/// The chip begins with this much data of the user.
-pub(crate) const INVENTORY: [u8; 256] = [0x42; _];
 pub(crate) const BOOT_US: u64 = 500 * MS;
-/// The assumed CPU time after each transfer.
-const CPU_US: u64 = 400;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Bus {
@@ -32,11 +28,11 @@ pub(crate) enum Bus {
 }
 
 impl Bus {
-    /// At 400 kHz or 20 MHz, with 4 bytes for addressing and 30 µs for arbitration.
-    const fn transfer_us(self, bytes: usize) -> u64 {
-        30 + match self {
-            Self::I2c => (bytes as u64 + 4) * 45 / 2,
-            Self::Spi => (bytes as u64 + 4) * 2 / 5,
+    /// At 400 kHz or 20 MHz. On I²C, two device addresses are added.
+    pub(crate) const fn transfer_us(self, bytes: usize) -> u64 {
+        match self {
+            Self::I2c => (bytes as u64 + 2) * 45 / 2,
+            Self::Spi => (bytes as u64 * 2).div_ceil(5),
         }
     }
 }
@@ -113,11 +109,17 @@ pub(crate) struct BoardState {
     pub(crate) follows: bool,
     pub(crate) has_seen_protection: bool,
     pub(crate) must_resign: bool,
-    wants_bus: bool,
-    had_bus_error: bool,
-    was_last_read_dead: bool,
-    /// The offset and data of the write in progress.
-    write: Option<(usize, Vec<u8>)>,
+    /// The levels of its request and turn lines.
+    pub(crate) lines: [bool; 2],
+    /// It waits for a change of the peer's lines.
+    pub(crate) polls_lines: bool,
+    /// It drives the peer's reset input.
+    pub(crate) holds_peer: bool,
+    /// The time of blocking delays, which passes before the board next waits.
+    pub(crate) busy_us: u64,
+    pub(crate) had_bus_error: bool,
+    pub(crate) was_last_read_dead: bool,
+    pub(crate) transaction: Option<Transaction>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -135,15 +137,37 @@ pub(crate) struct Counts {
     pub(crate) longest_write_bytes: usize,
     pub(crate) saves: u64,
     pub(crate) loads: u64,
+    pub(crate) stray_writes: u64,
+    pub(crate) repairs: u64,
+    /// The bus time of all transfers outside the superblocks and doorbells.
+    pub(crate) check_us: u64,
+    /// Loads that found the newest record destroyed, after a stray write during or since its save.
+    pub(crate) lost_records: u64,
+    pub(crate) restored_labels: u64,
 }
 
 pub(crate) struct Chassis {
     pub(crate) setup: Setup,
     pub(crate) random: fastrand::Rng,
     pub(crate) now: u64,
-    pub(crate) chip: Vec<u8>,
+    pub(crate) chip: Chip,
     pub(crate) boards: [BoardState; 2],
-    bus_owner: Option<usize>,
+    /// How long a board boots after its peer has reset it.
+    pub(crate) boot_us: u64,
+    /// This board's HAL hangs in every transaction.
+    pub(crate) hanging_board: Option<usize>,
+    /// One bit flips in the opcode or address of the next write.
+    pub(crate) flips_next_command: bool,
+    /// Two bits for each recent transaction, of which one is set per flipped bit.
+    pub(crate) recent_flips: u32,
+    pub(crate) strays_on_settings: u64,
+    /// Their number when the last acknowledged save began.
+    pub(crate) strays_before_save: u64,
+    pub(crate) strays_on_superblocks: u64,
+    /// The label, once the chip is formatted.
+    pub(crate) label: Vec<u8>,
+    /// The boards neither load nor save.
+    pub(crate) is_quiet: bool,
     /// A fault, and the number of writes that succeed before it.
     pub(crate) write_fault: Option<(WriteFault, u64)>,
     /// This many of the next reads succeed, but return only ones.
@@ -163,8 +187,7 @@ pub(crate) struct Chassis {
 impl Chassis {
     pub(crate) fn new(setup: Setup, seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut chip = INVENTORY.to_vec();
-        chip.resize(CHIP_BYTES as usize, if random.bool() { 0 } else { 0xff });
+        let chip = Chip::new(setup.bus, if random.bool() { 0 } else { 0xff });
         Self {
             setup,
             now: 0,
@@ -175,7 +198,15 @@ impl Chassis {
                 ..BoardState::default()
             }),
             random,
-            bus_owner: None,
+            boot_us: BOOT_US,
+            hanging_board: None,
+            flips_next_command: false,
+            recent_flips: 0,
+            strays_on_settings: 0,
+            strays_before_save: 0,
+            strays_on_superblocks: 0,
+            label: Vec::new(),
+            is_quiet: false,
             write_fault: None,
             dead_reads: 0,
             outages: [None; _],
@@ -194,8 +225,10 @@ impl Chassis {
     }
 
     pub(crate) fn reset(&mut self, board: usize, off_us: u64) {
-        self.tear_write(board);
-        self.release_bus(board);
+        if let Some(transaction) = self.boards[board].transaction.take() {
+            self.transact(&transaction, &mut vec![0; transaction.reply_bytes], true);
+        }
+        self.hold_peer(board, false);
         // A boot loop during an outage must not use up the run's resets.
         self.counts.resets += u64::from(!self.boards[board].is_off && self.outages[board].is_none());
         self.boards[board] = BoardState {
@@ -203,58 +236,29 @@ impl Chassis {
             is_off: true,
             ..BoardState::default()
         };
-        if self.setup.has_signal && !self.boards[1 - board].is_off {
+        let peer = &self.boards[1 - board];
+        if (self.setup.has_signal || peer.polls_lines) && !peer.is_off {
             self.boards[1 - board].wakes_at = self.now;
         }
     }
 
-    fn tear_write(&mut self, board: usize) {
-        if let Some((offset, bytes)) = self.boards[board].write.take() {
-            let length = self.random.usize(..=bytes.len());
-            self.chip[offset..][..length].copy_from_slice(&bytes[..length]);
-            self.counts.torn_writes += u64::from(0 < length && length < bytes.len());
+    /// Drives or releases the reset input of `board`'s peer.
+    pub(crate) fn hold_peer(&mut self, board: usize, holds: bool) {
+        let has_held = std::mem::replace(&mut self.boards[board].holds_peer, holds);
+        if holds {
+            self.reset(1 - board, NEVER);
+        } else if has_held {
+            self.boards[1 - board].wakes_at = self.now + self.boards[board].busy_us + self.boot_us;
         }
     }
 
-    fn release_bus(&mut self, board: usize) {
-        if self.bus_owner.take_if(|owner| *owner == board).is_some() && self.boards[1 - board].wants_bus {
-            (self.bus_owner, self.boards[1 - board].wakes_at) = (Some(1 - board), self.now);
-        }
-    }
-
-    fn read(&mut self, board: usize, offset: u32, bytes: &mut [u8]) {
-        let mut stuck_at: Option<u8> = (self.dead_reads > 0).then_some(0xff);
-        self.dead_reads = self.dead_reads.saturating_sub(1);
-        if let Some(Outage::StuckAt(byte)) = self.outages[board] {
-            stuck_at = Some(byte);
-            self.boards[board].had_bus_error = true;
-        }
-        self.boards[board].was_last_read_dead = stuck_at.is_some();
-        match stuck_at {
-            Some(byte) => bytes.fill(byte),
-            None => bytes.copy_from_slice(&self.chip[offset as usize..][..bytes.len()]),
-        }
-        flip_bits(&mut self.random, self.noise.read_error_ppm, bytes);
-    }
-
-    fn write(&mut self, board: usize, offset: u32, bytes: &[u8]) {
-        self.boards[board].had_bus_error |= self.is_write_protected || self.noise.write_error_ppm > 0;
-        if !self.is_write_protected {
-            let stored = &mut self.chip[offset as usize..][..bytes.len()];
-            stored.copy_from_slice(bytes);
-            flip_bits(&mut self.random, self.noise.write_error_ppm, stored);
-        }
-    }
-
-    /// Draws whether noise fails a transfer.
-    fn fails_transfer(&mut self, board: usize) -> bool {
-        let fails = self.noise.failure_percent > 0 && self.random.u8(..100) < self.noise.failure_percent;
-        self.boards[board].had_bus_error |= fails;
-        fails
+    pub(crate) fn protect(&mut self, is_protected: bool) {
+        self.is_write_protected = is_protected;
+        self.chip.protect(is_protected);
     }
 
     /// Returns the fault of this write, if any.
-    fn note_write(&mut self, bytes: usize) -> Option<WriteFault> {
+    pub(crate) fn note_write(&mut self, bytes: usize) -> Option<WriteFault> {
         self.counts.longest_write_bytes = self.counts.longest_write_bytes.max(bytes);
         let (fault, writes) = self.write_fault?;
         self.write_fault = writes.checked_sub(1).map(|writes| (fault, writes));
@@ -274,98 +278,36 @@ impl Hardware {
         self.chassis.borrow_mut()
     }
 
-    /// Waits for `time_us`, unless `is_done` holds sooner. Returns whether it holds.
-    pub(crate) async fn wait(&self, time_us: u64, mut is_done: impl FnMut(&mut Chassis) -> bool) -> bool {
+    /// Lets the time of earlier blocking delays pass, and then `time_us`.
+    pub(crate) async fn sleep(&self, time_us: u64) {
         let end = self.now().0.saturating_add(time_us);
         poll_fn(|_| {
-            let chassis = &mut self.chassis();
-            let is_done = is_done(chassis);
-            if !is_done && chassis.now < end {
-                chassis.boards[self.board].wakes_at = end;
-                return Poll::Pending;
+            let chassis = &mut *self.chassis();
+            let board = &mut chassis.boards[self.board];
+            board.wakes_at = end;
+            board.busy_us = 0;
+            if chassis.now < end {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
             }
-            Poll::Ready(is_done)
         })
-        .await
+        .await;
     }
 
-    /// Fails unless `bytes` can then be transferred within `limit`.
-    async fn acquire_bus(&self, bytes: usize, limit: Duration) -> Result<(), DiskError> {
-        let transfer_us = self.chassis().setup.bus.transfer_us(bytes);
-        let limit = Duration(limit.0.checked_sub(transfer_us).ok_or(DiskError::TimedOut)?);
-        if self.chassis().outages[self.board] == Some(Outage::Errors) {
-            self.chassis().boards[self.board].had_bus_error = true;
-            self.wait(CPU_US, |_| false).await;
-            return Err(DiskError::Failed);
-        }
-        let hold_us_max = self.chassis().setup.bus_hold_us_max;
-        self.chassis().boards[self.board].wants_bus = true;
-        let is_granted = |chassis: &mut Chassis| *chassis.bus_owner.get_or_insert(self.board) == self.board;
-        if !self.wait(hold_us_max.min(limit.0), is_granted).await && hold_us_max < limit.0 {
-            self.chassis().reset(1 - self.board, BOOT_US);
-        }
-        self.chassis().boards[self.board].wants_bus = false;
-        is_granted(&mut self.chassis())
-            .then_some(())
-            .ok_or(DiskError::TimedOut)
-    }
-
-    async fn clock_bytes(&self, bytes: usize) {
-        let time_us = self.chassis().setup.bus.transfer_us(bytes);
-        self.wait(time_us, |_| false).await;
-    }
-
-    async fn end_transfer(&self) {
-        self.chassis().release_bus(self.board);
-        self.wait(CPU_US, |_| false).await;
-    }
-}
-
-impl AsyncSharedMemory for Hardware {
-    async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        self.acquire_bus(bytes.len(), limit).await?;
-        self.clock_bytes(bytes.len()).await;
-        self.chassis().read(self.board, offset, bytes);
-        self.end_transfer().await;
-        if self.chassis().fails_transfer(self.board) {
-            Err(DiskError::Failed)
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
-        self.acquire_bus(bytes.len(), limit).await?;
-        self.chassis().boards[self.board].write = Some((offset as usize, bytes.to_vec()));
-        self.clock_bytes(bytes.len()).await;
-        let fault = self.chassis().note_write(bytes.len());
-        let fault = fault.or_else(|| {
-            self.chassis()
-                .fails_transfer(self.board)
-                .then_some(WriteFault::BusError)
-        });
-        match fault {
-            None => self.chassis().write(self.board, offset, bytes),
-            Some(WriteFault::BusError) => {
-                self.chassis().boards[self.board].had_bus_error = true;
-                self.chassis().tear_write(self.board);
-            }
-            Some(WriteFault::Hang) => _ = self.wait(NEVER, |_| false).await,
-            Some(WriteFault::Reset) => {
-                let off_us = self.chassis().random.u64(MS..BOOT_US);
-                self.chassis().reset(self.board, off_us);
-                pending::<()>().await;
-            }
-        }
-        self.chassis().boards[self.board].write = None;
-        self.end_transfer().await;
-        fault.map_or(Ok(()), |_| Err(DiskError::Failed))
+    /// Sleeps for at most `time_us`. Any wakeup ends the sleep, as an interrupt does.
+    pub(crate) async fn wait_for_interrupt(&self, time_us: u64) {
+        self.sleep(0).await;
+        let end = self.now().0.saturating_add(time_us);
+        self.chassis().boards[self.board].wakes_at = end;
+        ostrakon_fakes::yield_now().await;
     }
 }
 
 impl Clock for Hardware {
     fn now(&self) -> Instant {
-        Instant(self.chassis().now)
+        let chassis = self.chassis();
+        Instant(chassis.now + chassis.boards[self.board].busy_us)
     }
 }
 
@@ -389,7 +331,8 @@ impl Board for Hardware {
             return Some(FenceOutcome::Failed);
         }
         if !chassis.boards[victim].is_off {
-            chassis.reset(victim, BOOT_US);
+            let boot_us = chassis.boot_us;
+            chassis.reset(victim, boot_us);
         }
         Some(chassis.setup.fence)
     }
@@ -426,6 +369,7 @@ impl Board for Hardware {
             }
             Event::Fault(Fault::DiskSwapped) => chassis.counts.swaps += 1,
             Event::Fault(Fault::WriteProtected) => chassis.boards[self.board].has_seen_protection = true,
+            Event::Fault(Fault::Repaired(_)) => chassis.counts.repairs += 1,
             Event::Fault(Fault::LogFull) => chassis.counts.log_overflows += 1,
             Event::Fault(Fault::Disk {
                 write: true,

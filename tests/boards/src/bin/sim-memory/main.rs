@@ -4,9 +4,12 @@
 
 mod availability;
 mod chassis;
+mod chip;
+mod hal;
 mod noise;
 mod pair;
 mod search;
+mod wires;
 
 use std::process::ExitCode;
 
@@ -14,13 +17,16 @@ use chassis::{Bus, Counts, MS, NEVER, SECOND, Setup};
 use pair::Pair;
 
 const HELP: &str = "\
-cargo xtask sim-memory [--seed FIRST] [--runs COUNT]
+cargo xtask sim-memory [--seed FIRST] [--runs COUNT] [--rules-off RULE]
 cargo xtask sim-memory --table
 
-Runs two electors with settings on a simulated FRAM. Each run starts from a blank chip, and has at least 200
-resets, which cut writes at any byte. Runs also draw bit errors, failed transfers, error bursts, one-sided
-outages, write protection and tight values of W, and bound the time without a leader. The default is 10 runs
-from seed 0. The totals so far are printed every 10 runs. --table prints the times of docs/benchmarks.md.
+Runs two electors with settings, and the kit's arbiter and drivers, on a model of an I2C or SPI FRAM. Each run
+starts from a blank chip, and has at least 200 resets, which cut transfers anywhere. Runs also draw flips of any
+bit on the wire, failed transfers, error bursts, one-sided outages, write protection, a hanging board and tight
+values of W, and bound the time without a leader. The default is 10 runs from seed 0. The totals so far are
+printed every 10 runs. --table prints the times of docs/benchmarks.md.
+
+--rules-off disables fram-repair, fram-harmless-status-read or fram-suspend-peer. Runs must then fail.
 ";
 
 const TABLE_HEAD: &str = "\
@@ -87,7 +93,7 @@ fn table() -> String {
 fn print_summary(passed: &[Counts], runs: u64) {
     let total = |count: fn(&Counts) -> u64| -> u64 { passed.iter().map(count).sum() };
     println!(
-        "{} of {runs} runs passed: {} resets, {} torn writes, {} outages, {} downtime checks, {} leaderships, {} saves, {} loads, {} runs with a log overflow; the longest write had {} bytes",
+        "{} of {runs} runs passed: {} resets, {} torn writes, {} outages, {} downtime checks, {} leaderships, {} saves, {} loads, {} stray writes, {} repairs, {} loads of a record and {} areas that stray writes had destroyed, {} runs with a log overflow; the longest write had {} bytes",
         passed.len(),
         total(|counts| counts.resets),
         total(|counts| counts.torn_writes),
@@ -96,6 +102,10 @@ fn print_summary(passed: &[Counts], runs: u64) {
         total(|counts| counts.leaderships),
         total(|counts| counts.saves),
         total(|counts| counts.loads),
+        total(|counts| counts.stray_writes),
+        total(|counts| counts.repairs),
+        total(|counts| counts.lost_records),
+        total(|counts| counts.restored_labels),
         total(|counts| counts.log_overflows.min(1)),
         passed
             .iter()
@@ -120,6 +130,14 @@ fn run_seeds(first: u64, runs: u64) -> ExitCode {
     ExitCode::from(u8::from(passed.len() as u64 != runs))
 }
 
+/// Returns whether the rule exists.
+#[cfg(feature = "rules-off")]
+fn switch_off(name: &str) -> bool {
+    use ostrakon_core::safety::{self, Rule};
+    let rule = Rule::ALL.iter().find(|rule| rule.name() == name);
+    rule.inspect(|&&rule| safety::switch_off(rule)).is_some()
+}
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let mut first: u64 = 0;
@@ -131,6 +149,8 @@ fn main() -> ExitCode {
         ) {
             ("--seed", Some(Ok(value))) => first = value,
             ("--runs", Some(Ok(value))) => runs = value,
+            #[cfg(feature = "rules-off")]
+            ("--rules-off", Some(_)) if switch_off(&option[1]) => {}
             ("--table", None) => {
                 print!("{}", table());
                 return ExitCode::SUCCESS;
@@ -158,6 +178,33 @@ mod tests {
         for seed in 0..3 {
             let counts = search::run(seed);
             assert!(counts.torn_writes > 20 && counts.saves > 20);
+        }
+    }
+
+    #[test]
+    fn checks_of_the_chip_take_at_most_a_twentieth_of_the_time() {
+        for bus in [Bus::I2c, Bus::Spi] {
+            let mut pair = Pair::new(
+                Setup {
+                    settings_bytes: Some(4_000),
+                    ..Setup::new(bus)
+                },
+                1,
+            );
+            availability::settle(&mut pair);
+            pair.chassis().is_quiet = true;
+            pair.run(SECOND);
+            let before = pair.chassis().counts;
+            pair.run(120 * SECOND);
+            let after = pair.chassis().counts;
+            assert!(
+                (1..6 * SECOND).contains(&(after.check_us - before.check_us)),
+                "{bus:?}"
+            );
+            assert_eq!(
+                (after.elections, after.repairs),
+                (before.elections, before.repairs)
+            );
         }
     }
 

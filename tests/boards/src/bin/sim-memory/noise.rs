@@ -1,12 +1,13 @@
-//! Random errors of single transfers.
+//! Random errors on the wires.
 
 /// The default is a clean bus.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Noise {
     /// Transfers that report an error. Such a write stores any number of its bytes.
     pub(crate) failure_percent: u8,
-    /// Flipped bits per million.
+    /// Flipped bits per million, of those that a board receives.
     pub(crate) read_error_ppm: u32,
+    /// The same for all that the chip receives: opcodes, addresses, data and acknowledgements.
     pub(crate) write_error_ppm: u32,
 }
 
@@ -18,10 +19,31 @@ impl Noise {
             write_error_ppm: [0, 0, 10, 100][random.usize(..4)],
         }
     }
-}
 
-pub(crate) fn flip_bits(random: &mut fastrand::Rng, error_ppm: u32, bytes: &mut [u8]) {
-    while error_ppm > 0 && random.u32(..1_000_000) < error_ppm * 8 * bytes.len() as u32 {
-        bytes[random.usize(..bytes.len())] ^= 1 << random.u8(..8);
+    fn ppm_max(&self) -> u32 {
+        self.read_error_ppm.max(self.write_error_ppm)
+    }
+
+    /// Draws how many bytes pass before the next one for which to call `flip`.
+    pub(crate) fn clean_bytes(&self, random: &mut fastrand::Rng) -> usize {
+        if self.ppm_max() == 0 {
+            return usize::MAX;
+        }
+        (-(1.0 - random.f64()).ln() * 1e6 / f64::from(16 * self.ppm_max())) as usize
+    }
+
+    /// Draws which of 16 bits flips, if any. The board sends those in `own`.
+    pub(crate) fn flip(&self, random: &mut fastrand::Rng, own: u16) -> u16 {
+        let bit = 1 << random.u8(..16);
+        let ppm = if own & bit == 0 {
+            self.read_error_ppm
+        } else {
+            self.write_error_ppm
+        };
+        if random.u32(..self.ppm_max()) < ppm {
+            bit
+        } else {
+            0
+        }
     }
 }

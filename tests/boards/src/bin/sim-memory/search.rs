@@ -3,7 +3,8 @@
 use ostrakon_core::FenceOutcome;
 
 use crate::availability;
-use crate::chassis::{BOOT_US, Bus, Chassis, Counts, INVENTORY, MS, Outage, SECOND, Setup, WriteFault};
+use crate::chassis::{BOOT_US, Bus, Chassis, Counts, MS, Outage, SECOND, Setup, WriteFault};
+use crate::chip::{INVENTORY, LABELS};
 use crate::noise::Noise;
 use crate::pair::Pair;
 
@@ -81,13 +82,15 @@ fn cut_off_a_board(pair: &mut Pair) {
 
 /// Overwrites one label, if both are intact.
 fn destroy_a_label(chassis: &mut Chassis) {
-    const LABEL_BYTES: usize = 24;
-    let (first, rest) = chassis.chip[INVENTORY.len()..].split_at_mut(LABEL_BYTES);
-    let last = rest.last_chunk_mut::<LABEL_BYTES>().unwrap();
-    if first == last {
-        let label = if chassis.random.bool() { first } else { last };
-        chassis.random.fill(label);
-    }
+    let place = LABELS[chassis.random.usize(..2)].clone();
+    let Chassis {
+        chip, random, label, ..
+    } = chassis;
+    chip.with_memory(|memory| {
+        if LABELS.map(|place| &memory[place]) == [&label[..]; 2] {
+            random.fill(&mut memory[place]);
+        }
+    });
 }
 
 fn inject_fault(pair: &mut Pair) {
@@ -138,7 +141,7 @@ pub(crate) fn run(seed: u64) -> Counts {
         0 => Noise::default(),
         _ => Noise::draw(&mut pair.chassis().random),
     };
-    // A flipped bit that a reset keeps the format from repairing looks like foreign data.
+    // A stray write during the format looks like foreign data, and so does a flipped bit that a reset leaves.
     pair.chassis().noise = Noise {
         write_error_ppm: 0,
         ..noise
@@ -156,14 +159,19 @@ pub(crate) fn run(seed: u64) -> Counts {
             destroy_a_label(&mut pair.chassis());
         }
     }
-    pair.chassis().write_fault = None;
+    availability::stray_write(&mut pair);
+    availability::hanging_leader(&mut pair);
     let saves = pair.chassis().counts.saves;
     assert!(
         pair.run_until(300 * SECOND, |chassis| chassis.counts.saves > saves + 2),
         "no leader saves after the faults"
     );
+    let is_untouched = pair
+        .chassis()
+        .chip
+        .with_memory(|memory| memory.starts_with(&INVENTORY));
     assert!(
-        pair.chassis().chip.starts_with(&INVENTORY),
+        is_untouched || pair.chassis().counts.stray_writes > 0,
         "a write outside the area"
     );
     assert_eq!(pair.chassis().counts.swaps, 0, "the same chip counts as swapped");
