@@ -375,6 +375,15 @@ fn kit_reports_block_protection_and_a_hanging_peer() {
     assert_eq!(board.other_faults, [(OSTRAKON_FAULT_BLOCK_PROTECTION, 0x84)]);
     assert_eq!(board.warnings, [ostrakon_kit_error::PeerHangs as i32]);
     assert_eq!((board.resets, board.levels[ostrakon_pin::Reset as usize]), (3, 0));
+    // SAFETY: the kit is alive.
+    unsafe {
+        assert_eq!(ostrakon_kit_unmount(kit), 0);
+        assert_eq!(ostrakon_kit_run(kit, null_mut()), 0);
+    }
+    assert_eq!(
+        hardware(port.pins.context).levels[ostrakon_pin::Reset as usize],
+        1
+    );
 }
 
 #[test]

@@ -122,6 +122,10 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
     }
 
     fn tell(&mut self, event: &Event) {
+        // No further transfer would end a suspension.
+        if matches!(event, Event::Unmounted(_)) && self.reset.is_peer_in_reset() {
+            self.reset.release_peer();
+        }
         (self.on_event)(event);
     }
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use ostrakon_core::volume::Slot;
-use ostrakon_core::{DiskError, Instant, Leadership};
+use ostrakon_core::{DiskError, Event, Instant, Leadership, Unmounted};
 use ostrakon_fakes::hal::{Delay, HOLD_MAX, LIMIT, Pin};
 use ostrakon_fakes::spi_chip::Chip;
 use ostrakon_kit::embedded_hal::delay::DelayNs;
@@ -120,6 +120,16 @@ fn reset_closure_suspends_by_resetting_at_once() {
         true
     });
     assert!(peer.transfer(&mut arbiter, 1_000) < 5 * HOLD_MAX.0);
+}
+
+#[test]
+fn board_that_leaves_releases_its_peer() {
+    let peer = Peer::default();
+    let reset = peer.reset_line();
+    peer.transfer(&mut peer.arbiter(&reset), 3);
+    assert!(peer.is_in_reset.get());
+    PinBoard::new(Slot::First, &reset, |_| true, |_| {}).tell(&Event::Unmounted(Unmounted::Farewell));
+    assert!(!peer.is_in_reset.get());
 }
 
 #[test]

@@ -6,8 +6,9 @@ use ::ostrakon_kit::pins::{ResetPeer, fence_param};
 
 use super::{Gpio, State};
 use crate::{
-    ostrakon_ballot, ostrakon_board, ostrakon_event, ostrakon_fence_outcome, ostrakon_fence_request,
-    ostrakon_kit_error, ostrakon_leadership, ostrakon_leadership_kind, ostrakon_remains,
+    ostrakon_ballot, ostrakon_board, ostrakon_event, ostrakon_event_kind, ostrakon_fence_outcome,
+    ostrakon_fence_request, ostrakon_kit_error, ostrakon_leadership, ostrakon_leadership_kind,
+    ostrakon_remains,
 };
 
 /// A suspended peer is reported at most this often. A second has 2^20 µs here, which needs no division.
@@ -60,10 +61,24 @@ pub(super) fn wrap(board: &ostrakon_board, state: *mut State) -> ostrakon_board 
         disk_flush: forward!(arbitrated disk_flush()),
         sleep: forward!(optional board.sleep(time_max_us: u64)),
         guard: forward!(optional board.guard(now_us: u64, until_us: u64)),
-        tell: forward!(optional board.tell(event: *const ostrakon_event)),
+        tell: Some(tell),
         warn: forward!(optional board.warn(error: i32)),
         hear: forward!(optional board.hear(leader: ostrakon_ballot)),
         ..*board
+    }
+}
+
+unsafe extern "C" fn tell(state: *mut c_void, event: *const ostrakon_event) {
+    // SAFETY: the kit passes the state and an event, and the C caller guarantees its callback.
+    unsafe {
+        let state: &State = &*state.cast();
+        // No further transfer would end a suspension.
+        if (*event).kind == ostrakon_event_kind::Unmounted && state.is_peer_suspended() {
+            Gpio(&state.pins).release_peer();
+        }
+        if let Some(tell) = state.body.board.tell {
+            tell(state.body.board.context, event);
+        }
     }
 }
 
@@ -100,10 +115,7 @@ unsafe extern "C" fn follow(state: *mut c_void, now_us: u64, leadership: *const 
         let state: &State = &*state.cast();
         let body = &state.body;
         let now_s = (now_us >> 20) as u32;
-        if body
-            .arbiter
-            .try_borrow()
-            .is_ok_and(|arbiter| arbiter.is_peer_suspended())
+        if state.is_peer_suspended()
             && now_s >= body.reports_peer_from_s.get()
             && let Some(warn) = body.board.warn
         {

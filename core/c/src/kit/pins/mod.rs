@@ -110,6 +110,13 @@ impl State {
         Ok(unsafe { ((*state).own_address == state).then(|| &*state) })
     }
 
+    fn is_peer_suspended(&self) -> bool {
+        self.body
+            .arbiter
+            .try_borrow()
+            .is_ok_and(|arbiter| arbiter.is_peer_suspended())
+    }
+
     /// Holds the bus during `transfer`, which returns an `ostrakon_disk_outcome`.
     fn with_bus(&self, limit_us: u64, transfer: impl FnOnce(Duration) -> u32) -> u32 {
         // SAFETY: the C caller guarantees the counter. The clock is new, because the counter may have
