@@ -9,7 +9,7 @@ fn search_finds_the_fault_that_each_rule_prevents() {
         ("fram-repair", "0", "is not repaired"),
         (
             "fram-harmless-status-read",
-            "0",
+            "14",
             "has changed the status register",
         ),
         ("fram-suspend-peer", "0", "keeps its healthy peer from leading"),

@@ -49,6 +49,7 @@ impl Finding {
 
 /// Whether the label in the middle of `window` has wrong bytes, and one valid frame covers them all.
 fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
+    // The label does not begin the window, so 0 stands for none.
     let mut first_wrong = 0;
     let mut last_wrong = 0;
     for (at, &byte) in (MARGIN_BYTES..).zip(label) {
@@ -181,7 +182,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
             let check = &mut self.scrub.settings;
             if let Some(header) = &check.header {
                 let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
-                // At most one copy lacks the header.
+                // At most one copy lacks the header: the second if the first has it, and otherwise the first.
                 let copy = usize::from(check.has_header[0]);
                 if check.at < header.length {
                     let source = usize::from(check.source % 2);

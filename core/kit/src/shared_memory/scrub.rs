@@ -61,7 +61,7 @@ impl Scrub {
 
     /// Called after every turn, so that no check of the settings outlives the ballot under which it began.
     pub(super) fn follow(&mut self, now: Instant, elector: &Elector) {
-        self.leads = matches!(elector.leadership(now), Leadership::Lead { .. });
+        self.leads = leads(now, elector);
         if !self.leads {
             self.skip_settings();
         }
@@ -82,6 +82,10 @@ impl Scrub {
         self.has_damage |= is_damaged;
         was_damaged && !is_damaged
     }
+}
+
+fn leads(now: Instant, elector: &Elector) -> bool {
+    matches!(elector.leadership(now), Leadership::Lead { .. })
 }
 
 impl<M: Bus> MemoryDisk<'_, M> {
@@ -131,6 +135,10 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 if found.length > 0 {
                     let operation = &mut Operation::until(clock.now() + self.write_time_max);
                     let place = (found.offset, &self.block[..found.length]);
+                    // The reads have taken time. Only a turn changes the ballot, so this is the check of `save`.
+                    if !leads(clock.now(), elector) {
+                        return self.scrub.skip_settings();
+                    }
                     if let Err(error) = self.chip.write(clock, operation, place, Effect::Harmless).await {
                         self.has_refused |= error == DiskError::Medium;
                         *found = Finding::new();
@@ -147,7 +155,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                         scrub.step = FIRST_LABEL;
                     }
                 }
-                // No clock reaches times at which these overflow.
+                // No clock reaches times at which these overflow, and saturating sums take more code.
                 let pause_us = clock
                     .now()
                     .0
