@@ -170,7 +170,7 @@ impl Chassis {
     /// One flipped bit must not change the status register, and without one a write must stay in `target`.
     fn check_effects(&mut self, flips: u32, target: std::ops::Range<usize>) {
         self.recent_flips =
-            (self.recent_flips << 2 | (1 << flips.min(2)) - 1) & ((1 << (2 * CALL_TRANSACTIONS)) - 1);
+            ((self.recent_flips << 2) | ((1 << flips.min(2)) - 1)) & ((1 << (2 * CALL_TRANSACTIONS)) - 1);
         if let Chip::Spi(chip) = &mut self.chip {
             let expected = if self.is_write_protected { ALL_PROTECTED } else { 0 };
             assert!(
