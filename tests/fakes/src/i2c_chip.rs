@@ -225,9 +225,9 @@ pub fn fork(chip: &RefCell<Chip>, experiment: impl FnOnce()) {
     }
 }
 
-/// The kit's bus clear on this chip's lines.
-pub fn bus_clear(chip: &RefCell<Chip>) -> impl FnMut() -> bool {
-    timed_bus_clear(chip, Delay::new(drop))
+/// The kit's bus clear on this chip's lines. It is boxed, so that it is compiled in this optimized crate.
+pub fn bus_clear(chip: &RefCell<Chip>) -> Box<dyn FnMut() -> bool + '_> {
+    Box::new(timed_bus_clear(chip, Delay::new(drop)))
 }
 
 /// The same with a delay that lets time pass.
