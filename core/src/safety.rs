@@ -99,6 +99,12 @@ rules! {
     OverflowRecovery = "r12-overflow-recovery" if feature = "rules-off",
     /// A durable application's fenced client keeps what it holds until it can no longer write.
     ClientQuarantine = "client-quarantine" if feature = "rules-off",
+    /// Firmware kit: the leader repairs the redundant structures of a shared memory chip.
+    RepairChip = "fram-repair" if feature = "rules-off",
+    /// Firmware kit: a read of an SPI chip's status register sends a harmless argument.
+    HarmlessStatusRead = "fram-harmless-status-read" if feature = "rules-off",
+    /// Firmware kit: the arbiter suspends a peer that keeps hanging on the bus.
+    SuspendPeer = "fram-suspend-peer" if feature = "rules-off",
 }
 
 /// Whether R12 holds. Only test builds name that rule, because the released [`Rule`] cannot grow.
