@@ -80,6 +80,9 @@ enum ConnPhase {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct PendingNet {
     close_remote: bool,
+    /// The last connection to be closed was not established, or its server had stopped responding.
+    #[cfg(feature = "store")]
+    has_given_up: bool,
     close_local: bool,
     connect: bool,
 }
@@ -384,10 +387,21 @@ impl Client {
         if core::mem::take(&mut self.pending_net.connect) {
             return;
         }
+        #[cfg(feature = "store")]
+        {
+            self.pending_net.has_given_up =
+                self.connection.is_suspected || !matches!(self.phase, ConnPhase::Connected { .. });
+        }
         match conn {
             ConnId::LOCAL => self.pending_net.close_local = true,
             _ => self.pending_net.close_remote = true,
         }
+    }
+
+    /// Whether the last close request may discard the connection's unsent bytes.
+    #[cfg(feature = "store")]
+    pub(crate) const fn has_given_up(&self) -> bool {
+        self.pending_net.has_given_up
     }
 
     /// Closes the connection, and searches for a server again.

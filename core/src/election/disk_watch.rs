@@ -86,7 +86,7 @@ impl Election {
         }
     }
 
-    fn note_trouble(&mut self, now: Instant, trouble: DiskTrouble) {
+    pub(crate) fn note_trouble(&mut self, now: Instant, trouble: DiskTrouble) {
         let watch = &mut self.disk_watch;
         (watch.troubled_from, watch.troubled_at) = (watch.troubled_from.min(now), now);
         if now.since(watch.troubled_from) >= RETRY_INTERVAL && watch.reported < Some(trouble) {

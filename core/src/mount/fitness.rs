@@ -3,6 +3,8 @@
 //! hands over to one if it is unreachable or cannot serve itself.
 
 use super::Mount;
+#[cfg(all(feature = "store", feature = "voter"))]
+use super::region_scan::RegionScan;
 use super::shared_disk::SharedDiskCheck;
 use crate::format::ids::Ballot;
 use crate::format::wire::Readiness;
@@ -45,6 +47,8 @@ pub(super) struct Fitness {
     recheck_at: Instant,
     standbys: StandbyCount,
     shared_disk: SharedDiskCheck,
+    #[cfg(all(feature = "store", feature = "voter"))]
+    region_scan: RegionScan,
 }
 
 impl Fitness {
@@ -60,6 +64,8 @@ impl Fitness {
         recheck_at: Instant(0),
         standbys: StandbyCount::NEW,
         shared_disk: SharedDiskCheck::NEW,
+        #[cfg(all(feature = "store", feature = "voter"))]
+        region_scan: RegionScan::OFF,
     };
 
     const fn is_backend_unfit(&self) -> bool {
@@ -125,6 +131,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.shared_disk.is_shared = Some(true);
     }
 
+    /// For the kit: makes a standby check that it can read the whole quorum region.
+    #[doc(hidden)]
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub const fn scan_region(&mut self) {
+        self.fitness.region_scan.is_enabled = true;
+    }
+
     /// Keeps this node from handing over merely because a standby has a backend and it has none.
     #[doc(hidden)]
     pub const fn set_other_job(&mut self, has_other_job: bool) {
@@ -173,6 +186,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         if election.watch_disk(now) {
             self.client.refresh_view(now);
+            #[cfg(all(feature = "store", feature = "voter"))]
+            self.fitness.region_scan.begin_batch();
         }
         // A standby is polled at every ping, so this needs no deadline.
         #[cfg(feature = "store")]
@@ -272,7 +287,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .is_some_and(|election| election.stands_by_alone())
     }
 
-    /// The next read in the search for this voter's client table record.
+    /// The next read in the search for this voter's client table record, or in the scan of the region.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn poll_search(&mut self, now: Instant) -> Option<DiskRequest> {
         let watches = self.must_poll_eviction();
@@ -281,6 +296,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         let config = self.client.config();
         let state = &self.supers.view()?.state;
+        // An election reads the region anyway, and must not wait for the scan.
+        #[cfg(all(feature = "store", feature = "voter"))]
+        if self.fitness.region_scan.is_due() && self.election.as_ref().is_some_and(|it| it.is_off()) {
+            let id = self.reader_ids.next_id();
+            let scan = &mut self.fitness.region_scan;
+            return Some(scan.read(id, state.geometry.region, config.write_time_max));
+        }
         self.fitness
             .shared_disk
             .poll_disk(now, self.reader_ids.next_id(), config, state, watches)
@@ -294,6 +316,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         election.disk_ended(now, id, outcome);
+        #[cfg(all(feature = "store", feature = "voter"))]
+        if self.fitness.region_scan.handle_disk(id, outcome) {
+            election.note_trouble(now, DiskTrouble::Fails);
+        }
         let sharing = &mut self.fitness.shared_disk;
         if let (true, Some(view)) = (sharing.awaits(id), self.supers.view())
             && let Some(event) =

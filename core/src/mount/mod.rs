@@ -11,6 +11,8 @@ mod leadership;
 mod leave;
 #[cfg(not(feature = "voter"))]
 mod no_election;
+#[cfg(all(feature = "store", feature = "voter"))]
+mod region_scan;
 mod run;
 #[cfg(all(feature = "store", feature = "voter"))]
 mod seat;

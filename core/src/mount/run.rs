@@ -46,6 +46,13 @@ pub trait Platform {
     /// Listens, begins to connect, or closes. Returns an error if it cannot listen or connect.
     fn net(&mut self, request: NetRequest) -> Result<(), Closed>;
 
+    /// Closes a connection whose peer has stopped responding, and may discard its unsent bytes. A small TCP
+    /// stack would otherwise retransmit them for minutes. The default makes a [`NetRequest::Close`].
+    #[cfg(feature = "store")]
+    fn abort_connection(&mut self, conn: ConnId) {
+        let _ = self.net(NetRequest::Close(conn));
+    }
+
     /// The buffer for the next message, at least [`MESSAGE_BYTES_MAX`](crate::bounds::MESSAGE_BYTES_MAX)
     /// long.
     fn message_buffer(&mut self) -> &mut [u8];
@@ -134,14 +141,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         while let Some(event) = self.poll_event() {
             platform.tell(event);
         }
-        while let Some(request) = &self.poll_net(platform.now()) {
-            let begun = platform.net(*request);
-            match (request, begun) {
-                (NetRequest::Listen(_), listens) => self.handle_listening(platform.now(), listens),
-                (&NetRequest::Connect(conn, _), Err(Closed)) => self.handle_closed(platform.now(), conn),
-                _ => {}
-            }
-        }
+        self.dispatch_net(platform);
         self.dispatch_messages(platform);
         #[cfg(feature = "store")]
         self.dispatch_streams(platform);
@@ -245,6 +245,30 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let remains = platform.follow(leadership);
         if let (Leadership::StepDown { ballot, .. }, Some(remains)) = (leadership, remains) {
             self.stepped_down(platform.now(), ballot, remains);
+        }
+    }
+
+    fn dispatch_net(&mut self, platform: &mut impl Platform) {
+        loop {
+            // Asked first, because the request frees the connection's slot.
+            #[cfg(feature = "store")]
+            let timed_out = self.server.next_timed_out(self.polled_at);
+            let Some(request) = &self.poll_net(platform.now()) else {
+                return;
+            };
+            #[cfg(feature = "store")]
+            if let &NetRequest::Close(conn) = request
+                && (Some(conn) == timed_out || conn == ConnId::CLIENT && self.client.has_given_up())
+            {
+                platform.abort_connection(conn);
+                continue;
+            }
+            let begun = platform.net(*request);
+            match (request, begun) {
+                (NetRequest::Listen(_), listens) => self.handle_listening(platform.now(), listens),
+                (&NetRequest::Connect(conn, _), Err(Closed)) => self.handle_closed(platform.now(), conn),
+                _ => {}
+            }
         }
     }
 

@@ -16,6 +16,21 @@ use crate::session::ping_times;
 /// Event queue entries that are reserved for the server's own events.
 pub(crate) const EVENTS_RESERVED: usize = 3;
 
+#[cfg(feature = "store")]
+impl<M: crate::server::Memory, S: Service> crate::server::Server<M, S> {
+    /// The next connection to close, if its peer has been silent for its whole timeout. Any other may still
+    /// have to deliver a refusal or a resignation.
+    pub(crate) fn next_timed_out(&mut self, now: Instant) -> Option<crate::platform::net::ConnId> {
+        let parts = self.parts()?;
+        let (id, conn) = parts.conns.peek_closing(parts.slots)?;
+        let timeout = match conn.ping_ms {
+            0 => GREETING_TIMEOUT,
+            ping_ms => ping_times::patience(parts.config.silence_max, ping_ms),
+        };
+        (now.since(conn.last_seen) >= timeout).then_some(id)
+    }
+}
+
 impl<S: Service> Parts<'_, S> {
     /// Emits an event that peers can cause. Drops it rather than use the reserved entries.
     pub(crate) fn try_emit(&mut self, event: Event) {

@@ -314,6 +314,13 @@ impl Conns {
         }
     }
 
+    /// The connection that [`next_to_close`](Self::next_to_close) will return.
+    #[cfg(feature = "store")]
+    pub(crate) fn peek_closing<'a>(&self, slots: &'a [ConnSlot]) -> Option<(ConnId, &'a ConnSlot)> {
+        let conn = slots.get(self.closing.head as usize)?;
+        Some((conn_id(self.closing.head, slots.len()), conn))
+    }
+
     /// The next connection to close. Its id is free from now on.
     pub(crate) fn next_to_close(&mut self, slots: &mut [ConnSlot]) -> Option<ConnId> {
         let slot = self.closing.head;
