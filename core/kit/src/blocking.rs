@@ -15,7 +15,7 @@ use crate::{Clock, Disk, Error};
 /// Each call must return within `limit`, and the device must have released the buffer by then. Reads must
 /// bypass this controller's caches. Never retry a write whose completion was lost, because the peer may
 /// have written the block since. Return [`DiskError::Medium`] only for a medium error reported by the
-/// device.
+/// device. After [`DiskError::Failed`], the kit itself finds out whether a read has hit a bad block.
 ///
 /// On a shared bus, follow the [arbitration rules](Disk#bus-arbitration).
 pub trait Driver {
@@ -225,6 +225,11 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     #[cfg(feature = "kv")]
+    fn set_read_patience(&mut self, patience: Duration) {
+        self.guard.set_patience(patience);
+    }
+
+    #[cfg(feature = "kv")]
     fn check_medium(&mut self, now: Instant) {
         self.pending = self.pending.or_else(|| self.guard.early_probe(now));
     }
@@ -241,7 +246,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         if self.next_deadline() > Some(clock.now()) {
             return;
         }
-        let Some(request) = self.pending else {
+        let Some(request) = self.pending.map(PendingRequest::attempt) else {
             return;
         };
         #[cfg(feature = "kv")]
@@ -251,11 +256,16 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         #[cfg(not(feature = "kv"))]
         let length = self.execute(clock, &request);
         let transferred = length.map(|length| &self.buffer[..length]);
-        self.failures.record(clock, transferred.err());
+        let now = clock.now();
+        self.failures.record(&|| now, transferred.err());
         if let Some(request) = &mut self.pending
-            && !request.end_attempt(clock, &mut self.failures, transferred, on_complete)
+            && !request.end_attempt(now, &mut self.failures, transferred, on_complete)
         {
             self.pending = None;
+            #[cfg(feature = "kv")]
+            {
+                self.pending = self.guard.data_probe(now);
+            }
         }
     }
 

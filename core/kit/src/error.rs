@@ -79,6 +79,9 @@ pub enum Error {
     /// Warning, at most once a minute: a disk request has exceeded `write_time_max`.
     #[cfg(feature = "kv")]
     WriteTime,
+    /// Warning: a store node's network cannot listen. The node retries, and leads only if its peer cannot.
+    #[cfg(feature = "kv")]
+    CannotListen,
 }
 
 impl fmt::Display for Error {
@@ -139,6 +142,8 @@ impl fmt::Display for Error {
                 with",
             #[cfg(feature = "kv")]
             Self::WriteTime => "a disk request took longer than write_time_max: raise it, or check the disk",
+            #[cfg(feature = "kv")]
+            Self::CannotListen => "cannot listen for the peer: check the address and the free sockets",
             Self::LinkEchoes => {
                 "the serial line echoes, expected full duplex: check for a short circuit or a port in loopback"
             }

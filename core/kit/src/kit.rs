@@ -48,6 +48,8 @@ pub struct Kit<C, D, B, N = ()> {
     /// The last request has failed, for another reason than a timeout or a bad block.
     #[cfg(feature = "kv")]
     pub(crate) has_disk_error: bool,
+    #[cfg(feature = "kv")]
+    pub(crate) listener: crate::listener::Listener,
     /// A load or save has ended the run with `DiskLost`, which later polls must report too.
     #[cfg(feature = "shared-memory")]
     pub(crate) has_lost_chip: bool,
@@ -79,6 +81,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             has_new_timeout: false,
             #[cfg(feature = "kv")]
             has_disk_error: false,
+            #[cfg(feature = "kv")]
+            listener: crate::listener::Listener::REQUIRED,
             #[cfg(feature = "shared-memory")]
             has_lost_chip: false,
             clock,

@@ -83,6 +83,8 @@ pub mod asynch;
 mod blocking;
 #[cfg(feature = "counter")]
 mod counter;
+#[cfg(any(feature = "blocking", feature = "async", feature = "shared-memory"))]
+mod diagnosis;
 mod elector;
 mod error;
 #[cfg(all(feature = "embedded-hal", feature = "shared-memory"))]
@@ -92,6 +94,8 @@ mod kit;
 pub mod kv;
 #[cfg(feature = "link")]
 pub mod link;
+#[cfg(feature = "kv")]
+mod listener;
 #[cfg(feature = "client")]
 mod mount;
 mod open;

@@ -37,6 +37,13 @@ pub trait Network {
     /// If it cannot listen or connect.
     fn request(&mut self, request: NetRequest) -> Result<(), Closed>;
 
+    /// Closes a connection whose peer has stopped responding. Discard its queued bytes and free it at once,
+    /// if the stack can. The default makes a close request. Only a kit with the feature `store` calls this,
+    /// and a wrapper should forward it.
+    fn abort_connection(&mut self, conn: ConnId) {
+        let _ = self.request(NetRequest::Close(conn));
+    }
+
     /// The buffer for the next outgoing message. It must hold
     /// [`MESSAGE_BYTES_MAX`](ostrakon_core::bounds::MESSAGE_BYTES_MAX) bytes.
     fn message_buffer(&mut self) -> &mut [u8];
@@ -152,6 +159,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         #[cfg(feature = "kv")]
         {
             (self.is_unmounting, self.has_unmount_order) = (false, false);
+            self.listener.is_wanted = false;
         }
         // Peers can observe the network's seed, so use the public rid and not the secret seed.
         self.network.restart(u64::from_le_bytes(random[0]));
@@ -237,6 +245,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                     self.network.receive(now, mount);
                     if cfg!(feature = "voter") {
                         let is_up = self.is_reachable && self.network.cut_since().is_none();
+                        #[cfg(feature = "kv")]
+                        let is_up = is_up && !self.listener.has_failed;
                         let health = self.debouncer.sample(now, is_up, LINK_GRACE);
                         // Only a leader gets a grace period, and not if the board itself reported the outage.
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
@@ -312,7 +322,15 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
-        self.network.request(request)
+        let result = self.network.request(request);
+        #[cfg(feature = "kv")]
+        let result = self.listener.filter(request, result);
+        result
+    }
+
+    #[cfg(feature = "store")]
+    fn abort_connection(&mut self, conn: ConnId) {
+        self.network.abort_connection(conn);
     }
 
     fn message_buffer(&mut self) -> &mut [u8] {

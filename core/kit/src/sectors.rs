@@ -5,6 +5,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::platform::read_mark::ReadMark;
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId};
 
+use crate::diagnosis::Diagnosis;
 use crate::retry::{Effect, Retry};
 use crate::{Clock, Error};
 
@@ -58,6 +59,7 @@ pub(crate) struct PendingRequest {
     pub(crate) deadline: Instant,
     retries_until: Instant,
     retry: Retry,
+    diagnosis: Diagnosis,
     /// When the next attempt may begin.
     pub(crate) not_before: Instant,
     /// The swap guard has made this request, so core gets no completion.
@@ -99,6 +101,7 @@ impl PendingRequest {
             retries_until: now + Duration(limit.0 / RETRY_TIME_DIVISOR).min(RETRY_TIME_MAX),
             not_before: Instant(0),
             retry: Retry::NEW,
+            diagnosis: Diagnosis::NEW,
             #[cfg(feature = "kv")]
             is_early_probe: false,
         }
@@ -121,15 +124,23 @@ impl PendingRequest {
         )
     }
 
-    /// Handles the end of an attempt. Returns whether the request is retried, and otherwise reports it.
+    /// The transfer of the current attempt: the request itself, or a control read.
+    pub(crate) fn attempt(mut self) -> Self {
+        if let Some(control) = self.diagnosis.control() {
+            (self.first_block, self.blocks) = (control.0, 1);
+        }
+        self
+    }
+
+    /// Handles the end of an attempt. Returns whether another one follows, and otherwise reports the request.
     ///
     /// A bad block fails like a bad bus, and must not hold up other requests. So a read pauses between attempts
     /// only if the previous request has failed too.
     pub(crate) fn end_attempt(
         &mut self,
-        clock: &impl Clock,
+        now: Instant,
         failures: &mut FailureTracker,
-        transferred: Result<&[u8], DiskError>,
+        mut transferred: Result<&[u8], DiskError>,
         on_complete: impl FnOnce(IoId, DiskOutcome<'_>),
     ) -> bool {
         #[cfg(feature = "kv")]
@@ -140,14 +151,27 @@ impl PendingRequest {
             DiskOp::Read => Effect::Harmless,
             _ => Effect::Unknown,
         };
-        if let Err(error @ DiskError::Failed) = transferred
-            && let Ok(pause) = self
-                .retry
-                .pause_after(error, effect, self.retries_until.since(clock.now()))
-            && (pause == Duration::ZERO || failures.suspects_bus)
-        {
-            self.not_before = clock.now() + pause;
-            return true;
+        let is_undecided = match transferred {
+            Err(DiskError::Failed) => effect == Effect::Harmless,
+            // The driver may still own the buffer.
+            Err(DiskError::TimedOut) => false,
+            _ => self.diagnosis.control().is_some(),
+        };
+        if is_undecided {
+            let time_left = self.retries_until.since(now);
+            if !self.diagnosis.has_begun()
+                && let Ok(pause) = self.retry.pause_after(DiskError::Failed, effect, time_left)
+                && (pause == Duration::ZERO || failures.suspects_bus)
+            {
+                self.not_before = now + pause;
+                return true;
+            }
+            let Some(verdict) = self.diagnosis.advance(transferred.is_err()) else {
+                // W may cover only one transfer. A late read is harmless, unlike a late write.
+                self.deadline = now + failures.grace_period;
+                return true;
+            };
+            transferred = Err(verdict);
         }
         failures.suspects_bus = matches!(transferred, Err(DiskError::Failed)) && !failures.has_probes;
         on_complete(self.id, self.outcome(transferred));

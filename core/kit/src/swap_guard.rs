@@ -5,11 +5,16 @@
 //!
 //! An *early* probe runs before core authorizes the write, so the write keeps all of W. Safety rests on
 //! [`SwapGuard::probe_before`], which covers a write that was not announced, or that has waited since.
+//!
+//! Early probes also hold core back during a glitch. Core rereads an invalid block 16 times without a pause,
+//! and then takes it for corrupt. So some repeated reads are verified here, and after a bad one, nothing else
+//! is read until a probe has returned an intact block.
 
-use core::mem::take;
+use core::mem::{replace, take};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::{SUPER_COPIES, names_volume};
+use ostrakon_core::format::{SUPER_COPIES, intact_header, names_volume};
+use ostrakon_core::platform::checksum;
 use ostrakon_core::{BlockNo, DiskError, Duration, Instant, VolumeId};
 
 use crate::retry::{Effect, Retry};
@@ -18,7 +23,7 @@ use crate::sectors::{DiskOp, FailureTracker, PendingRequest};
 /// No card is swapped in less time.
 const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 
-/// A disk that misbehaves for less time is not given up, however short W is.
+/// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
 const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// An announced write is expected to begin within this time.
@@ -34,14 +39,19 @@ pub(crate) const PROBES_MAX: usize = 4 * ANCHORS.len();
 /// [`GLITCH_TIME_MAX`].
 const MISSES_MAX: u8 = 32;
 
+/// One in this many repeated reads is verified. Most repetitions are polls of a valid block.
+const VERIFY_INTERVAL: u8 = 8;
+
 /// The first block of a write, which is saved while a probe uses the disk's only buffer.
 pub(crate) type SavedBlock = [u8; BLOCK_BYTES];
 
 pub(crate) struct SwapGuard {
     /// A write that begins before this time needs no probe.
     confirmed_until: Instant,
-    /// Set by the first miss or early probe after a confirmation. Bad reads count as a glitch until then.
-    glitch_until: Instant,
+    /// Set by the first miss or early probe after a confirmation.
+    glitch_since: Instant,
+    /// Early probes hold core's requests back for this long. A `Duration` would not fit the C kit's memory.
+    patience_us: u32,
     write_time_max: Duration,
     /// `None` turns the guard off.
     volume: Option<VolumeId>,
@@ -49,6 +59,12 @@ pub(crate) struct SwapGuard {
     /// The index of the next probe's anchor. It stays at one that works.
     anchor: u8,
     misses: u8,
+    /// The low bits of the last read's first block.
+    last_read: u32,
+    /// Counts the reads that began at the same block as their predecessor.
+    repeats: u8,
+    /// A verified read was corrupt, so only an intact block confirms the volume.
+    suspects_data: bool,
     /// The last request was an early probe, and has confirmed the volume.
     pub(crate) is_write_cleared: bool,
     pub(crate) is_swapped: bool,
@@ -58,12 +74,16 @@ impl SwapGuard {
     pub(crate) const fn new(write_time_max: Duration) -> Self {
         Self {
             confirmed_until: Instant(0),
-            glitch_until: Instant::NEVER,
+            glitch_since: Instant::NEVER,
+            patience_us: GLITCH_TIME_MAX.0 as u32,
             write_time_max,
             volume: None,
             retry: Retry::NEW,
             anchor: 0,
             misses: 0,
+            last_read: 0,
+            repeats: 0,
+            suspects_data: false,
             is_write_cleared: false,
             is_swapped: false,
         }
@@ -76,6 +96,10 @@ impl SwapGuard {
         self.volume = Some(volume);
     }
 
+    pub(crate) fn set_patience(&mut self, patience: Duration) {
+        self.patience_us = patience.min(GLITCH_TIME_MAX).0 as u32;
+    }
+
     /// The early probe for a write that core is about to authorize, or after a failed request. `None` if none
     /// is needed, or if they have failed for so long that core must learn of it.
     pub(crate) fn early_probe(&mut self, now: Instant) -> Option<PendingRequest> {
@@ -84,7 +108,7 @@ impl SwapGuard {
         {
             return None;
         }
-        let left = self.glitch_time_left(now);
+        let left = Duration(self.patience_us.into()) - self.glitch_time(now);
         let start = now
             + self
                 .retry
@@ -93,6 +117,11 @@ impl SwapGuard {
         let mut probe = self.probe(start + self.write_time_max);
         (probe.not_before, probe.is_early_probe) = (start, true);
         Some(probe)
+    }
+
+    /// The early probe that must follow a request, because reads may be returning wrong data.
+    pub(crate) fn data_probe(&mut self, now: Instant) -> Option<PendingRequest> {
+        self.suspects_data.then(|| self.early_probe(now))?
     }
 
     /// The read that must confirm the volume before `request` may begin, within the same deadline.
@@ -110,9 +139,20 @@ impl SwapGuard {
         PendingRequest::read_of(ANCHORS[usize::from(self.anchor)], deadline)
     }
 
-    fn glitch_time_left(&mut self, now: Instant) -> Duration {
-        self.glitch_until = self.glitch_until.min(now + GLITCH_TIME_MAX);
-        self.glitch_until.since(now)
+    fn glitch_time(&mut self, now: Instant) -> Duration {
+        self.glitch_since = self.glitch_since.min(now);
+        now.since(self.glitch_since)
+    }
+
+    /// Whether these bytes, which a read has returned, give no reason to doubt the disk's data.
+    fn seems_intact(&mut self, first_block: u64, bytes: &[u8]) -> bool {
+        let is_repeat = replace(&mut self.last_read, first_block as u32) == first_block as u32;
+        self.repeats = self.repeats.wrapping_add(is_repeat.into());
+        if self.suspects_data || is_repeat && self.repeats.is_multiple_of(VERIFY_INTERVAL) {
+            let block = bytes.get(..BLOCK_BYTES).unwrap_or_default();
+            self.suspects_data = intact_header(block, BlockNo(first_block), checksum::compact).is_none();
+        }
+        !self.suspects_data
     }
 
     /// Records the result of a request or a probe.
@@ -122,22 +162,22 @@ impl SwapGuard {
         request: &PendingRequest,
         result: Result<&[u8], DiskError>,
     ) {
-        let Some(volume) = &self.volume else { return };
+        let Some(volume) = self.volume else { return };
         let is_confirmed = result.is_ok_and(|bytes| match request.action {
-            DiskOp::Read => names_volume(bytes, volume),
+            DiskOp::Read => self.seems_intact(request.first_block, bytes) && names_volume(bytes, &volume),
             DiskOp::Write | DiskOp::WriteAndFlush => true,
             DiskOp::Flush => false,
         });
         self.is_write_cleared = is_confirmed && request.is_early_probe;
         if is_confirmed {
-            (self.confirmed_until, self.glitch_until) = (now() + IDLE_TIME_MAX, Instant::NEVER);
+            (self.confirmed_until, self.glitch_since) = (now() + IDLE_TIME_MAX, Instant::NEVER);
             (self.retry, self.misses, self.is_swapped) = (Retry::NEW, 0, false);
         } else if request.action != DiskOp::Flush || result.is_err() {
             self.confirmed_until = Instant(0);
             if let Some(index) = ANCHORS.iter().position(|at| at.0 == request.first_block) {
                 self.anchor = ((index + 1) % ANCHORS.len()) as u8;
                 self.misses = self.misses.saturating_add(result.is_ok().into());
-                self.is_swapped = self.glitch_time_left(now()) == Duration::ZERO && self.misses >= MISSES_MAX;
+                self.is_swapped = self.glitch_time(now()) >= GLITCH_TIME_MAX && self.misses >= MISSES_MAX;
             }
         }
     }

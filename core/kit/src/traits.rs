@@ -183,6 +183,10 @@ pub trait Disk {
     /// removable disk should fail writes to any other medium, and then count as [lost](Self::is_lost).
     fn bind_volume(&mut self, _volume: ostrakon_core::VolumeId) {}
 
+    /// Follows [`bind_volume`](Self::bind_volume), and limits how long [`check_medium`](Self::check_medium)
+    /// may wait for read errors to pass. A wrapper should forward this call.
+    fn set_read_patience(&mut self, _patience: Duration) {}
+
     /// A store node calls this before it authorizes a write, and after a failed request. The disk may check
     /// its medium, and return no [`buffer`](Self::buffer) meanwhile. A wrapper should forward this call.
     fn check_medium(&mut self, _now: Instant) {}

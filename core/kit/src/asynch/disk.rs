@@ -20,7 +20,8 @@ use crate::{Clock, Disk, Error};
 ///
 /// Never start a write after `limit`, for example after waiting for a bus. Reads must bypass this
 /// controller's caches. Never retry a write whose completion was lost. Return [`DiskError::Medium`] only
-/// for a medium error reported by the device.
+/// for a medium error reported by the device. After [`DiskError::Failed`], the kit itself finds out whether
+/// a read has hit a bad block.
 ///
 /// On a shared bus, follow the [arbitration rules](Disk#bus-arbitration).
 // The futures need not be `Send`, as in `embedded-io-async`.
@@ -171,7 +172,7 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
             return None;
         };
         self.state = RequestState::InFlight(request);
-        Some((request, self.buffer.take()?, self.needs_flush))
+        Some((request.attempt(), self.buffer.take()?, self.needs_flush))
     }
 
     fn end(&mut self, transferred: Result<usize, DiskError>, buffer: &'a mut [u8], needs_flush: bool) {
@@ -213,6 +214,11 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     #[cfg(feature = "kv")]
+    fn set_read_patience(&mut self, patience: Duration) {
+        self.guard.set_patience(patience);
+    }
+
+    #[cfg(feature = "kv")]
     fn check_medium(&mut self, now: Instant) {
         if let RequestState::Idle = self.state
             && let Some(probe) = self.guard.early_probe(now)
@@ -249,9 +255,16 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         self.state = state;
         let buffer = self.buffer.as_deref().unwrap_or_default();
         let transferred = transferred.map(|length| &buffer[..length]);
+        let now = clock.now();
         self.failures.record(clock, transferred.err());
-        if request.end_attempt(clock, &mut self.failures, transferred, on_complete) {
-            self.state = RequestState::waiting(request, clock.now());
+        if request.end_attempt(now, &mut self.failures, transferred, on_complete) {
+            self.state = RequestState::waiting(request, now);
+        }
+        #[cfg(feature = "kv")]
+        if let RequestState::Idle = self.state
+            && let Some(probe) = self.guard.data_probe(now)
+        {
+            self.state = RequestState::waiting(probe, now);
         }
     }
 

@@ -345,6 +345,14 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         Ok(())
     }
 
+    /// Resets a connection. Its socket lingers only until the reset is sent.
+    pub(super) fn abort(&mut self, conn: ConnId) {
+        if let Some(index) = self.find(conn) {
+            self.socket(index).abort();
+            self.table.roles[index] = SocketRole::Lingering;
+        }
+    }
+
     /// Queues a message. Drops it if the connection is closed, which `receive` reports to core. Aborts
     /// the connection and fails if the send buffer is full.
     pub(super) fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
@@ -358,8 +366,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             return Ok(());
         }
         warn!("net: send buffer full, closing {conn:?}");
-        socket.abort();
-        self.table.roles[index] = SocketRole::Lingering;
+        self.abort(conn);
         Err(Closed)
     }
 

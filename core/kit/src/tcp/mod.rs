@@ -125,6 +125,10 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
             .request(&mut self.interface, request)
     }
 
+    fn abort_connection(&mut self, conn: ConnId) {
+        self.table.with_sockets(&mut self.sockets).abort(conn);
+    }
+
     fn message_buffer(&mut self) -> &mut [u8] {
         self.table.message
     }

@@ -111,6 +111,11 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> Network for SharedTcp<'a, S, SOCKET
             .lend(|interface, sockets| self.table.with_sockets(sockets).request(interface, request))
     }
 
+    fn abort_connection(&mut self, conn: ConnId) {
+        self.stack
+            .lend(|_, sockets| self.table.with_sockets(sockets).abort(conn));
+    }
+
     fn message_buffer(&mut self) -> &mut [u8] {
         self.table.message
     }

@@ -165,7 +165,12 @@ fn disk_is_lost_after_failing_for_write_timeout() {
 
 #[test]
 fn read_retries_are_bounded() {
-    for (failures, attempt_ms, expected) in [(7, 1, (8, true)), (99, 1, (8, false)), (99, 100, (2, false))] {
+    // After the last retry, one read of each superblock copy shows that the whole disk fails.
+    for (failures, attempt_ms, expected) in [
+        (7, 1, (8, 0, true)),
+        (99, 1, (8, 2, false)),
+        (99, 100, (2, 2, false)),
+    ] {
         let mut medium = RamDisk::new(&VirtualClock::default(), 512);
         medium.latency = Duration::from_millis(attempt_ms);
         let mut disk: BlockingDisk<'_, RamDisk> = medium.disk(1);
@@ -180,7 +185,9 @@ fn read_retries_are_bounded() {
                 succeeded = matches!(outcome, DiskOutcome::Read(_));
             });
         }
-        assert_eq!((medium.calls.take().len(), succeeded), expected);
+        let calls = medium.calls.take();
+        let attempts = calls.iter().filter(|&&call| call == DiskCall::Read(0)).count();
+        assert_eq!((attempts, calls.len() - attempts, succeeded), expected);
     }
 }
 

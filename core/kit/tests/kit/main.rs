@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod asynch;
+mod bad_blocks;
 mod cable;
 mod clock;
 mod disk;

@@ -32,6 +32,9 @@ use volume::{Startup, VolumeState};
 /// The shortest time between two warnings about W.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The shortest time between two attempts to listen. A node runs several turns per second anyway.
+const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
+
 /// From this W on, a pause of the pacer is a negligible part of a request's time.
 const AMPLE_WRITE_TIME: Duration = Duration::from_secs(1);
 
@@ -143,6 +146,8 @@ pub struct Engine {
     pacer: Pacer,
     /// No timeout is reported before this time.
     warns_at: Instant,
+    /// No failed `listen` is repeated before this time.
+    listens_at: Instant,
     pub(super) callers: CallerQueue,
     /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
     reformat_peer: Option<FenceParam>,
@@ -175,6 +180,7 @@ impl Engine {
             polled_at: Instant(0),
             pacer: Pacer::NEW,
             warns_at: Instant(0),
+            listens_at: Instant(0),
             callers: CallerQueue::default(),
             reformat_peer: None,
             volume: VolumeState::default(),
@@ -325,6 +331,15 @@ impl Engine {
         let mount = expect_mount(self.mount);
         // The leader serves its own application, so it stays even if its peer cannot connect.
         mount.set_useful_alone(true);
+        mount.scan_region();
+        kit.listener.is_optional = true;
+        if kit.listener.has_failed
+            && self.polled_at >= self.listens_at
+            && let Some(voter) = &self.config.voter
+        {
+            self.listens_at = self.polled_at + LISTEN_INTERVAL;
+            kit.retry_listen(voter.server_addr);
+        }
         let polled = kit.poll_mount(mount);
         let store: &mut Store<Pool> = mount.service().server.as_mut();
         while let Some(notice) = &store.poll_notice() {

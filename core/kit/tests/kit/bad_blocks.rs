@@ -1,0 +1,123 @@
+//! The verdict on a read whose driver has only one error code.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, IoId};
+use ostrakon_fakes::VirtualClock;
+use ostrakon_kit::{BlockingDisk, Clock, Disk, Driver};
+
+const LATENCY: Duration = Duration::from_millis(10);
+
+/// Fails the reads for whose first block `fails` returns `true`.
+struct Card<F> {
+    time: VirtualClock,
+    fails: F,
+}
+
+impl<F: FnMut(u64) -> bool> Driver for Card<F> {
+    fn sector_bytes(&self) -> u32 {
+        BLOCK_BYTES as u32
+    }
+
+    fn sectors(&self) -> u64 {
+        256
+    }
+
+    fn read(&mut self, sector: u64, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
+        self.time.advance(LATENCY);
+        bytes.fill(sector as u8);
+        if (self.fails)(sector) {
+            Err(DiskError::Failed)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn write(&mut self, _: u64, _: &[u8], _: Duration) -> Result<(), DiskError> {
+        unreachable!("a diagnosis writes nothing")
+    }
+
+    fn flush(&mut self, _: Duration) -> Result<(), DiskError> {
+        unreachable!("a diagnosis writes nothing")
+    }
+}
+
+/// Reads two blocks, with a W that covers only one transfer.
+fn read(block: u64, fails: impl FnMut(u64) -> bool) -> Result<(), DiskError> {
+    let time = VirtualClock::default();
+    let mut buffer = [0; 2 * BLOCK_BYTES];
+    let card = Card {
+        time: time.clone(),
+        fails,
+    };
+    let mut disk = BlockingDisk::new(card, &mut buffer).unwrap();
+    let limit = LATENCY + Duration(1);
+    disk.restart(limit);
+    disk.submit(
+        time.now(),
+        DiskRequest::Read {
+            id: IoId(1),
+            first: BlockNo(block),
+            count: 2,
+            limit,
+        },
+    );
+    let mut result = None;
+    for _ in 0..20 {
+        disk.complete(&time, |_, outcome| {
+            result = Some(match outcome {
+                DiskOutcome::Failed(error) => Err(error),
+                read => {
+                    assert!(
+                        read == DiskOutcome::Read(&[block as u8; 2 * BLOCK_BYTES]),
+                        "other data"
+                    );
+                    Ok(())
+                }
+            });
+        });
+    }
+    result.expect("the request ends")
+}
+
+#[test]
+fn block_is_bad_if_either_superblock_stays_readable() {
+    let [first, second] = SUPER_COPIES.map(|copy| copy.0);
+    for bad in [
+        [70, 70],
+        [first, first],
+        [second, second],
+        [70, first],
+        [70, second],
+    ] {
+        assert_eq!(
+            read(bad[0], |block| bad.contains(&block)),
+            Err(DiskError::Medium),
+            "{bad:?}"
+        );
+    }
+    assert_eq!(read(70, |_| true), Err(DiskError::Failed));
+}
+
+#[test]
+fn bursts_and_periodic_errors_are_not_blamed_on_the_block() {
+    for burst in 1..12 {
+        let mut reads = 0..;
+        let result = read(70, |_| reads.next().unwrap() < burst);
+        assert_eq!(
+            result,
+            if burst <= 2 {
+                Ok(())
+            } else {
+                Err(DiskError::Failed)
+            }
+        );
+    }
+    for period in 1..=6 {
+        for pattern in 0..1 << period {
+            let mut reads = 0..;
+            let result = read(70, |_| pattern >> (reads.next().unwrap() % period) & 1 == 1);
+            assert_ne!(result, Err(DiskError::Medium), "{pattern:b} of {period}");
+        }
+    }
+}
