@@ -1208,6 +1208,8 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_WRONG_TASK = 233,
     // `ostrakon_kv_share` lacks a hook, a distinct object or the board's `sleep`, or was called before.
     OSTRAKON_KV_ERROR_RTOS = 234,
+    // A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
+    OSTRAKON_KV_ERROR_CANNOT_LISTEN = 235,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1967,7 +1969,8 @@ typedef struct ostrakon_link {
 typedef struct ostrakon_tcp {
     // Passed to every callback; may be null.
     void *context;
-    // Returns a socket that listens on `address`, or -1. Enable address reuse (SO_REUSEADDR).
+    // Returns a socket that listens on `address`, or -1. Enable address reuse (SO_REUSEADDR) if the stack
+    // has it. After -1 the node warns with CANNOT_LISTEN, and tries again, also as a standby.
     int32_t (*listen)(void *context, const struct ostrakon_address *address);
     // Accepts a pending connection and returns its socket, or -1 if there is none.
     int32_t (*accept)(void *context, int32_t listener);
@@ -1980,7 +1983,8 @@ typedef struct ostrakon_tcp {
     int32_t (*read)(void *context, int32_t socket, uint8_t *bytes, size_t length);
     // Sends or queues at most `length` bytes. Returns as `read` does.
     int32_t (*write)(void *context, int32_t socket, const uint8_t *bytes, size_t length);
-    // Closes a socket. Queued data must still be sent. Called once per socket.
+    // Closes a socket. Queued data must still be sent. Called once per socket, unless that is aborted:
+    // see `ostrakon_kv_set_tcp_abort`.
     void (*close)(void *context, int32_t socket);
 } ostrakon_tcp;
 #endif
@@ -2561,8 +2565,8 @@ int32_t ostrakon_kit_start(struct ostrakon_kit *kit, const struct ostrakon_confi
 // Runs one event loop iteration, for firmware with its own loop or task. It never sleeps, but may block
 // for one disk request. Call it again after `*sleep_us`, when the link receives a byte, or after any
 // other call to the kit, its elector or its mount. Only during a call of `ostrakon_kv_begin` does an
-// overdue turn catch up, as `ostrakon_kv_wait` always does. `*sleep_us` is 0 while that call has a result.
-// A store node may block for two requests.
+// overdue turn catch up, as `ostrakon_kv_wait` always does. `*sleep_us` is 0 once for each new result of
+// that call. A store node may block for two requests.
 //
 // Returns NOTHING once the run has ended. `*how`, if not null, then receives the UNMOUNTED event's
 // `detail`. After DISK_LOST or CLOCK_LOST, reset the machine. Later turns return the same result.
@@ -2790,7 +2794,7 @@ int32_t ostrakon_kv_resign(struct ostrakon_kit *kit);
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Sets whether this controller has a carrier and an address (1 or 0). A leader without them hands over
-// to a controller that has them.
+// to a controller that has them. Call it from the board's `sleep`, which also runs while a call blocks.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_set_reachable(struct ostrakon_kit *kit,
@@ -2901,7 +2905,8 @@ int32_t ostrakon_kv_start_serial(const struct ostrakon_kv_memory *memory,
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
-// this controller listens while it leads.
+// this controller listens while it leads. Then call `ostrakon_kv_set_tcp_abort`, and report the link with
+// `ostrakon_kv_set_reachable`.
 //
 // The pointers are null or valid.
 int32_t ostrakon_kv_start_tcp(const struct ostrakon_kv_memory *memory,
@@ -2935,6 +2940,19 @@ int32_t ostrakon_kv_share(struct ostrakon_kit *kit,
 int32_t ostrakon_kv_share_ordered(struct ostrakon_kit *kit,
                                   const struct ostrakon_kv_rtos *rtos,
                                   void (*sleep_one_tick)(void));
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Gives a node on TCP a callback that resets a connection: it discards all queued data, and frees the
+// socket at once. The node calls it instead of `close` when it gives up a connection, for example because
+// the peer has stopped responding. Without it, such connections can fill a small stack for minutes.
+//
+// `abort` receives the `context` of the `ostrakon_tcp`, and null removes it. A node with a serial link
+// returns WRONG_KIND.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_set_tcp_abort(struct ostrakon_kit *kit,
+                                  void (*abort)(void *context, int32_t socket));
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))

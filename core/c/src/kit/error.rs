@@ -228,6 +228,8 @@ impl From<Error> for ErrorCode {
             Error::StoreMismatch => return crate::ostrakon_kv_error::VolumeMismatch.into(),
             #[cfg(feature = "store")]
             Error::StoreFormat(_) => return crate::ostrakon_kv_error::StoreFormat.into(),
+            #[cfg(feature = "store")]
+            Error::CannotListen => return crate::ostrakon_kv_error::CannotListen.into(),
             // The rest come from adapters that C does not expose, or are caught by earlier validation.
             _ => Kit::Other,
         })

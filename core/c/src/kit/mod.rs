@@ -87,8 +87,8 @@ trait Controller {
     fn is_catching_up(&self) -> bool {
         false
     }
-    /// Whether `ostrakon_kv_result` has something new to return.
-    fn has_polled_result(&mut self) -> bool {
+    /// Whether `ostrakon_kv_result` has something new to return. This is so only once until it is called.
+    fn announce_polled_result(&mut self) -> bool {
         false
     }
     fn settings(&mut self) -> Option<&mut dyn Settings> {
@@ -108,6 +108,10 @@ trait Controller {
     /// Takes effect in the next turn of the engine.
     #[cfg(feature = "store")]
     fn set_reachable(&mut self, _is_reachable: bool) {}
+    #[cfg(feature = "store")]
+    fn sockets(&mut self) -> Option<&mut Sockets> {
+        None
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -132,7 +136,7 @@ impl KitBody {
         loop {
             let turned = self.turn()?;
             if !self.controller.is_catching_up() {
-                let has_result = self.controller.has_polled_result();
+                let has_result = self.controller.announce_polled_result();
                 return Ok(turned.map_continue(|sleep| if has_result { Duration::ZERO } else { sleep }));
             }
         }
@@ -295,8 +299,8 @@ unsafe fn write_end_reason(how: *mut ostrakon_detail, ended: Unmounted) -> KitOu
 /// Runs one event loop iteration, for firmware with its own loop or task. It never sleeps, but may block
 /// for one disk request. Call it again after `*sleep_us`, when the link receives a byte, or after any
 /// other call to the kit, its elector or its mount. Only during a call of `ostrakon_kv_begin` does an
-/// overdue turn catch up, as `ostrakon_kv_wait` always does. `*sleep_us` is 0 while that call has a result.
-/// A store node may block for two requests.
+/// overdue turn catch up, as `ostrakon_kv_wait` always does. `*sleep_us` is 0 once for each new result of
+/// that call. A store node may block for two requests.
 ///
 /// Returns NOTHING once the run has ended. `*how`, if not null, then receives the UNMOUNTED event's
 /// `detail`. After DISK_LOST or CLOCK_LOST, reset the machine. Later turns return the same result.

@@ -113,6 +113,8 @@ static void wrong_starts_are_refused(void) {
     FAILS(ostrakon_kv_start_tcp(&memory, &board, &no_functions, 1, &config, &kit), KV_ERROR_TCP_FUNCTION);
     boot();
     FAILS(ostrakon_kv_start_serial(&memory, &board, &cable, 1, NULL, &kit), KIT_ERROR_IN_USE);
+    FAILS(ostrakon_kv_set_tcp_abort(kit, NULL), KIT_ERROR_WRONG_KIND);
+    FAILS(ostrakon_kv_set_tcp_abort(NULL, NULL), ERROR_NULL_POINTER);
 }
 
 static void a_plain_mount_tells_a_failing_disk_from_a_blank_one(void) {
@@ -226,6 +228,25 @@ static void keys_are_read_written_and_watched(void) {
     while (!strstr(log_text, "status: no standby can take over")) OK(ostrakon_kv_wait(kit, 100000));
 }
 
+/* One loop takes its result only after a turn that allows a sleep, and the other after each turn. */
+static void a_new_result_cancels_one_sleep(void) {
+    const ostrakon_kv_request put = {.kind = OSTRAKON_KV_REQUEST_KIND_PUT, .key = "k"};
+    for (int checks_each_turn = 0; checks_each_turn < 2; checks_each_turn++) {
+        uint64_t sleep_us;
+        int32_t result = OSTRAKON_KV_ERROR_PENDING;
+        OK(ostrakon_kv_begin(kit, &put));
+        for (int turns = 0; result == OSTRAKON_KV_ERROR_PENDING; turns++) {
+            assert(turns < 1000);
+            OK(ostrakon_kit_turn(kit, &sleep_us, NULL));
+            if (checks_each_turn || sleep_us) result = ostrakon_kv_result(kit, NULL, NULL, NULL);
+            idle(NULL, sleep_us);
+        }
+        OK(result);
+        assert(!checks_each_turn || sleep_us == 0);
+    }
+    OK(ostrakon_kv_delete(kit, "k"));
+}
+
 static void report(void *key, const ostrakon_kv_damage *damage) {
     findings += damage->kind == OSTRAKON_KV_DAMAGE_KIND_KEYS && strcmp(damage->key, key) <= 0 &&
                 (!damage->below || strcmp(damage->below, key) > 0);
@@ -319,6 +340,7 @@ int main(void) {
     broken_reads_format_nothing();
     a_commissioned_unit_formats_only_on_request();
     keys_are_read_written_and_watched();
+    a_new_result_cancels_one_sleep();
     damage_is_repaired();
     a_store_of_format_4_is_named();
     a_reformat_takes_over_that_store();

@@ -416,7 +416,7 @@ pub unsafe extern "C" fn ostrakon_kv_resign(kit: *mut ostrakon_kit) -> i32 {
 }
 
 /// Sets whether this controller has a carrier and an address (1 or 0). A leader without them hands over
-/// to a controller that has them.
+/// to a controller that has them. Call it from the board's `sleep`, which also runs while a call blocks.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.

@@ -85,6 +85,8 @@ pub enum ostrakon_kv_error {
     WrongTask = 233,
     /// `ostrakon_kv_share` lacks a hook, a distinct object or the board's `sleep`, or was called before.
     Rtos = 234,
+    /// A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
+    CannotListen = 235,
 }
 
 impl ostrakon_kv_error {
@@ -128,6 +130,7 @@ impl ostrakon_kv_error {
             232 => c"no call is in progress: begin one",
             233 => c"this task may not make this call: see ostrakon_kv_share",
             234 => c"ostrakon_kv_share needs sleep, all hooks, four distinct objects and an unshared kit",
+            235 => c"cannot listen for the peer: check server_addr, the free sockets and address reuse",
             _ => return None,
         })
     }

@@ -134,9 +134,17 @@ trait NodeNetwork: Network + 'static {
     fn link_counters(&self) -> Option<ostrakon_link_counters> {
         None
     }
+
+    fn sockets(&mut self) -> Option<&mut Sockets> {
+        None
+    }
 }
 
-impl NodeNetwork for Sockets {}
+impl NodeNetwork for Sockets {
+    fn sockets(&mut self) -> Option<&mut Sockets> {
+        Some(self)
+    }
+}
 
 impl NodeNetwork for Link<'static, PortCalls> {
     fn link_counters(&self) -> Option<ostrakon_link_counters> {
@@ -187,8 +195,8 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
         self.polled_call.is_some() && self.engine.is_catching_up()
     }
 
-    fn has_polled_result(&mut self) -> bool {
-        self.polled_call.is_some() && self.engine.has_progress(CALL)
+    fn announce_polled_result(&mut self) -> bool {
+        self.polled_call.is_some() && self.engine.announce(CALL)
     }
 
     fn polled_call(&mut self) -> Option<&mut Option<PolledCall>> {
@@ -201,6 +209,10 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
 
     fn set_reachable(&mut self, is_reachable: bool) {
         self.kit.board().reachable = Some(is_reachable);
+    }
+
+    fn sockets(&mut self) -> Option<&mut Sockets> {
+        self.kit.network().sockets()
     }
 }
 
@@ -319,7 +331,8 @@ pub unsafe extern "C" fn ostrakon_kv_start_serial(
 }
 
 /// Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
-/// this controller listens while it leads.
+/// this controller listens while it leads. Then call `ostrakon_kv_set_tcp_abort`, and report the link with
+/// `ostrakon_kv_set_reachable`.
 ///
 /// # Safety
 /// The pointers are null or valid.

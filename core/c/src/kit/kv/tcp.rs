@@ -11,8 +11,9 @@ use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
 
 use crate::convert::{check_pointer, read_callbacks};
-use crate::kit::error::KitOutcome;
-use crate::{ostrakon_address, ostrakon_kv_error};
+use crate::kit::enter;
+use crate::kit::error::{KitOutcome, code};
+use crate::{ostrakon_address, ostrakon_kit, ostrakon_kit_error, ostrakon_kv_error};
 
 /// Memory per connection. See `OSTRAKON_KV_TCP`.
 pub const OSTRAKON_TCP_CONNECTION_BYTES: usize = 5184;
@@ -39,7 +40,8 @@ const LINGER: Duration = Duration::from_secs(3);
 pub struct ostrakon_tcp {
     /// Passed to every callback; may be null.
     pub context: *mut c_void,
-    /// Returns a socket that listens on `address`, or -1. Enable address reuse (SO_REUSEADDR).
+    /// Returns a socket that listens on `address`, or -1. Enable address reuse (SO_REUSEADDR) if the stack
+    /// has it. After -1 the node warns with CANNOT_LISTEN, and tries again, also as a standby.
     pub listen: unsafe extern "C" fn(context: *mut c_void, address: *const ostrakon_address) -> i32,
     /// Accepts a pending connection and returns its socket, or -1 if there is none.
     pub accept: unsafe extern "C" fn(context: *mut c_void, listener: i32) -> i32,
@@ -53,9 +55,38 @@ pub struct ostrakon_tcp {
     /// Sends or queues at most `length` bytes. Returns as `read` does.
     pub write:
         unsafe extern "C" fn(context: *mut c_void, socket: i32, bytes: *const u8, length: usize) -> i32,
-    /// Closes a socket. Queued data must still be sent. Called once per socket.
+    /// Closes a socket. Queued data must still be sent. Called once per socket, unless that is aborted:
+    /// see `ostrakon_kv_set_tcp_abort`.
     pub close: unsafe extern "C" fn(context: *mut c_void, socket: i32),
 }
+
+/// Gives a node on TCP a callback that resets a connection: it discards all queued data, and frees the
+/// socket at once. The node calls it instead of `close` when it gives up a connection, for example because
+/// the peer has stopped responding. Without it, such connections can fill a small stack for minutes.
+///
+/// `abort` receives the `context` of the `ostrakon_tcp`, and null removes it. A node with a serial link
+/// returns WRONG_KIND.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_set_tcp_abort(
+    kit: *mut ostrakon_kit,
+    abort: Option<unsafe extern "C" fn(context: *mut c_void, socket: i32)>,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointer.
+    code(unsafe {
+        enter(kit, |body| {
+            body.controller
+                .sockets()
+                .ok_or(ostrakon_kit_error::WrongKind)?
+                .abort = abort;
+            Ok(())
+        })
+    })
+}
+
+type AbortCall = Option<unsafe extern "C" fn(*mut c_void, i32)>;
 
 /// Offsets of the callbacks that must not be null.
 const REQUIRED: [usize; 7] = [
@@ -97,11 +128,16 @@ impl Connection {
         self.outgoing_bytes > MESSAGE_BYTES_MAX
     }
 
-    /// Closes the socket, if there is one.
-    fn close(&mut self, tcp: &ostrakon_tcp) {
+    /// Closes the socket, if there is one. If output is left, the stream is truncated anyway, so this aborts.
+    fn close(&mut self, tcp: &ostrakon_tcp, abort: AbortCall) {
+        self.end(tcp, if self.outgoing_bytes > 0 { abort } else { None });
+    }
+
+    /// Frees the socket with `abort`, or else closes it.
+    fn end(&mut self, tcp: &ostrakon_tcp, abort: AbortCall) {
         if core::mem::replace(&mut self.state, ConnState::Free) != ConnState::Free {
             // SAFETY: see `Sockets`.
-            unsafe { (tcp.close)(tcp.context, self.socket) };
+            unsafe { abort.unwrap_or(tcp.close)(tcp.context, self.socket) };
         }
         (self.incoming_bytes, self.outgoing_bytes, self.has_failed) = (0, 0, false);
     }
@@ -153,8 +189,9 @@ impl Connection {
 
 /// The network on an `ostrakon_tcp`. Calling the callbacks is sound because the C caller guarantees that
 /// structure's contract.
-pub(super) struct Sockets {
+pub(in crate::kit) struct Sockets {
     tcp: ostrakon_tcp,
+    abort: AbortCall,
     listener: Option<i32>,
     /// When to poll again for input that the last turn may have left unread.
     due: Instant,
@@ -185,6 +222,7 @@ impl Sockets {
             memory.cast::<u8>().write_bytes(0, bytes);
             Ok(Self {
                 tcp,
+                abort: None,
                 listener: None,
                 due: Instant::NEVER,
                 message: core::slice::from_raw_parts_mut(first.add(count).cast(), MESSAGE_BYTES_MAX),
@@ -237,7 +275,7 @@ impl Network for Sockets {
     fn restart(&mut self, _seed: u64) {
         self.unlisten();
         for it in self.connections.iter_mut() {
-            it.close(&self.tcp);
+            it.close(&self.tcp, self.abort);
         }
     }
 
@@ -253,7 +291,7 @@ impl Network for Sockets {
             NetRequest::Unlisten => self.unlisten(),
             NetRequest::Connect(conn, addr) => {
                 let connection = &mut self.connections[0];
-                connection.close(&self.tcp);
+                connection.close(&self.tcp, self.abort);
                 // SAFETY: see `Sockets`.
                 connection.socket = socket(unsafe { (self.tcp.connect)(self.tcp.context, &addr.into()) })?;
                 connection.state = ConnState::Connecting(conn);
@@ -267,6 +305,16 @@ impl Network for Sockets {
         Ok(())
     }
 
+    fn abort_connection(&mut self, conn: ConnId) {
+        match find(self.connections, conn) {
+            Some(connection) if self.abort.is_some() => connection.end(&self.tcp, self.abort),
+            Some(connection) => connection.state = ConnState::Lingering(None),
+            None => {}
+        }
+        // A connection in the backlog may be waiting for this slot.
+        self.due = Instant(0);
+    }
+
     fn message_buffer(&mut self) -> &mut [u8] {
         self.message
     }
@@ -274,7 +322,7 @@ impl Network for Sockets {
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         let connection = find(self.connections, conn).ok_or(Closed)?;
         let Some(free_space) = connection.outgoing[connection.outgoing_bytes..].get_mut(..length) else {
-            connection.close(&self.tcp);
+            connection.close(&self.tcp, self.abort);
             return Err(Closed);
         };
         free_space.copy_from_slice(&self.message[..length]);
@@ -300,7 +348,7 @@ impl Network for Sockets {
                     || connection.has_failed
                     || now >= *until.get_or_insert(now + LINGER))
             {
-                connection.close(&self.tcp);
+                connection.close(&self.tcp, self.abort);
                 // A connection in the backlog may be waiting for this slot.
                 due = now;
             }
@@ -326,7 +374,7 @@ impl Network for Sockets {
                 self.due = now;
             }
             if connection.has_failed {
-                connection.close(&self.tcp);
+                connection.close(&self.tcp, self.abort);
                 sink.closed(now, conn);
             }
         }
