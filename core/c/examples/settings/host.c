@@ -2,9 +2,12 @@
  * provides SLOT (A or B) and the PORT to listen on. */
 
 #include <fcntl.h>
+#include <net/if.h>
 #include <poll.h>
 #include <stdlib.h>
+#include <sys/ioctl.h>
 #include <sys/random.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -14,9 +17,10 @@
 /* This board has no interrupts, so it polls its sockets. */
 #define POLL_US 5000
 
-static int disk;
+static int disk, control_socket;
 
 __attribute__((constructor)) static void reset(void) {
+    control_socket = socket(AF_INET, SOCK_DGRAM, 0);
     disk = open("shared.img", O_RDWR);
     if (disk < 0 || !getenv("SLOT") || !getenv("PORT")) {
         log_text("expected the file shared.img, and SLOT and PORT in the environment");
@@ -30,6 +34,11 @@ void board_halt(int status) { exit(status); }
 
 ostrakon_address board_address(void) {
     return (ostrakon_address){.ip = {127, 0, 0, 1}, .port = (uint16_t)atoi(getenv("PORT")), .family = 4};
+}
+
+uint8_t board_has_link(void) {
+    struct ifreq interface = {.ifr_name = "lo"};
+    return ioctl(control_socket, SIOCGIFFLAGS, &interface) == 0 && (interface.ifr_flags & IFF_RUNNING);
 }
 
 uint64_t timer_read(void *context) {

@@ -1,4 +1,4 @@
-/* An ostrakon_tcp on BSD sockets, for IPv4. */
+/* An ostrakon_tcp on BSD sockets, for IPv4. Those of lwIP need SO_REUSE and LWIP_SO_LINGER to work well. */
 
 #include "sockets.h"
 
@@ -33,8 +33,9 @@ static int32_t open_for(const ostrakon_address *address, struct sockaddr_in *ipv
 static int32_t net_listen(void *context, const ostrakon_address *address) {
     struct sockaddr_in at;
     const int fd = open_for(address, &at);
-    const int works = fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
-                      bind(fd, (struct sockaddr *)&at, sizeof at) == 0 && listen(fd, 4) == 0;
+    /* A stack without this option can still listen, once its old connections have expired. */
+    if (fd >= 0) setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    const int works = fd >= 0 && bind(fd, (struct sockaddr *)&at, sizeof at) == 0 && listen(fd, 4) == 0;
     return works ? fd : give_up(fd);
 }
 
@@ -67,6 +68,12 @@ static int32_t net_write(void *context, int32_t fd, const uint8_t *bytes, size_t
 }
 
 static void net_close(void *context, int32_t fd) { close(fd); }
+
+void sockets_abort(void *context, int32_t fd) {
+    const struct linger not_at_all = {.l_onoff = 1, .l_linger = 0};
+    setsockopt(fd, SOL_SOCKET, SO_LINGER, &not_at_all, sizeof not_at_all);
+    close(fd);
+}
 
 const ostrakon_tcp sockets = {
     .listen = net_listen, .accept = net_accept, .connect = net_connect, .is_connected = net_is_connected,

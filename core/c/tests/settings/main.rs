@@ -2,6 +2,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod lwip;
 
 use std::net::TcpListener;
 use std::path::Path;
