@@ -1,4 +1,4 @@
-//! The example on Embassy's executor fails over, and its other task runs meanwhile.
+//! The examples on Embassy's executor fail over, and other tasks run meanwhile.
 
 #![forbid(unsafe_code)]
 
@@ -10,11 +10,15 @@ use std::time::Duration;
 /// This timeout only catches hangs. A run takes about 20 s.
 const TIME_MAX: Duration = Duration::from_secs(300);
 
-fn fails_over(kind: &str) {
+/// Runs an example to its end, and returns its output.
+fn run(name: &str, arguments: &[&str]) -> String {
     // Cargo builds the examples of a package with its tests, in a directory beside them.
     let test = std::env::current_exe().unwrap();
-    let example = test.ancestors().nth(2).unwrap().join("examples/embassy");
-    let process = Command::new(example).arg(kind).stdout(Stdio::piped()).spawn();
+    let example = test.ancestors().nth(2).unwrap().join("examples").join(name);
+    let process = Command::new(example)
+        .args(arguments)
+        .stdout(Stdio::piped())
+        .spawn();
     let mut process = process.expect("no example: run `cargo build -p ostrakon-kit --examples`");
     let mut output = process.stdout.take().unwrap();
     let (ended, end) = channel();
@@ -30,6 +34,11 @@ fn fails_over(kind: &str) {
     let status = process.wait().unwrap();
     let text = reader.join().unwrap();
     assert!(status.success(), "{status}\n{text}");
+    text
+}
+
+fn fails_over(kind: &str) {
+    let text = run("embassy", &[kind]);
     let (before, after) = text.split_once(" leads, and loses its power").expect(&text);
     let (first, second) = if before.ends_with('A') {
         ('A', 'B')
@@ -51,6 +60,15 @@ fn voters_fail_over() {
 #[test]
 fn electors_fail_over() {
     fails_over("electors");
+}
+
+#[test]
+fn store_over_udp_survives_a_cable_pull_and_a_reset() {
+    let text = run("udp", &[]);
+    let (before, after) = text.split_once(" loses its cable").expect(&text);
+    let first = &before[before.len() - 1..];
+    assert!(after.contains(&format!("{first}: HandingOver")), "{text}");
+    assert!(after.contains(" reads cfg/fan=80"), "{text}");
 }
 
 #[test]
