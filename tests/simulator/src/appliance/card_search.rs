@@ -11,7 +11,8 @@ use ostrakon_kit::kv::Error;
 
 use super::cards::{CARD_BYTES, Declaration, ForeignCard};
 use super::{
-    Appliance, BadRead, Bytes, Call, Chassis, End, Frequency, Record, WRITE_TIME, glitch_search, search,
+    Appliance, BadRead, Bytes, Call, Chassis, End, Frequency, Record, WRITE_TIME, glitch_search,
+    partial_search, search,
 };
 use crate::dice::Dice;
 use crate::run::{Outcome, Verdict, last_panic};
@@ -41,8 +42,8 @@ struct Run {
 /// The runs of [`search`] and [`glitch_search`], and for some seeds also that of this module.
 pub fn combined_run(seed: u64, trace_mode: TraceMode) -> Outcome {
     let mut outcome = search::random_run(seed, trace_mode);
-    let count = 1 + usize::from(seed.is_multiple_of(SEED_STEP));
-    for run in &[glitch_search::random_run, random_run][..count] {
+    let count = 2 + usize::from(seed.is_multiple_of(SEED_STEP));
+    for run in &[glitch_search::random_run, partial_search::random_run, random_run][..count] {
         if outcome.verdict == Verdict::Passed {
             let (verdict, conditions) = run(seed, trace_mode);
             outcome.verdict = verdict;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Duration, FenceOutcome, Geometry, Instant, VolumeId};
@@ -52,6 +53,8 @@ pub struct Setup {
     pub is_plain_voter: bool,
     /// Its W.
     pub write_time: Duration,
+    /// Its `silence_max`; `None` for the default.
+    pub silence_max: Option<Duration>,
     /// A deliberate bug, to test the checker: the last step of a transaction is a call of its own.
     pub splits_transactions: bool,
 }
@@ -70,6 +73,16 @@ pub struct Controller {
     pub awake_max: Duration,
     /// The longest poll of its node or its runner.
     pub poll_max: Duration,
+    /// Its network refuses to listen. An async board has only the serial link, which cannot.
+    pub cannot_listen: bool,
+    /// Its warnings about that.
+    pub listen_warnings: u32,
+    /// The connections that a blocking board has closed in order.
+    pub(super) closes: u32,
+    /// Those that it has aborted.
+    pub(super) aborts: u32,
+    /// Its requests that touch these blocks fail with this error. Writes do not cure that.
+    pub(super) broken_blocks: Option<(Range<u64>, DiskError)>,
     pub(super) boot: Boot,
     /// Counts the resets. The firmware of an earlier count is dead.
     pub(super) resets: u32,
@@ -137,7 +150,7 @@ pub struct Chassis {
     /// The first invariant that was violated.
     pub(super) violation: Option<String>,
     pub(super) is_verbose: bool,
-    geometry: Geometry,
+    pub(super) geometry: Geometry,
 }
 
 impl Chassis {
@@ -162,6 +175,7 @@ impl Chassis {
                 is_networked: false,
                 is_plain_voter: false,
                 write_time: WRITE_TIME,
+                silence_max: None,
                 splits_transactions: false,
             },
             driver: ReadDriver::default(),
@@ -169,6 +183,11 @@ impl Chassis {
             pair_state: None,
             awake_max: Duration::ZERO,
             poll_max: Duration::ZERO,
+            cannot_listen: false,
+            listen_warnings: 0,
+            closes: 0,
+            aborts: 0,
+            broken_blocks: None,
             boot: Boot::default(),
             resets: 0,
             wakes_at: Instant::NEVER,
@@ -452,6 +471,28 @@ impl Chassis {
         }
     }
 
+    /// Like `begin_request`, for a board's transfer of these bytes.
+    pub(super) fn begin_transfer(
+        &mut self,
+        board: usize,
+        (first, bytes): (u64, &[u8]),
+        limit: Duration,
+    ) -> (Instant, Result<(), DiskError>) {
+        let (end, result) = self.begin_request(limit);
+        let last = first + (bytes.len() / BLOCK_BYTES) as u64 - 1;
+        match &self.boards[board].broken_blocks {
+            Some((blocks, error)) if first < blocks.end && blocks.start <= last => (
+                if *error == DiskError::TimedOut {
+                    self.now + limit
+                } else {
+                    end
+                },
+                Err(*error),
+            ),
+            _ => (end, result),
+        }
+    }
+
     pub(super) fn end_read(&mut self, board: usize, first: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let Controller { driver, boot, .. } = &mut self.boards[board];
         let content = self.disk.read(board, first, buffer.len())?;
@@ -469,7 +510,8 @@ impl Chassis {
             .take()
             .expect("a write is under way");
         self.boards[board].driver.note_write(&write.bytes);
-        if has_failed && (self.disk.outage.is_some() || self.dice.one_in(2)) {
+        let is_cut_off = self.disk.outage.is_some() || self.boards[board].broken_blocks.is_some();
+        if has_failed && (is_cut_off || self.dice.one_in(2)) {
             return;
         }
         // A reformat rings the doorbell to find out whether the volume is in use.

@@ -1,5 +1,6 @@
 //! The faults that `search` draws.
 
+use ostrakon_core::bounds::REGION_BLOCKS;
 use ostrakon_core::{DiskError, Duration, FenceOutcome};
 
 use super::noise::{Noise, ReadError};
@@ -17,10 +18,12 @@ pub(super) enum Fault {
     BadReads,
     FenceFails,
     BusNoise,
+    ListenFails,
+    BadBlock,
 }
 
 impl Fault {
-    pub(super) const ALL: [(Self, &'static str); 10] = [
+    pub(super) const ALL: [(Self, &'static str); 12] = [
         (Self::PowerCut, "power cut"),
         (Self::Reset, "reset"),
         (Self::Freeze, "freeze"),
@@ -31,12 +34,14 @@ impl Fault {
         (Self::BadReads, "bad reads"),
         (Self::FenceFails, "failing fence"),
         (Self::BusNoise, "bus noise"),
+        (Self::ListenFails, "failing listen"),
+        (Self::BadBlock, "bad region block"),
     ];
 
     /// Ends the fault, if it lasts.
     pub(super) fn end(self, chassis: &mut Chassis) {
         match self {
-            Self::PowerCut | Self::Reset | Self::Freeze => {}
+            Self::PowerCut | Self::Reset | Self::Freeze | Self::BadBlock => {}
             Self::LineCut => chassis.is_line_cut = false,
             Self::LineErrors => chassis.line_error_percent = 0,
             Self::DiskOutage => chassis.disk.outage = None,
@@ -48,6 +53,11 @@ impl Fault {
             }
             Self::FenceFails => chassis.fence = FenceOutcome::Done,
             Self::BusNoise => chassis.noise = None,
+            Self::ListenFails => {
+                for board in &mut chassis.boards {
+                    board.cannot_listen = false;
+                }
+            }
         }
     }
 
@@ -68,6 +78,17 @@ impl Fault {
             Self::DiskOutage => chassis.disk.outage = Some(DiskError::Failed),
             Self::DiskErrors => chassis.disk_error_percent = dice.scattered(1, 30),
             Self::FenceFails => chassis.fence = FenceOutcome::Failed,
+            Self::ListenFails => {
+                chassis.boards[board].cannot_listen = true;
+                chassis.boards[anyone].cannot_listen = true;
+                // Only a new leader listens.
+                chassis.reset(board, Some(Duration::ZERO));
+            }
+            Self::BadBlock if chassis.volume.is_none() => {}
+            Self::BadBlock => {
+                let block = chassis.geometry.region.0 + dice.below(REGION_BLOCKS as u64);
+                chassis.disk.unreadable.insert(block);
+            }
             Self::BusNoise => {
                 chassis.noise = dice
                     .pick(&[ReadError::Fails, ReadError::FlipsBit])
@@ -75,7 +96,6 @@ impl Fault {
                         error,
                         percent: dice.between(1, 10),
                         until: chassis.now + time,
-                        reads_left: u64::MAX,
                     });
             }
             Self::BadReads => {

@@ -41,6 +41,7 @@ impl Ram {
 
 fn configure(config: &mut Config, setup: Setup) {
     (config.write_time_max, config.checksum) = (setup.write_time, crc32c::crc32c);
+    config.silence_max = setup.silence_max.unwrap_or(config.silence_max);
 }
 
 /// Returns when the node has ended.
@@ -164,7 +165,8 @@ fn run_blocking(
 ) -> Result<(), kv::Error> {
     let speed = hardware.chassis().bits_per_second;
     let disk = BlockingDisk::new(hardware, &mut ram.disk_buffer)?;
-    let cable: Cable<_> = Cable {
+    let cable = Cable {
+        hardware,
         link: Link::new(hardware, speed, &mut ram.link)?,
         is_networked: setup.is_networked,
     };

@@ -133,13 +133,10 @@ impl Run {
             .chassis()
             .trace(board, format_args!("EPISODE {name} for {time:?}"));
         let until = self.rig.chassis().now + time;
-        // The store treats 16 invalid reads in a row as a corrupt block (S7).
-        let reads_left = if error == ReadError::AllOnes { 15 } else { u64::MAX };
         self.rig.chassis().noise = Some(Noise {
             error,
             percent,
             until,
-            reads_left,
         });
         assert_eq!(self.rig.finish(id).end, Some(End::Ok(true)), "{name}: the put");
         let now = self.rig.chassis().now;

@@ -107,6 +107,11 @@ impl<'a> Hardware<'a> {
         .await;
     }
 
+    fn begin_read(self, sector: u64, bytes: &[u8], limit: Duration) -> (Instant, Result<(), DiskError>) {
+        self.chassis()
+            .begin_transfer(self.board, (sector / SECTORS_PER_BLOCK, bytes), limit)
+    }
+
     fn begin_write(self, sector: u64, bytes: &[u8], limit: Duration) -> (Instant, Result<(), DiskError>) {
         let board = self.board;
         let first = sector / SECTORS_PER_BLOCK;
@@ -117,7 +122,7 @@ impl<'a> Hardware<'a> {
             bytes: bytes.into(),
         });
         let stall = chassis.stall.take().unwrap_or_default().min(limit);
-        let (end, result) = chassis.begin_request(limit - stall);
+        let (end, result) = chassis.begin_transfer(board, (first, bytes), limit - stall);
         (end + stall, result)
     }
 
@@ -221,6 +226,8 @@ impl Board for Hardware<'_> {
 
     fn warn(&mut self, error: ostrakon_kit::Error) {
         self.chassis().write_time_warnings += u32::from(error == ostrakon_kit::Error::WriteTime);
+        self.chassis().boards[self.board].listen_warnings +=
+            u32::from(error == ostrakon_kit::Error::CannotListen);
         self.chassis().trace(self.board, format_args!("warns: {error:?}"));
     }
 }
@@ -235,7 +242,7 @@ impl Driver for Hardware<'_> {
     }
 
     fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        let (end, result) = self.chassis().begin_request(limit);
+        let (end, result) = self.begin_read(sector, bytes, limit);
         self.suspend(end, false);
         result.and_then(|()| {
             self.chassis()
@@ -269,7 +276,7 @@ impl AsyncDriver for Hardware<'_> {
     }
 
     async fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        let (end, result) = self.chassis().begin_request(limit);
+        let (end, result) = self.begin_read(sector, bytes, limit);
         self.await_disk(end).await;
         result.and_then(|()| {
             self.chassis()

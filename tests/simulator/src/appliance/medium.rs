@@ -25,6 +25,8 @@ pub struct Medium {
     pub bytes: Vec<u8>,
     /// Blocks that give a medium error until they are written.
     pub unreadable: BTreeSet<u64>,
+    /// The drivers report those as `Failed`, like any other error.
+    pub has_one_error_code: bool,
     /// Each request fails with this error.
     pub outage: Option<DiskError>,
     /// Whether a power cut can undo a write that was not flushed.
@@ -62,7 +64,11 @@ impl Medium {
     pub(super) fn read(&mut self, board: usize, first: u64, length: usize) -> Result<&[u8], DiskError> {
         let blocks = first..first + (length / BLOCK_BYTES) as u64;
         if self.unreadable.range(blocks.clone()).next().is_some() {
-            return Err(DiskError::Medium);
+            return Err(if self.has_one_error_code {
+                DiskError::Failed
+            } else {
+                DiskError::Medium
+            });
         }
         // What the other board has read is durable (A2).
         self.unflushed

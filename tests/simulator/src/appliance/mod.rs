@@ -24,6 +24,7 @@ mod keys;
 mod medium;
 mod network;
 pub mod noise;
+pub mod partial_search;
 pub mod search;
 mod watches;
 

@@ -1,21 +1,36 @@
-//! Presents the serial link either as it is, or as a network that may have other hosts.
+//! Presents the serial link either as it is, or as a network that may have other hosts. Its `listen` can
+//! fail, and it counts how connections end.
 
 use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{Closed, ConnId, Instant, NetRequest};
 use ostrakon_kit::{LinkState, Network};
 
-pub(super) struct Cable<N> {
+use super::hardware::Hardware;
+
+pub(super) struct Cable<'a, N> {
+    pub(super) hardware: Hardware<'a>,
     pub(super) link: N,
     pub(super) is_networked: bool,
 }
 
-impl<N: Network> Network for Cable<N> {
+impl<N: Network> Network for Cable<'_, N> {
     fn restart(&mut self, seed: u64) {
         self.link.restart(seed);
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
+        let board = &mut self.hardware.chassis().boards[self.hardware.board];
+        match request {
+            NetRequest::Listen(_) if board.cannot_listen => return Err(Closed),
+            NetRequest::Close(_) => board.closes += 1,
+            _ => {}
+        }
         self.link.request(request)
+    }
+
+    fn abort_connection(&mut self, conn: ConnId) {
+        self.hardware.chassis().boards[self.hardware.board].aborts += 1;
+        self.link.abort_connection(conn);
     }
 
     fn message_buffer(&mut self) -> &mut [u8] {

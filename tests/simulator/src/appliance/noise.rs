@@ -24,8 +24,6 @@ pub struct Noise {
     pub percent: u64,
     /// Its end.
     pub until: Instant,
-    /// It ends sooner, once it has hit this many more reads.
-    pub reads_left: u64,
 }
 
 impl Noise {
@@ -35,8 +33,7 @@ impl Noise {
         read: &mut [u8],
         dice: &mut Dice,
     ) -> Result<(), DiskError> {
-        if now < self.until && self.reads_left > 0 && dice.below(100) < self.percent {
-            self.reads_left -= 1;
+        if now < self.until && dice.below(100) < self.percent {
             match self.error {
                 ReadError::Fails => return Err(DiskError::Failed),
                 ReadError::AllOnes => read.fill(u8::MAX),

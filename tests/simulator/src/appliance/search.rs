@@ -165,6 +165,15 @@ fn conditions(chassis: &Chassis) -> impl Iterator<Item = &'static str> {
         ("factory reset", succeeded(Call::FactoryReset)),
         ("reformat", succeeded(Call::Reformat)),
         ("write cache", chassis.disk.has_write_cache),
+        ("one error code", chassis.disk.has_one_error_code),
+        (
+            "aborted connection",
+            chassis.boards.iter().any(|board| board.aborts > 0),
+        ),
+        (
+            "listen warning",
+            chassis.boards.iter().any(|board| board.listen_warnings > 0),
+        ),
     ];
     all.into_iter().filter_map(|(name, holds)| holds.then_some(name))
 }
@@ -179,6 +188,7 @@ impl Run {
         let mut chassis: RefMut<'_, Chassis> = appliance.chassis();
         chassis.is_verbose = trace_mode == TraceMode::Print;
         chassis.disk.has_write_cache = dice.one_in(3);
+        chassis.disk.has_one_error_code = dice.one_in(2);
         chassis.disk_latency = Duration(dice.scattered(200, 4_000));
         chassis.bits_per_second = if dice.one_in(2) { 115_200 } else { 1_000_000 };
         chassis.fence_time = Duration(dice.below(2) * dice.scattered(1_000, SECOND_US));

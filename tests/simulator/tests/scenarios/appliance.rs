@@ -63,7 +63,7 @@ fn random_kit_runs_pass_and_meet_coverage_goals() {
         assert_eq!(outcome.verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(outcome.conditions);
     }
-    assert_eq!(conditions.len(), 30, "{conditions:?}");
+    assert_eq!(conditions.len(), 35, "{conditions:?}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ostrakon_core::Duration;
 use ostrakon_simulator::appliance::noise::{Noise, ReadError};
-use ostrakon_simulator::appliance::{Appliance, Call, Chassis, glitch_search, search};
+use ostrakon_simulator::appliance::{Appliance, Call, Chassis, glitch_search, partial_search, search};
 use ostrakon_simulator::trace::TraceMode;
 
 use crate::appliance::{SECOND, put};
@@ -30,6 +30,17 @@ fn random_bus_glitches_cause_no_switchover_and_meet_coverage_goals() {
 }
 
 #[test]
+fn random_partial_failures_pass_and_meet_coverage_goals() {
+    let mut conditions = BTreeSet::new();
+    for seed in 1..=60 {
+        let (verdict, reached) = partial_search::random_run(seed, TraceMode::Off);
+        assert_eq!(verdict.failure(), None, "{}", search::replay_line(seed));
+        conditions.extend(reached);
+    }
+    assert_eq!(conditions.len(), 9, "{conditions:?}");
+}
+
+#[test]
 fn put_survives_one_second_of_failed_reads() {
     for is_async in [false, true] {
         let mut rig = single_board(is_async, Duration::from_millis(2));
@@ -41,7 +52,6 @@ fn put_survives_one_second_of_failed_reads() {
                 error,
                 percent: 100,
                 until,
-                reads_left: u64::MAX,
             });
             put(&mut rig, 0, b"a", b"c");
             assert!(rig.chassis().now < until + Duration::from_millis(50));
