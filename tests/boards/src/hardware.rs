@@ -11,9 +11,9 @@ use ostrakon_core::{
     Remains,
 };
 use ostrakon_fakes::Wire;
-use ostrakon_kit::{Board, Clock, Driver, TickRate};
+use ostrakon_kit::{Board, Clock, Driver, Order, TickRate};
 
-use crate::{Medium, Scheduler, Setup, Signal};
+use crate::{Loss, Medium, Scheduler, Setup, Signal};
 
 pub(crate) const BITS_PER_SECOND: u32 = 1_000_000;
 const TICK_HZ: u32 = 100;
@@ -23,10 +23,13 @@ const TICK_US: u64 = 1_000_000 / TICK_HZ as u64;
 pub(crate) struct BoardState {
     pub(crate) now: Cell<Instant>,
     pub(crate) is_on: Cell<bool>,
+    /// The board has power, but may be fenced.
+    pub(crate) loss: Cell<Option<Loss>>,
     pub(crate) boots_at: Cell<Instant>,
     pub(crate) leads: Cell<bool>,
     /// The board is connected to its own server.
     pub(crate) serves: Cell<bool>,
+    pub(crate) order: Cell<Option<Order>>,
     pub(crate) events: RefCell<Vec<Event>>,
     pub(crate) warning: Cell<Option<ostrakon_kit::Error>>,
     /// The serial line to this board.
@@ -86,7 +89,7 @@ impl Hardware {
         end
     }
 
-    fn transfer(&self, blocks: u64, is_write: bool) {
+    fn transfer(&self, blocks: u64, is_write: bool) -> Result<(), DiskError> {
         let medium = self.chassis.medium.get();
         let (request_us, block_us): (u64, u64) = match (medium, is_write) {
             (Medium::Ideal, _) => (1_000, 0),
@@ -103,6 +106,10 @@ impl Hardware {
             .now
             .set(start + Duration(request_us + block_us * blocks));
         self.chassis.bus_free_at.set(self.now());
+        match self.own().loss.get() {
+            Some(Loss::Disk) => Err(DiskError::Failed),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -123,7 +130,7 @@ impl Driver for Hardware {
 
     fn read(&mut self, sector: u64, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
         let blocks = (bytes.len() / BLOCK_BYTES) as u64;
-        self.transfer(blocks, false);
+        self.transfer(blocks, false)?;
         self.chassis
             .blocks_read
             .set(self.chassis.blocks_read.get() + blocks);
@@ -133,7 +140,7 @@ impl Driver for Hardware {
 
     fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
         let blocks = bytes.len() / BLOCK_BYTES;
-        self.transfer(blocks as u64, true);
+        self.transfer(blocks as u64, true)?;
         for writes in &mut self.chassis.writes.borrow_mut()[sector as usize..][..blocks] {
             *writes += 1;
         }
@@ -160,7 +167,11 @@ impl Board for Hardware {
     fn fence(&mut self, _: Instant, _: &FenceRequest) -> Option<FenceOutcome> {
         match self.chassis.fence.get() {
             FenceState::Works => {
-                assert!(!self.peer().is_on.get(), "a healthy board is fenced");
+                let was_on = self.peer().is_on.replace(false);
+                assert!(
+                    !was_on || self.peer().loss.get().is_some(),
+                    "a healthy board is fenced"
+                );
                 Some(self.setup.fence)
             }
             FenceState::Fails => Some(FenceOutcome::Failed),
@@ -189,6 +200,10 @@ impl Board for Hardware {
     /// Only a store call sleeps here, and only one that does not need the other board.
     fn sleep(&mut self, time_max: Duration) {
         self.own().now.set(self.sleep_end(time_max));
+    }
+
+    fn next_order(&mut self, _: Instant) -> Option<Order> {
+        self.own().order.take()
     }
 
     fn peer_signal(&mut self) -> Option<PeerSignal> {

@@ -4,12 +4,14 @@
 #![forbid(unsafe_code)]
 
 mod hardware;
+mod loss;
 #[cfg(test)]
 mod tests;
 
 use std::rc::Rc;
 
 use hardware::{BITS_PER_SECOND, Chassis, Hardware};
+pub use loss::Loss;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{Config, Duration, Elector, FenceOutcome, Instant};
@@ -103,6 +105,8 @@ pub struct Setup {
     pub role: Role,
     /// `silence_max`; `None` for the default.
     pub silence_ms: Option<u64>,
+    /// W; `None` for the default.
+    pub write_time_ms: Option<u64>,
     /// The size of the disk buffer.
     pub buffer_kib: usize,
     /// The fence answers this at once.
@@ -123,6 +127,7 @@ impl Setup {
         Self {
             role,
             silence_ms,
+            write_time_ms: None,
             buffer_kib,
             fence: FenceOutcome::Drained,
             signal: Signal::None,
@@ -181,6 +186,9 @@ impl Controller {
         let disk = BlockingDisk::new(part(), vec![0; setup.buffer_kib * 1024].leak()).expect("a buffer");
         let adjust = |config: &mut Config| {
             config.silence_max = setup.silence_ms.map_or(config.silence_max, Duration::from_millis);
+            config.write_time_max = setup
+                .write_time_ms
+                .map_or(config.write_time_max, Duration::from_millis);
             config.checksum = checksum::portable;
         };
         let firmware = if setup.role == Role::Electors {
@@ -229,7 +237,8 @@ impl Controller {
     }
 
     fn due_at(&self) -> Instant {
-        if !self.hardware.own().is_on.get() {
+        let state = self.hardware.own();
+        if !state.is_on.get() || matches!(state.loss.get(), Some(Loss::Hang)) {
             return Instant::NEVER;
         }
         let arrival = self.hardware.own().incoming.borrow().next_arrival();
@@ -242,6 +251,10 @@ impl Controller {
             Firmware::Elector(kit, elector) => kit.poll_elector(elector).continue_value(),
             Firmware::Voter(node) => node.poll().ok(),
         };
+        if sleep.is_none() && self.hardware.own().loss.get() == Some(Loss::Disk) {
+            // The run has ended. The board keeps its power, but cannot boot without a disk.
+            return self.hardware.own().loss.set(Some(Loss::Hang));
+        }
         self.wake_at = self.hardware.sleep_end(sleep.expect("the board keeps running"));
         self.stalled_turns = if self.hardware.now() == before {
             self.stalled_turns + 1

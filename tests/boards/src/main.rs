@@ -4,19 +4,24 @@
 
 use std::process::ExitCode;
 
-use ostrakon_boards::{Failover, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
+use ostrakon_boards::{Failover, Loss, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
 use ostrakon_core::{Duration, FenceOutcome};
 
 const HELP: &str = "\
 cargo xtask failover
 
-Runs pairs of simulated boards with the firmware kit, cuts the leader's power, and prints the boards' tables of
-docs/benchmarks.md. Time is virtual, so the result is the same on every machine.
+Runs pairs of simulated boards with the firmware kit, takes away the leader's power, disk or link or lets it
+hang, and prints the boards' tables of docs/benchmarks.md. Time is virtual, so the result is the same on
+every machine.
 ";
 
 const HEAD: &str = "\
 | boards | `silence_max` | buffer | other settings | failover, ms | blocks read | blocks written per day | power-on, ms |
 |---|--:|--:|---|--:|--:|--:|--:|";
+
+const LOSS_HEAD: &str = "\
+| boards | `silence_max` | W | buffer | power, ms | disk, ms | link, ms | hang, ms |
+|---|--:|--:|--:|--:|--:|--:|--:|";
 
 const WEAR_HEAD: &str = "\
 | `volume_bytes` | puts | bytes written per put | writes to the hottest block per 100 puts |
@@ -105,9 +110,7 @@ fn row(setup: Setup) -> String {
         } else {
             "voters"
         },
-        setup
-            .silence_ms
-            .map_or("default".to_owned(), |ms| format!("{ms} ms")),
+        setting(setup.silence_ms),
         setup.buffer_kib,
         others.join(", "),
         grouped(median.time.as_millis_ceil()),
@@ -116,6 +119,53 @@ fn row(setup: Setup) -> String {
         grouped(idle_blocks),
         grouped(power_ons[1].as_millis_ceil()),
     )
+}
+
+fn loss_rows() -> Vec<String> {
+    let mut rows = Vec::new();
+    for (role, name) in [(Role::Electors, "electors"), (Role::Voters, "voters")] {
+        for (silence_ms, write_time_ms, buffer_kib, signal) in [
+            (None, None, 32, Signal::None),
+            (Some(100), None, 32, Signal::None),
+            (Some(60), Some(100), 4, Signal::None),
+            (Some(60), Some(100), 32, Signal::None),
+            (Some(60), Some(100), 32, Signal::Wired),
+        ] {
+            let setup = Setup {
+                write_time_ms,
+                signal,
+                ..Setup::new(role, silence_ms, buffer_kib)
+            };
+            let times = [Loss::Power, Loss::Disk, Loss::Link, Loss::Hang].map(|loss| loss_cell(setup, loss));
+            rows.push(format!(
+                "| {name}{} | {} | {} | {buffer_kib} KiB | {} |",
+                if signal == Signal::None { "" } else { ", signal" },
+                setting(silence_ms),
+                setting(write_time_ms),
+                times.join(" | ")
+            ));
+        }
+    }
+    rows
+}
+
+fn loss_cell(setup: Setup, loss: Loss) -> String {
+    if (setup.role, loss) == (Role::Electors, Loss::Link) {
+        return "no link".to_owned();
+    }
+    let mut times: Vec<u64> = (0..SEEDS)
+        .map(|seed| Pair::settled(setup, seed).lose_leader(loss).as_millis_ceil())
+        .collect();
+    times.sort_unstable();
+    format!(
+        "{} ({})",
+        grouped(times[times.len() / 2]),
+        grouped(times[times.len() - 1])
+    )
+}
+
+fn setting(ms: Option<u64>) -> String {
+    ms.map_or("default".to_owned(), |ms| format!("{ms} ms"))
 }
 
 fn wear_rows() -> Vec<String> {
@@ -161,6 +211,7 @@ fn main() -> ExitCode {
             for setup in setups() {
                 println!("{}", row(setup));
             }
+            println!("\n{LOSS_HEAD}\n{}", loss_rows().join("\n"));
             println!("\n{WEAR_HEAD}\n{}", wear_rows().join("\n"));
         }
         Some("--help" | "-h") => print!("{HELP}"),
@@ -183,7 +234,12 @@ mod tests {
         #[ignore = "slow"]
         fn benchmark_page_matches_measured_table() {
             let page = include_str!("../../../docs/benchmarks.md");
-            for row in setups().into_iter().map(row).chain(wear_rows()) {
+            for row in setups()
+                .into_iter()
+                .map(row)
+                .chain(loss_rows())
+                .chain(wear_rows())
+            {
                 assert!(
                     page.contains(&row),
                     "docs/benchmarks.md lacks {row}; paste the output of cargo xtask failover"
