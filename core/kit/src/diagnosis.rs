@@ -3,18 +3,21 @@
 //!
 //! After its last retry, a failed read alternates with *control reads* of a superblock copy. The block is bad
 //! if it keeps failing while those succeed.
+//!
+//! Noise can cause a wrong verdict. `docs/internals/maintenance.md#bad-blocks` says why that is safe.
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::{BlockNo, DiskError};
 
 /// The attempts from the lowest bit on: 1 for a control read, and 0 for the failed read. The order is
-/// irregular, so that a driver which fails periodically cannot match it.
-const ATTEMPTS: u8 = 0b1000_1101;
+/// irregular, so that a driver which fails periodically cannot match it. Most are control reads, because
+/// a bad block may fail slowly.
+const ATTEMPTS: u16 = 0b1111_0111_1000_1101;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Diagnosis {
     /// What remains of [`ATTEMPTS`], with the current attempt in the lowest bit. 0 before the diagnosis.
-    attempts: u8,
+    attempts: u16,
     /// A control read has failed, perhaps because that copy is the bad block.
     uses_second_copy: bool,
 }

@@ -63,7 +63,7 @@ fn read(block: u64, fails: impl FnMut(u64) -> bool) -> Result<(), DiskError> {
         },
     );
     let mut result = None;
-    for _ in 0..20 {
+    for _ in 0..40 {
         disk.complete(&time, |_, outcome| {
             result = Some(match outcome {
                 DiskOutcome::Failed(error) => Err(error),
@@ -113,7 +113,7 @@ fn bursts_and_periodic_errors_are_not_blamed_on_the_block() {
             }
         );
     }
-    for period in 1..=6 {
+    for period in 1..=8 {
         for pattern in 0..1 << period {
             let mut reads = 0..;
             let result = read(70, |_| pattern >> (reads.next().unwrap() % period) & 1 == 1);

@@ -90,13 +90,17 @@ impl Fault {
                 chassis.disk.unreadable.insert(block);
             }
             Self::BusNoise => {
-                chassis.noise = dice
-                    .pick(&[ReadError::Fails, ReadError::FlipsBit])
-                    .map(|error| Noise {
-                        error,
-                        percent: dice.between(1, 10),
-                        until: chassis.now + time,
-                    });
+                let kinds = [
+                    (ReadError::Fails, 10),
+                    (ReadError::Fails, 70),
+                    (ReadError::FalseMedium, 10),
+                    (ReadError::FlipsBit, 10),
+                ];
+                chassis.noise = dice.pick(&kinds).map(|(error, percent_max)| Noise {
+                    error,
+                    percent: dice.between(percent_max / 10, percent_max),
+                    until: chassis.now + time,
+                });
             }
             Self::BadReads => {
                 let frequency = match dice.below(4) {

@@ -9,6 +9,8 @@ use crate::dice::Dice;
 pub enum ReadError {
     /// The driver reports an error.
     Fails,
+    /// The driver, or the kit's diagnosis, blames a good block.
+    FalseMedium,
     /// The data line floats high.
     AllOnes,
     /// One bit flips unnoticed.
@@ -36,6 +38,7 @@ impl Noise {
         if now < self.until && dice.below(100) < self.percent {
             match self.error {
                 ReadError::Fails => return Err(DiskError::Failed),
+                ReadError::FalseMedium => return Err(DiskError::Medium),
                 ReadError::AllOnes => read.fill(u8::MAX),
                 ReadError::FlipsBit => read[dice.below(read.len() as u64) as usize] ^= 1 << dice.below(8),
             }
