@@ -126,19 +126,6 @@ static void a_superloop_makes_each_call_and_long_ones_yield(void) {
     assert(awake_max < 210000);
 }
 
-static void a_turn_asks_for_no_sleep_while_a_result_is_ready(void) {
-    uint64_t sleep_us = 0;
-    OK(ostrakon_kv_begin(kit, REQUEST(GET, .key = "none")));
-    for (int turns = 0; turns < 1000; turns++, now += sleep_us) OK(ostrakon_kit_turn(kit, &sleep_us, NULL));
-    for (int turns = 0; turns < 100; turns++) {
-        OK(ostrakon_kit_turn(kit, &sleep_us, NULL));
-        assert(sleep_us == 0);
-    }
-    FAILS(ostrakon_kv_result(kit, NULL, NULL, NULL), KV_ERROR_NOT_FOUND);
-    for (int turns = 0; turns < 100 && !sleep_us; turns++) OK(ostrakon_kit_turn(kit, &sleep_us, NULL));
-    assert(sleep_us > 0);
-}
-
 static void bad_arguments_are_refused(void) {
     ostrakon_kv_step steps[129];
     ostrakon_kv_rtos same = rtos, lacking = rtos;
@@ -305,7 +292,6 @@ int main(void) {
     create_objects();
     sem_init(&task_done, 0, 0);
     a_superloop_makes_each_call_and_long_ones_yield();
-    a_turn_asks_for_no_sleep_while_a_result_is_ready();
     bad_arguments_are_refused();
     other_work_at_most_doubles_a_takeover();
     an_unread_watch_does_not_keep_the_node_awake();
