@@ -155,6 +155,7 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         self.needs_flush |= request.action == DiskOp::WriteAndFlush;
         match request.action {
             DiskOp::Read => {
+                request.mark_unfilled(bytes);
                 self.driver.read_before(sector, bytes, time_left)?;
                 request.check_filled(bytes)?;
             }
@@ -243,11 +244,10 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn complete(&mut self, clock: &impl Clock, on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
-        if self.next_deadline() > Some(clock.now()) {
-            return;
-        }
-        let Some(request) = self.pending.map(PendingRequest::attempt) else {
-            return;
+        let now = clock.now();
+        let request = match &self.pending {
+            Some(request) if request.not_before <= now => request.attempt(),
+            _ => return,
         };
         #[cfg(feature = "kv")]
         let length = self
@@ -255,11 +255,11 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
             .and_then(|()| self.execute_guarded(clock, &request));
         #[cfg(not(feature = "kv"))]
         let length = self.execute(clock, &request);
-        let transferred = length.map(|length| &self.buffer[..length]);
+        let error = length.err();
         let now = clock.now();
-        self.failures.record(&|| now, transferred.err());
+        self.failures.record(&|| now, error);
         if let Some(request) = &mut self.pending
-            && !request.end_attempt(now, &mut self.failures, transferred, on_complete)
+            && !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete)
         {
             self.pending = None;
             #[cfg(feature = "kv")]

@@ -140,7 +140,8 @@ impl PendingRequest {
         &mut self,
         now: Instant,
         failures: &mut FailureTracker,
-        mut transferred: Result<&[u8], DiskError>,
+        mut error: Option<DiskError>,
+        buffer: &[u8],
         on_complete: impl FnOnce(IoId, DiskOutcome<'_>),
     ) -> bool {
         #[cfg(feature = "kv")]
@@ -151,10 +152,10 @@ impl PendingRequest {
             DiskOp::Read => Effect::Harmless,
             _ => Effect::Unknown,
         };
-        let is_undecided = match transferred {
-            Err(DiskError::Failed) => effect == Effect::Harmless,
+        let is_undecided = match error {
+            Some(DiskError::Failed) => effect == Effect::Harmless,
             // The driver may still own the buffer.
-            Err(DiskError::TimedOut) => false,
+            Some(DiskError::TimedOut) => false,
             _ => self.diagnosis.control().is_some(),
         };
         if is_undecided {
@@ -166,15 +167,18 @@ impl PendingRequest {
                 self.not_before = now + pause;
                 return true;
             }
-            let Some(verdict) = self.diagnosis.advance(transferred.is_err()) else {
+            let Some(verdict) = self.diagnosis.advance(error.is_some()) else {
                 // W may cover only one transfer. A late read is harmless, unlike a late write.
                 self.deadline = now + failures.grace_period;
                 return true;
             };
-            transferred = Err(verdict);
+            error = Some(verdict);
         }
-        failures.suspects_bus = matches!(transferred, Err(DiskError::Failed)) && !failures.has_probes;
-        on_complete(self.id, self.outcome(transferred));
+        failures.suspects_bus = error == Some(DiskError::Failed) && !failures.has_probes;
+        let bytes = buffer
+            .get(..usize::from(self.blocks) * BLOCK_BYTES)
+            .unwrap_or_default();
+        on_complete(self.id, self.outcome(error.map_or(Ok(bytes), Err)));
         false
     }
 
@@ -187,8 +191,7 @@ impl PendingRequest {
         }
     }
 
-    /// Returns the slice of `buffer` to transfer. For a read, fills it with the pattern that
-    /// `check_filled` searches for. Fails if the request exceeds the disk or the buffer.
+    /// Returns the slice of `buffer` to transfer. Fails if the request exceeds the disk or the buffer.
     pub(crate) fn prepare_buffer<'b>(
         &self,
         buffer: &'b mut [u8],
@@ -198,13 +201,14 @@ impl PendingRequest {
         if end > disk_blocks {
             return Err(DiskError::Failed);
         }
-        let bytes = buffer
+        buffer
             .get_mut(..usize::from(self.blocks) * BLOCK_BYTES)
-            .ok_or(DiskError::Failed)?;
-        if self.action == DiskOp::Read {
-            self.mark().apply(bytes);
-        }
-        Ok(bytes)
+            .ok_or(DiskError::Failed)
+    }
+
+    /// Precedes a read: fills its buffer with the pattern that `check_filled` searches for.
+    pub(crate) fn mark_unfilled(&self, bytes: &mut [u8]) {
+        self.mark().apply(bytes);
     }
 
     /// Detects a short read: fails if any of the fill pattern is still in the buffer.

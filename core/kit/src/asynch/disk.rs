@@ -254,10 +254,9 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         };
         self.state = state;
         let buffer = self.buffer.as_deref().unwrap_or_default();
-        let transferred = transferred.map(|length| &buffer[..length]);
         let now = clock.now();
         self.failures.record(clock, transferred.err());
-        if request.end_attempt(now, &mut self.failures, transferred, on_complete) {
+        if request.end_attempt(now, &mut self.failures, transferred.err(), buffer, on_complete) {
             self.state = RequestState::waiting(request, now);
         }
         #[cfg(feature = "kv")]
@@ -363,6 +362,7 @@ async fn execute(
     *needs_flush |= request.action == DiskOp::WriteAndFlush;
     match request.action {
         DiskOp::Read => {
+            request.mark_unfilled(bytes);
             driver.read_before(sector, bytes, &time_left).await?;
             request.check_filled(bytes)?;
         }
