@@ -168,8 +168,8 @@ impl PendingRequest {
                 return true;
             }
             let Some(verdict) = self.diagnosis.advance(error.is_some()) else {
-                // W may cover only one transfer. A late read is harmless, unlike a late write.
-                self.deadline = now + failures.grace_period;
+                // W may cover only one transfer, so each attempt gets its own. A late read is harmless.
+                self.deadline = now + failures.write_time_max;
                 return true;
             };
             error = Some(verdict);
@@ -234,8 +234,7 @@ impl PendingRequest {
 
 /// Declares the disk lost when requests keep failing for too long without a success.
 pub(crate) struct FailureTracker {
-    /// How long continuous failure is tolerated.
-    pub(crate) grace_period: Duration,
+    write_time_max: Duration,
     /// A failure at or after this time means that the disk is lost. A success resets it to `NEVER`.
     lost_at: Instant,
     pub(crate) is_lost: bool,
@@ -246,14 +245,23 @@ pub(crate) struct FailureTracker {
 }
 
 impl FailureTracker {
-    pub(crate) const fn new(grace_period: Duration) -> Self {
+    pub(crate) const fn new(write_time_max: Duration) -> Self {
         Self {
-            grace_period,
+            write_time_max,
             lost_at: Instant::NEVER,
             is_lost: false,
             suspects_bus: false,
             has_probes: false,
         }
+    }
+
+    /// How long continuous failure is tolerated.
+    pub(crate) fn grace_period(&self) -> Duration {
+        #[cfg(feature = "kv")]
+        if self.has_probes {
+            return self.write_time_max.max(crate::swap_guard::GLITCH_TIME_MAX);
+        }
+        self.write_time_max
     }
 
     pub(crate) fn record(&mut self, clock: &impl Clock, error: Option<DiskError>) {
@@ -262,7 +270,7 @@ impl FailureTracker {
         let now = if has_failed { clock.now() } else { Instant::NEVER };
         self.is_lost = has_failed && now >= self.lost_at;
         if !has_failed || self.lost_at == Instant::NEVER {
-            self.lost_at = now + self.grace_period;
+            self.lost_at = now + self.grace_period();
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::sectors::{DiskOp, FailureTracker, PendingRequest};
 const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
-const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// An announced write is expected to begin within this time.
 const LEAD_TIME: Duration = Duration::from_millis(10);
@@ -90,7 +90,6 @@ impl SwapGuard {
     }
 
     pub(crate) fn bind(&mut self, volume: VolumeId, failures: &mut FailureTracker) {
-        failures.grace_period = failures.grace_period.max(GLITCH_TIME_MAX);
         failures.has_probes = true;
         *self = Self::new(self.write_time_max);
         self.volume = Some(volume);

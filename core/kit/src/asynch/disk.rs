@@ -272,7 +272,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
             RequestState::Idle => None,
             RequestState::Paused(request) => Some(request.not_before),
             RequestState::Queued(request) | RequestState::InFlight(request) => Some(request.deadline),
-            RequestState::Abandoned(request) => Some(request.deadline + self.failures.grace_period),
+            RequestState::Abandoned(request) => Some(request.deadline + self.failures.grace_period()),
             RequestState::Completed(..) => Some(Instant(0)),
         }
     }
@@ -282,7 +282,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         if self.guard.is_swapped {
             return true;
         }
-        let hangs = matches!(self.state, RequestState::Abandoned(request) if clock.now() >= request.deadline + self.failures.grace_period);
+        let hangs = matches!(self.state, RequestState::Abandoned(request) if clock.now() >= request.deadline + self.failures.grace_period());
         self.failures.is_lost || hangs
     }
 }

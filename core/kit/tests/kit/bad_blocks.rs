@@ -2,11 +2,14 @@
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, IoId};
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, IoId, VolumeId};
 use ostrakon_fakes::VirtualClock;
 use ostrakon_kit::{BlockingDisk, Clock, Disk, Driver};
 
 const LATENCY: Duration = Duration::from_millis(10);
+
+/// Covers only one transfer.
+const WRITE_TIME_MAX: Duration = Duration(LATENCY.0 + 1);
 
 /// Fails the reads for whose first block `fails` returns `true`.
 struct Card<F> {
@@ -23,7 +26,9 @@ impl<F: FnMut(u64) -> bool> Driver for Card<F> {
         256
     }
 
-    fn read(&mut self, sector: u64, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
+    fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        // The clock's span and the board's watchdog are sized for W.
+        assert!(limit <= WRITE_TIME_MAX, "a read may block for {limit:?}");
         self.time.advance(LATENCY);
         bytes.fill(sector as u8);
         if (self.fails)(sector) {
@@ -42,8 +47,16 @@ impl<F: FnMut(u64) -> bool> Driver for Card<F> {
     }
 }
 
-/// Reads two blocks, with a W that covers only one transfer.
 fn read(block: u64, fails: impl FnMut(u64) -> bool) -> Result<(), DiskError> {
+    read_volume(None, block, fails)
+}
+
+/// Reads two blocks. A store node has bound its `volume`.
+fn read_volume(
+    volume: Option<VolumeId>,
+    block: u64,
+    fails: impl FnMut(u64) -> bool,
+) -> Result<(), DiskError> {
     let time = VirtualClock::default();
     let mut buffer = [0; 2 * BLOCK_BYTES];
     let card = Card {
@@ -51,15 +64,17 @@ fn read(block: u64, fails: impl FnMut(u64) -> bool) -> Result<(), DiskError> {
         fails,
     };
     let mut disk = BlockingDisk::new(card, &mut buffer).unwrap();
-    let limit = LATENCY + Duration(1);
-    disk.restart(limit);
+    disk.restart(WRITE_TIME_MAX);
+    if let Some(volume) = volume {
+        disk.bind_volume(volume);
+    }
     disk.submit(
         time.now(),
         DiskRequest::Read {
             id: IoId(1),
             first: BlockNo(block),
             count: 2,
-            limit,
+            limit: WRITE_TIME_MAX,
         },
     );
     let mut result = None;
@@ -120,4 +135,14 @@ fn bursts_and_periodic_errors_are_not_blamed_on_the_block() {
             assert_ne!(result, Err(DiskError::Medium), "{pattern:b} of {period}");
         }
     }
+}
+
+#[test]
+fn store_node_gives_no_attempt_more_than_w() {
+    let volume = Some(VolumeId([7; _]));
+    assert_eq!(
+        read_volume(volume, 70, |block| block == 70),
+        Err(DiskError::Medium)
+    );
+    assert_eq!(read_volume(volume, 70, |_| true), Err(DiskError::Failed));
 }
