@@ -39,7 +39,7 @@ struct Run {
     conditions: BTreeSet<&'static str>,
 }
 
-/// The runs of [`search`] and [`glitch_search`], and for some seeds also that of this module.
+/// The runs of [`search`], [`glitch_search`] and [`partial_search`], and for some seeds this module's.
 pub fn combined_run(seed: u64, trace_mode: TraceMode) -> Outcome {
     let mut outcome = search::random_run(seed, trace_mode);
     let count = 2 + usize::from(seed.is_multiple_of(SEED_STEP));
