@@ -15,7 +15,7 @@ use crate::{Clock, Disk, Error};
 /// Each call must return within `limit`, and the device must have released the buffer by then. Reads must
 /// bypass this controller's caches. Never retry a write whose completion was lost, because the peer may
 /// have written the block since. Return [`DiskError::Medium`] only for a medium error reported by the
-/// device.
+/// device. After [`DiskError::Failed`], the kit itself finds out whether a read has hit a bad block.
 ///
 /// On a shared bus, follow the [arbitration rules](Disk#bus-arbitration).
 pub trait Driver {
@@ -155,6 +155,7 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         self.needs_flush |= request.action == DiskOp::WriteAndFlush;
         match request.action {
             DiskOp::Read => {
+                request.mark_unfilled(bytes);
                 self.driver.read_before(sector, bytes, time_left)?;
                 request.check_filled(bytes)?;
             }
@@ -225,6 +226,11 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     #[cfg(feature = "kv")]
+    fn set_read_patience(&mut self, patience: Duration) {
+        self.guard.set_patience(patience);
+    }
+
+    #[cfg(feature = "kv")]
     fn check_medium(&mut self, now: Instant) {
         self.pending = self.pending.or_else(|| self.guard.early_probe(now));
     }
@@ -238,11 +244,10 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn complete(&mut self, clock: &impl Clock, on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
-        if self.next_deadline() > Some(clock.now()) {
-            return;
-        }
-        let Some(request) = self.pending else {
-            return;
+        let now = clock.now();
+        let request = match &self.pending {
+            Some(request) if request.not_before <= now => request.attempt(),
+            _ => return,
         };
         #[cfg(feature = "kv")]
         let length = self
@@ -250,12 +255,17 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
             .and_then(|()| self.execute_guarded(clock, &request));
         #[cfg(not(feature = "kv"))]
         let length = self.execute(clock, &request);
-        let transferred = length.map(|length| &self.buffer[..length]);
-        self.failures.record(clock, transferred.err());
+        let error = length.err();
+        let now = clock.now();
+        self.failures.record(&|| now, error);
         if let Some(request) = &mut self.pending
-            && !request.end_attempt(clock, &mut self.failures, transferred, on_complete)
+            && !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete)
         {
             self.pending = None;
+            #[cfg(feature = "kv")]
+            {
+                self.pending = self.guard.data_probe(now);
+            }
         }
     }
 

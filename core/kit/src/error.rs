@@ -82,6 +82,9 @@ pub enum Error {
     /// Warning, at most once a minute: the peer keeps hanging on the bus, so the arbiter holds it in reset.
     #[cfg(feature = "embedded-hal")]
     PeerHangs,
+    /// Warning: a store node's network cannot listen. The node retries, and leads only if its peer cannot.
+    #[cfg(feature = "kv")]
+    CannotListen,
 }
 
 impl fmt::Display for Error {
@@ -144,6 +147,8 @@ impl fmt::Display for Error {
                 with",
             #[cfg(feature = "kv")]
             Self::WriteTime => "a disk request took longer than write_time_max: raise it, or check the disk",
+            #[cfg(feature = "kv")]
+            Self::CannotListen => "cannot listen for the peer: check the address and the free sockets",
             Self::LinkEchoes => {
                 "the serial line echoes, expected full duplex: check for a short circuit or a port in loopback"
             }

@@ -5,6 +5,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::platform::read_mark::ReadMark;
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId};
 
+use crate::diagnosis::Diagnosis;
 use crate::retry::{Effect, Retry};
 use crate::{Clock, Error};
 
@@ -58,6 +59,7 @@ pub(crate) struct PendingRequest {
     pub(crate) deadline: Instant,
     retries_until: Instant,
     retry: Retry,
+    diagnosis: Diagnosis,
     /// When the next attempt may begin.
     pub(crate) not_before: Instant,
     /// The swap guard has made this request, so core gets no completion.
@@ -99,6 +101,7 @@ impl PendingRequest {
             retries_until: now + Duration(limit.0 / RETRY_TIME_DIVISOR).min(RETRY_TIME_MAX),
             not_before: Instant(0),
             retry: Retry::NEW,
+            diagnosis: Diagnosis::NEW,
             #[cfg(feature = "kv")]
             is_early_probe: false,
         }
@@ -121,15 +124,24 @@ impl PendingRequest {
         )
     }
 
-    /// Handles the end of an attempt. Returns whether the request is retried, and otherwise reports it.
+    /// The transfer of the current attempt: the request itself, or a control read.
+    pub(crate) fn attempt(mut self) -> Self {
+        if let Some(control) = self.diagnosis.control() {
+            (self.first_block, self.blocks) = (control.0, 1);
+        }
+        self
+    }
+
+    /// Handles the end of an attempt. Returns whether another one follows, and otherwise reports the request.
     ///
     /// A bad block fails like a bad bus, and must not hold up other requests. So a read pauses between attempts
     /// only if the previous request has failed too.
     pub(crate) fn end_attempt(
         &mut self,
-        clock: &impl Clock,
+        now: Instant,
         failures: &mut FailureTracker,
-        transferred: Result<&[u8], DiskError>,
+        mut error: Option<DiskError>,
+        buffer: &[u8],
         on_complete: impl FnOnce(IoId, DiskOutcome<'_>),
     ) -> bool {
         #[cfg(feature = "kv")]
@@ -140,17 +152,33 @@ impl PendingRequest {
             DiskOp::Read => Effect::Harmless,
             _ => Effect::Unknown,
         };
-        if let Err(error @ DiskError::Failed) = transferred
-            && let Ok(pause) = self
-                .retry
-                .pause_after(error, effect, self.retries_until.since(clock.now()))
-            && (pause == Duration::ZERO || failures.suspects_bus)
-        {
-            self.not_before = clock.now() + pause;
-            return true;
+        let is_undecided = match error {
+            Some(DiskError::Failed) => effect == Effect::Harmless,
+            // The driver may still own the buffer.
+            Some(DiskError::TimedOut) => false,
+            _ => self.diagnosis.control().is_some(),
+        };
+        if is_undecided {
+            let time_left = self.retries_until.since(now);
+            if !self.diagnosis.has_begun()
+                && let Ok(pause) = self.retry.pause_after(DiskError::Failed, effect, time_left)
+                && (pause == Duration::ZERO || failures.suspects_bus)
+            {
+                self.not_before = now + pause;
+                return true;
+            }
+            let Some(verdict) = self.diagnosis.advance(error.is_some()) else {
+                // W may cover only one transfer, so each attempt gets its own. A late read is harmless.
+                self.deadline = now + failures.write_time_max;
+                return true;
+            };
+            error = Some(verdict);
         }
-        failures.suspects_bus = matches!(transferred, Err(DiskError::Failed)) && !failures.has_probes;
-        on_complete(self.id, self.outcome(transferred));
+        failures.suspects_bus = error == Some(DiskError::Failed) && !failures.has_probes;
+        let bytes = buffer
+            .get(..usize::from(self.blocks) * BLOCK_BYTES)
+            .unwrap_or_default();
+        on_complete(self.id, self.outcome(error.map_or(Ok(bytes), Err)));
         false
     }
 
@@ -163,8 +191,7 @@ impl PendingRequest {
         }
     }
 
-    /// Returns the slice of `buffer` to transfer. For a read, fills it with the pattern that
-    /// `check_filled` searches for. Fails if the request exceeds the disk or the buffer.
+    /// Returns the slice of `buffer` to transfer. Fails if the request exceeds the disk or the buffer.
     pub(crate) fn prepare_buffer<'b>(
         &self,
         buffer: &'b mut [u8],
@@ -174,13 +201,14 @@ impl PendingRequest {
         if end > disk_blocks {
             return Err(DiskError::Failed);
         }
-        let bytes = buffer
+        buffer
             .get_mut(..usize::from(self.blocks) * BLOCK_BYTES)
-            .ok_or(DiskError::Failed)?;
-        if self.action == DiskOp::Read {
-            self.mark().apply(bytes);
-        }
-        Ok(bytes)
+            .ok_or(DiskError::Failed)
+    }
+
+    /// Precedes a read: fills its buffer with the pattern that `check_filled` searches for.
+    pub(crate) fn mark_unfilled(&self, bytes: &mut [u8]) {
+        self.mark().apply(bytes);
     }
 
     /// Detects a short read: fails if any of the fill pattern is still in the buffer.
@@ -206,8 +234,7 @@ impl PendingRequest {
 
 /// Declares the disk lost when requests keep failing for too long without a success.
 pub(crate) struct FailureTracker {
-    /// How long continuous failure is tolerated.
-    pub(crate) grace_period: Duration,
+    write_time_max: Duration,
     /// A failure at or after this time means that the disk is lost. A success resets it to `NEVER`.
     lost_at: Instant,
     pub(crate) is_lost: bool,
@@ -218,14 +245,23 @@ pub(crate) struct FailureTracker {
 }
 
 impl FailureTracker {
-    pub(crate) const fn new(grace_period: Duration) -> Self {
+    pub(crate) const fn new(write_time_max: Duration) -> Self {
         Self {
-            grace_period,
+            write_time_max,
             lost_at: Instant::NEVER,
             is_lost: false,
             suspects_bus: false,
             has_probes: false,
         }
+    }
+
+    /// How long continuous failure is tolerated.
+    pub(crate) fn grace_period(&self) -> Duration {
+        #[cfg(feature = "kv")]
+        if self.has_probes {
+            return self.write_time_max.max(crate::swap_guard::GLITCH_TIME_MAX);
+        }
+        self.write_time_max
     }
 
     pub(crate) fn record(&mut self, clock: &impl Clock, error: Option<DiskError>) {
@@ -234,7 +270,7 @@ impl FailureTracker {
         let now = if has_failed { clock.now() } else { Instant::NEVER };
         self.is_lost = has_failed && now >= self.lost_at;
         if !has_failed || self.lost_at == Instant::NEVER {
-            self.lost_at = now + self.grace_period;
+            self.lost_at = now + self.grace_period();
         }
     }
 }

@@ -9,6 +9,8 @@ use crate::dice::Dice;
 pub enum ReadError {
     /// The driver reports an error.
     Fails,
+    /// The driver, or the kit's diagnosis, blames a good block.
+    FalseMedium,
     /// The data line floats high.
     AllOnes,
     /// One bit flips unnoticed.
@@ -24,8 +26,6 @@ pub struct Noise {
     pub percent: u64,
     /// Its end.
     pub until: Instant,
-    /// It ends sooner, once it has hit this many more reads.
-    pub reads_left: u64,
 }
 
 impl Noise {
@@ -35,10 +35,10 @@ impl Noise {
         read: &mut [u8],
         dice: &mut Dice,
     ) -> Result<(), DiskError> {
-        if now < self.until && self.reads_left > 0 && dice.below(100) < self.percent {
-            self.reads_left -= 1;
+        if now < self.until && dice.below(100) < self.percent {
             match self.error {
                 ReadError::Fails => return Err(DiskError::Failed),
+                ReadError::FalseMedium => return Err(DiskError::Medium),
                 ReadError::AllOnes => read.fill(u8::MAX),
                 ReadError::FlipsBit => read[dice.below(read.len() as u64) as usize] ^= 1 << dice.below(8),
             }
