@@ -14,9 +14,11 @@ use super::packing::pack;
 use super::verify::Operation;
 use crate::Clock;
 
-/// A stray frame is searched this far on each side of a label. Only elections write longer ones.
-const MARGIN_BYTES: usize = SMALL_FRAME_BYTES;
-const WINDOW_BYTES: usize = MARGIN_BYTES + LABEL_BYTES + MARGIN_BYTES;
+/// The bytes around a label in which a stray frame is searched. On I²C, a flipped direction bit makes a read
+/// overwrite as many bytes at the start of the chip, so a longer one would endanger an area that begins at 256.
+const WINDOW_BYTES: usize = 256;
+/// The window's reach on each side of the label, which exceeds the length of a heartbeat.
+const MARGIN_BYTES: usize = (WINDOW_BYTES - LABEL_BYTES) / 2;
 
 /// The result of one step of a check.
 #[derive(Clone, Copy)]

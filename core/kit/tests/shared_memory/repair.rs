@@ -1,6 +1,8 @@
 //! The leader's checks and repairs, and erasing an area.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 use embassy_futures::block_on;
 use ostrakon_core::platform::event::{ChipPart, Event, Fault};
@@ -71,6 +73,13 @@ fn stray_heartbeat(chip: &Chip, offset: usize) {
     chip.clone()
         .write(offset as u32, &bytes[DOORBELLS][..length], Duration(1))
         .unwrap();
+}
+
+/// What an I²C read of `length` bytes does if its direction bit flips: the chip takes the idle line for the
+/// offset 0xffff, and then for data.
+fn misdirected_read(chip: &Chip, length: usize) {
+    let ones = vec![0xff; length - 2];
+    chip.clone().write(0xffff, &ones, Duration(1)).unwrap();
 }
 
 #[test]
@@ -215,6 +224,39 @@ fn label_is_repaired_only_under_a_stray_frame() {
     let damaged = content(&chip);
     run(&mut leader, 25);
     assert!(repairs(&mut leader).is_empty() && content(&chip) == damaged);
+}
+
+#[test]
+fn misdirected_read_of_an_idle_leader_spares_a_label_at_byte_256() {
+    let (chip, mut leader) = leader_with_record();
+    let longest = Rc::new(Cell::new(0));
+    let shared = longest.clone();
+    chip.0.borrow_mut().wire = Some(Box::new(move |bytes| {
+        shared.set(shared.get().max(bytes.len()));
+        Ok(())
+    }));
+    run(&mut leader, 25);
+    let label = chip.bytes()[LABELS[0]..][..24].to_vec();
+    misdirected_read(&chip, longest.get());
+    assert_eq!(chip.bytes()[LABELS[0]..][..24], label);
+}
+
+#[test]
+fn settings_survive_a_misdirected_read_and_the_loss_of_both_labels() {
+    let (chip, mut leader) = leader_with_record();
+    let label = chip.bytes()[LABELS[0]..][..24].to_vec();
+    misdirected_read(&chip, 368);
+    assert_eq!(chip.open(RANGE), Err(Error::LabelCorrupt));
+    run(&mut leader, 50);
+    assert_eq!(repairs(&mut leader), [ChipPart::VoteBlock]);
+    assert_eq!(Node::new(&chip, 2).load(), Ok(Some(record())));
+
+    damage(&chip, &[LABELS[1]]);
+    assert!(matches!(chip.open(RANGE), Err(Error::Foreign { .. })));
+    for at in LABELS {
+        chip.clone().write(at as u32, &label, Duration(1)).unwrap();
+    }
+    assert_eq!(Node::new(&chip, 2).load(), Ok(Some(record())));
 }
 
 #[test]
