@@ -15,6 +15,10 @@ const RETRY_TIME_DIVISOR: u64 = 16;
 /// Caps that time, so that a long W does not delay heartbeats.
 const RETRY_TIME_MAX: Duration = Duration::from_millis(250);
 
+/// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
+#[cfg(feature = "kv")]
+pub(crate) const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
+
 /// log2 of the number of sectors per block.
 pub(crate) const fn sector_shift(sector_bytes: u32) -> u32 {
     match sector_bytes as usize {
@@ -259,7 +263,7 @@ impl FailureTracker {
     pub(crate) fn grace_period(&self) -> Duration {
         #[cfg(feature = "kv")]
         if self.has_probes {
-            return self.write_time_max.max(crate::swap_guard::GLITCH_TIME_MAX);
+            return self.write_time_max.max(GLITCH_TIME_MAX);
         }
         self.write_time_max
     }

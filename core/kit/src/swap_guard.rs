@@ -18,13 +18,10 @@ use ostrakon_core::platform::checksum;
 use ostrakon_core::{BlockNo, DiskError, Duration, Instant, VolumeId};
 
 use crate::retry::{Effect, Retry};
-use crate::sectors::{DiskOp, FailureTracker, PendingRequest};
+use crate::sectors::{DiskOp, FailureTracker, GLITCH_TIME_MAX, PendingRequest};
 
 /// No card is swapped in less time.
 const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
-
-/// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
-pub(crate) const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// An announced write is expected to begin within this time.
 const LEAD_TIME: Duration = Duration::from_millis(10);
