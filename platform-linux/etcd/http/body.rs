@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -15,7 +16,6 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use tonic::Status;
 
-use super::connection::log_disconnect;
 use super::http2::{self, BufferedBody};
 use super::stall::stalled;
 use crate::api::Caller;
@@ -54,7 +54,8 @@ fn http1_error(error: hyper::Error) -> Error {
 
 /// The body of a request that has not been read yet.
 pub(super) enum RequestBody {
-    Http1(Incoming),
+    /// The flag is set once `read` has reached the end.
+    Http1(Incoming, Arc<AtomicBool>),
     Http2(RecvStream),
 }
 
@@ -62,16 +63,18 @@ impl RequestBody {
     /// The body of a streaming RPC. The client is throttled while the chunks are not read.
     pub(super) fn into_chunks(self, account: &Arc<Account>) -> BoxStream<'static, Result<Bytes>> {
         match self {
-            Self::Http1(body) => body.into_data_stream().map_err(http1_error).boxed(),
+            Self::Http1(body, _) => body.into_data_stream().map_err(http1_error).boxed(),
             Self::Http2(body) => BufferedBody::new(body, Arc::clone(account)).boxed(),
         }
     }
 
     async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
         match self {
-            Self::Http1(body) => {
+            Self::Http1(body, is_read) => {
                 let frame = body.frame().await.transpose().map_err(http1_error)?;
-                Ok(frame.and_then(|frame| frame.into_data().ok()))
+                let chunk = frame.and_then(|frame| frame.into_data().ok());
+                is_read.store(chunk.is_none(), Ordering::Relaxed);
+                Ok(chunk)
             }
             Self::Http2(body) => {
                 let chunk = body.data().await.transpose().map_err(http2::transport_error)?;
@@ -97,22 +100,12 @@ impl RequestBody {
                 "the gateway is low on memory, and the request is arriving too slowly".to_owned(),
             )
         };
-        let read = tokio::select! {
+        tokio::select! {
             biased;
             read = self.collect(&caller.account, bytes_max, announced) => read,
             // Boxed, to keep every call's future small.
             () = async { Box::pin(stalled(&caller.account, Direction::FromClient)).await } => Err(too_slow()),
-        };
-        match (&self, &read) {
-            // An HTTP/1 client reads the response only after it has sent the whole request.
-            (Self::Http1(_), Err(Error::TooManyRequests)) => self.discard(bytes_max).await,
-            (Self::Http1(_), Err(Error::MessageTooLarge { .. })) => {
-                log_disconnect(caller.origin, "its request far exceeds --max-request-bytes");
-            }
-            (Self::Http1(_), Err(Error::Unavailable(reason))) => log_disconnect(caller.origin, reason),
-            _ => {}
         }
-        read
     }
 
     async fn collect(
@@ -138,13 +131,5 @@ impl RequestBody {
             bytes.extend_from_slice(&chunk);
         }
         Ok((bytes.into(), claim))
-    }
-
-    async fn discard(&mut self, mut bytes_max: usize) {
-        while let Ok(Some(chunk)) = self.next_chunk().await
-            && let Some(left) = bytes_max.checked_sub(chunk.len())
-        {
-            bytes_max = left;
-        }
     }
 }

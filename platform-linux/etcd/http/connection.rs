@@ -7,11 +7,12 @@ use std::fmt::{self, Display};
 use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -20,10 +21,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::body::{Request, RequestBody, Response};
 use super::corked::Corked;
+use super::linger::linger;
 use super::port::PortConfig;
 use super::stall::stalled;
 use super::{HEADER_BYTES_MAX, Server, http2};
-use crate::api::{Caller, GRACE_TIME, Gateway, Origin};
+use crate::api::{Caller, Gateway, Origin};
 use crate::limits::Direction;
 use crate::log::RateLimitedLog;
 
@@ -94,42 +96,55 @@ impl Display for Failure {
     }
 }
 
-pub(super) fn log_disconnect(peer: Origin, reason: impl Display) {
+fn log_disconnect(peer: Origin, reason: impl Display) {
     static DISCONNECTS: RateLimitedLog = RateLimitedLog::for_connections();
     DISCONNECTS.log(format_args!("the client at {peer} was disconnected: {reason}"));
 }
 
 pub(super) async fn serve(server: Arc<Server>, socket: Box<dyn Transport>, peer: Origin, config: PortConfig) {
-    match run(&server, socket, peer, &config).await {
-        Err(failure) if !failure.is_closed_by_client() => log_disconnect(peer, failure),
-        _ => {}
-    }
-}
-
-async fn run(
-    server: &Arc<Server>,
-    socket: Box<dyn Transport>,
-    peer: Origin,
-    config: &PortConfig,
-) -> Result<(), Failure> {
+    let grace_ended = || server.gateway.grace_ended();
     let (stream, common_name): (Box<dyn Transport>, Option<String>) = match &config.tls {
         None => (socket, None),
         Some(tls) => match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket, peer)).await {
-            Ok(Some((stream, name))) => (Box::new(stream), name),
-            // The acceptor logs its own refusals.
-            Ok(None) => return Ok(()),
-            Err(_) => return Err(Failure::TlsTimeout),
+            Ok(Ok((stream, name))) => (Box::new(stream), name),
+            // The acceptor logs its own refusals. The client has an alert to read.
+            Ok(Err(socket)) => return linger(socket, grace_ended).await,
+            Err(_) => return log_disconnect(peer, Failure::TlsTimeout),
         },
     };
     let caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
     let cork = Corked::new(stream, Arc::clone(&caller.account));
+    match run(&server, &cork, caller, &config).await {
+        Ok(Ending::Unused) => return,
+        Ok(Ending::Served) => {}
+        Err(failure) if failure.is_closed_by_client() => return,
+        // Its unsent responses hold the memory that others need.
+        Err(failure @ Failure::DoesNotRead) => return log_disconnect(peer, failure),
+        Err(failure) => log_disconnect(peer, failure),
+    }
+    linger(cork, grace_ended).await;
+}
+
+/// How a connection has ended normally.
+enum Ending {
+    /// The gateway has stopped before the first request.
+    Unused,
+    Served,
+}
+
+async fn run(
+    server: &Arc<Server>,
+    cork: &Corked,
+    caller: Caller,
+    config: &PortConfig,
+) -> Result<Ending, Failure> {
     let handle = |request: Request| -> BoxFuture<'static, Response> {
         Arc::clone(server).handle(caller.clone(), config.apis, config.tls.is_some(), request)
     };
     let gateway = &server.gateway;
     let is_http2 = tokio::select! {
         matches = cork.starts_with(http2::PREFACE) => matches?,
-        () = gateway.grace_ended() => return Ok(()),
+        () = gateway.grace_ended() => return Ok(Ending::Unused),
     };
     let connection: BoxFuture<'_, Result<(), Failure>> = if is_http2 {
         let asked_streams = server.gateway.settings.max_concurrent_streams;
@@ -139,28 +154,36 @@ async fn run(
                 .map(|end| end.map_err(Failure::Http2)),
         )
     } else {
-        Box::pin(serve_http1(cork.clone(), handle, gateway).map(|end| end.map_err(Failure::Http1)))
+        Box::pin(
+            serve_http1(cork.clone(), caller.origin, handle, gateway).map(|end| end.map_err(Failure::Http1)),
+        )
     };
     tokio::select! {
         biased;
         ended = cork.drive(connection) => ended?,
         () = stalled(&caller.account, Direction::ToClient) => return Err(Failure::DoesNotRead),
     }
-    if gateway.is_stopping() {
-        cork.linger(GRACE_TIME).await;
-    }
-    Ok(())
+    Ok(Ending::Served)
 }
 
 /// HTTP/1 can announce a shutdown only in a response. So an idle connection waits briefly for a request.
 async fn serve_http1(
     stream: Corked,
+    peer: Origin,
     handle: impl Fn(Request) -> BoxFuture<'static, Response>,
     gateway: &Gateway,
 ) -> hyper::Result<()> {
     let service = service_fn(move |request: hyper::Request<Incoming>| {
-        handle(request.map(RequestBody::Http1)).map(|mut response: Response| {
-            if gateway.is_stopping() {
+        let is_read = Arc::new(AtomicBool::new(request.body().is_end_stream()));
+        let request = request.map(|body| RequestBody::Http1(body, Arc::clone(&is_read)));
+        handle(request).map(move |mut response: Response| {
+            // The rest of the request is in the way of the next one, so the client must reconnect.
+            let status = response.status();
+            let is_cut_short = !status.is_success() && !is_read.load(Ordering::Relaxed);
+            if is_cut_short {
+                log_disconnect(peer, format_args!("its request was refused early, with {status}"));
+            }
+            if is_cut_short || gateway.is_stopping() {
                 response
                     .headers_mut()
                     .insert(CONNECTION, HeaderValue::from_static("close"));

@@ -8,7 +8,6 @@ use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -62,21 +61,6 @@ impl Corked {
         }
         self.inner().peeked = buffer.filled().to_vec();
         Ok(buffer.filled() == prefix)
-    }
-
-    /// Discards input until the client closes its side, or is silent for `quiet_time`. A closed socket
-    /// responds to input with a reset, which would destroy the responses that are still in transit.
-    pub(super) async fn linger(&self, quiet_time: Duration) {
-        let mut bytes: Vec<u8> = vec![0; 1024];
-        loop {
-            let mut buffer: ReadBuf<'_> = ReadBuf::new(&mut bytes);
-            let read = poll_fn(|context| Pin::new(&mut self.inner().stream).poll_read(context, &mut buffer));
-            // A timeout or an error leaves the buffer empty.
-            let _ = tokio::time::timeout(quiet_time, read).await;
-            if buffer.filled().is_empty() {
-                return;
-            }
-        }
     }
 
     /// Polls the future that writes to this stream, and flushes after each poll.

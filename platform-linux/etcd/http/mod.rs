@@ -13,6 +13,7 @@ mod corked;
 mod grpc;
 mod http2;
 mod json;
+mod linger;
 mod metrics;
 mod port;
 mod probes;

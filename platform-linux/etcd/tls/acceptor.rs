@@ -234,23 +234,25 @@ impl Acceptor {
         found
     }
 
-    /// Performs the handshake. Also returns the client certificate's common name.
+    /// Performs the handshake. Also returns the client certificate's common name. A failure returns the socket.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
         peer: impl Display,
-    ) -> Option<(TlsStream<S>, Option<String>)> {
+    ) -> Result<(TlsStream<S>, Option<String>), S> {
         let acceptor = self.current().acceptor.clone();
-        let error = match acceptor.accept(socket).await {
+        let (error, socket) = match acceptor.accept(socket).into_fallible().await {
             Ok(stream) => {
                 let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let name = presented.and_then(common_name);
-                return Some((stream, name));
+                return Ok((stream, name));
             }
-            Err(error) => error,
+            Err(failure) => failure,
         };
         // Other errors only mean that the client disconnected, as a TCP health check does.
-        let refusal = error.get_ref()?.downcast_ref()?;
+        let Some(refusal) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
+            return Err(socket);
+        };
         let kind = match refusal {
             rustls::Error::InvalidCertificate(_) | rustls::Error::General(_) => &BAD_CERTIFICATE,
             _ => &NO_HANDSHAKE,
@@ -259,6 +261,6 @@ impl Acceptor {
             "TLS handshake with the client at {peer} failed: {}",
             explain(refusal)
         ));
-        None
+        Err(socket)
     }
 }

@@ -83,3 +83,29 @@ fn each_connection_that_gateway_closes_is_logged_with_reason() {
         gateway.log()
     );
 }
+
+#[test]
+fn refusal_reaches_http1_client_that_reads_only_after_sending() {
+    const BODY_BYTES: usize = 24 << 20;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let long_header = format!("x-padding: {}\r\n", "x".repeat(200_000));
+    for (path, header, status) in [
+        ("/v3/kv/put", "", "429"),
+        ("/v3/unheard-of", "", "404"),
+        ("/v3/kv/put", &*long_header, "431"),
+    ] {
+        let mut socket = TcpStream::connect(&gateway.addr).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nhost: localhost\r\n{header}content-length: {BODY_BYTES}\r\n\r\n"
+        );
+        socket
+            .write_all(&[head.as_bytes(), &vec![b' '; BODY_BYTES]].concat())
+            .unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+        assert!(response.contains("connection: close"), "{response}");
+    }
+}
