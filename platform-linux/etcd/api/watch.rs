@@ -26,7 +26,7 @@ use crate::wire::{Inbound, Outbox};
 /// The watch id in a rejection, and in a progress notification for the whole stream.
 const NO_ID: WatchId = -1;
 
-/// As in etcd, a watch that starts in the past gets many revisions per response.
+/// As in etcd, the revisions from before a watch was created are batched into large responses.
 const BACKLOG: BatchSize = BatchSize {
     bytes: 16 << 20,
     ..BatchSize::DEFAULT
@@ -412,9 +412,9 @@ impl Stream<'_> {
         let Some(watch) = self.watches.get_mut(&id) else {
             return Ok(());
         };
-        let is_backlog = watch.backlog_through.is_some();
+        let backlog_through = watch.backlog_through;
         let fragments = watch.fragments;
-        let size = if is_backlog { BACKLOG } else { BatchSize::DEFAULT };
+        let size = backlog_through.map_or(BatchSize::DEFAULT, |_| BACKLOG);
         let Some(mut batch) = self.subscription.read(id, horizon, size)? else {
             return Ok(());
         };
@@ -434,8 +434,11 @@ impl Stream<'_> {
         let merges = self.is_lagging || batch.through < horizon;
         let mut events = batch.events.into_iter();
         while let rest @ [_, ..] = events.as_slice() {
-            let (count, revision) = if is_backlog {
-                (rest.len(), batch.through)
+            let backlog = rest.partition_point(|event| Some(event.revision()) <= backlog_through);
+            let (count, revision) = if backlog == rest.len() {
+                (backlog, batch.through)
+            } else if backlog > 0 {
+                (backlog, rest[backlog - 1].revision())
             } else {
                 let count = whole_revisions(rest, if merges { MERGED_BYTES_MAX } else { 0 });
                 (count, rest[count - 1].revision())

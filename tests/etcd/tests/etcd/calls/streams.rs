@@ -65,6 +65,41 @@ fn stalled_watch_stream_still_executes_requests_and_then_batches_revisions() -> 
 }
 
 #[test]
+fn new_watch_on_stalled_stream_gets_only_its_backlog_in_one_response() -> Result<()> {
+    const VALUE_BYTES: usize = 300_000;
+    const OLD: usize = 5;
+    const NEW: usize = 20;
+    let fixture = store("64M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = connect(&gateway)?;
+    let put_many = |key: &str, count: usize| {
+        (0..count).try_for_each(|_| client.call(&put(key, &"v".repeat(VALUE_BYTES))).map(drop))
+    };
+    let mut stream = client.open("Watch/Watch")?;
+    send(&mut stream, WatchOp::Create(watch("busy", 0)))?;
+    stream.receive::<WatchResponse>()?;
+    put_many("busy", 8)?;
+    put_many("late", OLD)?;
+    send(&mut stream, WatchOp::Create(watch("late", 1)))?;
+    client.flush();
+    wait_for_metric(&gateway, &format!("{WATCHES} 2"));
+    put_many("late", NEW)?;
+    let mut counts = Vec::new();
+    while counts.iter().sum::<usize>() < OLD + NEW {
+        let response: WatchResponse = stream.receive()?.unwrap();
+        if response.watch_id == 1 && !response.events.is_empty() {
+            counts.push(response.events.len());
+        }
+    }
+    assert!(counts[0] <= OLD, "{counts:?}");
+    assert!(
+        counts[1..].iter().all(|count| count * VALUE_BYTES <= 1 << 20),
+        "{counts:?}"
+    );
+    Ok(())
+}
+
+#[test]
 fn waiting_streams_allocate_little_memory() -> Result<()> {
     const PAIRS: u64 = 300;
     let fixture = store("8M");
