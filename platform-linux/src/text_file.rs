@@ -10,6 +10,18 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// DOS tools end a file with this character.
 const END_OF_FILE: char = '\u{1a}';
 
+/// The message for a character that [`is_unusual_space`].
+pub(crate) const UNUSUAL_SPACE: &str =
+    "found a no-break or invisible space, expected a plain one. Type the line again";
+
+/// Text that is pasted from a web page or a document has such spaces, and parsers take them for letters.
+pub(crate) fn is_unusual_space(letter: char) -> bool {
+    matches!(
+        letter,
+        '\u{a0}' | '\u{2000}'..='\u{200d}' | '\u{202f}' | '\u{3000}'
+    )
+}
+
 /// The file is neither UTF-8 nor UTF-16. Other encodings are not guessed, because a wrong guess would
 /// alter a password or a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -121,7 +121,9 @@ impl Daemon {
             return if self != Self::Run && path != *name && is_device() {
                 Ok(None)
             } else {
-                ServiceFile::find(name).map_err(|why| Cause::Options.because(why))
+                ServiceFile::load_for(self, path)
+                    .map(Some)
+                    .map_err(|why| Cause::Options.because(why))
             };
         }
         let mut options = given.iter().filter_map(|word| etcd::option_name(word));

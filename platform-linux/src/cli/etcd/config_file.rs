@@ -9,6 +9,7 @@ use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
 use super::gateway::read_text;
+use crate::text_file::{UNUSUAL_SPACE, is_unusual_space};
 use crate::untrusted::printable;
 
 const CLIENT_SECURITY: &str = "client-transport-security";
@@ -110,7 +111,40 @@ struct Reader {
     keys: Vec<Key>,
 }
 
+/// YAML takes an unusual space for a letter. That breaks a later line, or hides an option in an unknown key.
 fn parse(text: &str) -> Result<Vec<Key>, String> {
+    let keys = parse_yaml(text);
+    if !text.contains(is_unusual_space) {
+        return keys;
+    }
+    let Ok(meant) = parse_yaml(&text.replace(is_unusual_space, " ")) else {
+        return keys;
+    };
+    let line = match &keys {
+        Ok(keys) => {
+            let is_found = |meant: &Key| {
+                keys.iter()
+                    .any(|key| key.line == meant.line && key.option == meant.option)
+            };
+            let hidden = meant
+                .iter()
+                .find(|key| super::is_gateway_option(&key.option) && !is_found(key));
+            hidden.map(|key| key.line)
+        }
+        Err(_) => {
+            let is_suspect = |line: &str| {
+                line.split('#')
+                    .next()
+                    .unwrap_or_default()
+                    .contains(is_unusual_space)
+            };
+            text.lines().position(is_suspect).map(|index| index + 1)
+        }
+    };
+    line.map_or(keys, |line| Err(format!("line {line}: {UNUSUAL_SPACE}")))
+}
+
+fn parse_yaml(text: &str) -> Result<Vec<Key>, String> {
     let mut reader = Reader {
         events: expand_aliases(text)?.into_iter(),
         line: 1,
@@ -280,6 +314,18 @@ mod tests {
         ] {
             assert!(parse(text).unwrap_err().starts_with("line 2: "), "{text}");
         }
+    }
+
+    #[test]
+    fn no_break_space_is_named_with_its_own_line() {
+        for text in [
+            "name: a\ncors:\u{a0}b\ndata-dir: c",
+            "# a\u{a0}comment\ncors:\u{a0}b\ndata-dir: c",
+            "client-transport-security:\n\u{a0}\u{a0}client-cert-auth: true",
+        ] {
+            assert_eq!(parse(text).unwrap_err(), format!("line 2: {UNUSUAL_SPACE}"));
+        }
+        assert_eq!(parse("name: 'a\u{a0}b'").unwrap()[0].value, "a\u{a0}b");
     }
 
     #[test]

@@ -55,6 +55,11 @@ impl ServiceFile {
         path_of(argument).map(|path| Self::load(path, parse)).transpose()
     }
 
+    /// Loads the configuration that `daemon` is about to run.
+    pub(in crate::cli) fn load_for(daemon: Daemon, path: PathBuf) -> Result<Self, String> {
+        Self::load(path, |path, bytes| parser::parse_for(Some(daemon), path, bytes))
+    }
+
     /// The error message for an argument that can only be a configuration name, but has no file.
     pub(in crate::cli) fn missing(argument: &OsStr) -> Option<String> {
         let name = argument

@@ -7,7 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{DEVICE, PROGRAM, Setting};
-use crate::cli::daemon::{is_switch, run_options};
+use crate::cli::daemon::{Daemon, is_switch, run_options};
 use crate::cli::{etcd, time};
 use crate::text_file;
 use crate::untrusted::shell_line;
@@ -33,9 +33,21 @@ const TABLES: [(&str, &str, &str); 17] = [
     ("check", "fall", "check-fall"),
 ];
 
+/// A valid key is suggested for an unknown one from this similarity on, where 1 means equal.
+const SIMILARITY_MIN: f64 = 0.6;
+
+/// A message lists the valid keys only if there are at most this many.
+const LISTED_KEYS_MAX: usize = 16;
+
 pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
+    parse_for(None, path, bytes)
+}
+
+/// Suggests only keys that `daemon` takes.
+pub(super) fn parse_for(daemon: Option<Daemon>, path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
     let text = &text_file::decode(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
     let mut parser = Parser {
+        daemon,
         path,
         text,
         settings: Vec::new(),
@@ -82,10 +94,7 @@ fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
         .take_while(|letter| !"#\n".contains(*letter))
         .find_map(|letter| match letter {
             '\u{2018}'..='\u{201f}' => Some("found a typographic quote, expected \" or '"),
-            '\u{a0}' | '\u{2000}'..='\u{200d}' | '\u{202f}' | '\u{3000}' => {
-                Some("found a no-break or invisible space, expected a plain one. Type the line again")
-            }
-            _ => None,
+            _ => text_file::is_unusual_space(letter).then_some(text_file::UNUSUAL_SPACE),
         })
 }
 
@@ -103,6 +112,7 @@ fn parse_bool(value: &DeValue<'_>) -> Option<bool> {
 type Value<'a> = Spanned<DeValue<'a>>;
 
 struct Parser<'a> {
+    daemon: Option<Daemon>,
     path: &'a Path,
     text: &'a str,
     settings: Vec<Setting>,
@@ -161,13 +171,16 @@ impl Parser<'_> {
                 let option = options
                     .iter()
                     .find(|option| key == *option || key == key_of(option));
-                let tables = ["[[filesystem]]", "[[address]]", "[program]", "[check]"];
-                let keys = options
-                    .iter()
-                    .map(|option| key_of(option))
+                let takes = |owner: Daemon| self.daemon.is_none_or(|daemon| daemon == owner);
+                let mut keys: Vec<&str> = (options.iter().map(String::as_str))
                     .chain(etcd::gateway_options())
-                    .chain(tables);
-                let option = option.ok_or_else(|| self.unknown(key, value, keys))?;
+                    .filter(|option| Daemon::owning(option).is_none_or(takes))
+                    .map(key_of)
+                    .collect();
+                if takes(Daemon::Run) {
+                    keys.extend(["[[filesystem]]", "[[address]]", "[program]", "[check]"]);
+                }
+                let option = option.ok_or_else(|| self.unknown(key, value, keys.into_iter()))?;
                 if key.ends_with("-ms") && value.get_ref().is_integer() {
                     self.push(option, Some(self.text_of(value)?), value);
                     return Ok(());
@@ -177,7 +190,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The error for an unknown key. Suggests a similar spelling, or lists the valid `keys`.
+    /// The error for an unknown key. Suggests the nearest of the valid `keys`.
     fn unknown<'k>(&self, key: &str, at: &Value<'_>, keys: impl Iterator<Item = &'k str>) -> String {
         let keys: Vec<_> = keys.into_iter().collect();
         let spelled = key.to_lowercase().replace('_', "-");
@@ -186,14 +199,26 @@ impl Parser<'_> {
         if let Some(meant) = keys.iter().find(is_meant) {
             return self.error(at, format!("unknown key {key:?}. Write it as {meant}"));
         }
-        let keys = keys.join(", ");
-        self.error(
-            at,
-            format!(
-                "unknown key {key:?} here (top-level keys must come before all tables); expected one \
-                of: {keys}"
+        let similarity =
+            |known: &str| strsim::normalized_damerau_levenshtein(meant, known.trim_matches(['[', ']']));
+        let nearest = (keys.iter().map(|known| (similarity(known), known)))
+            .max_by(|one, other| one.0.total_cmp(&other.0));
+        let advice = match nearest {
+            Some((similarity, known)) if similarity >= SIMILARITY_MIN => format!(". Did you mean {known}?"),
+            _ if keys.len() <= LISTED_KEYS_MAX => format!(
+                " here (top-level keys must come before all tables); expected one of: {}",
+                keys.join(", ")
             ),
-        )
+            _ => match self.daemon {
+                Some(daemon) => {
+                    format!("; expected an option of `ostrakon {daemon} --help`, without its dashes")
+                }
+                None => {
+                    "; expected an option of `ostrakon mount`, `run` or `etcd`, without its dashes".to_owned()
+                }
+            },
+        };
+        self.error(at, format!("unknown key {key:?}{advice}"))
     }
 
     /// etcd's switches take a value, since some are on by default, and its lists have commas.

@@ -57,11 +57,15 @@ fn error_names_file_line_and_remedy() {
     for (text, error) in [
         (
             "\nfense = 1",
-            "pg.toml:2: unknown key \"fense\" here (top-level keys must come before all tables); expected one of: device, server-addr, fence,",
+            "pg.toml:2: unknown key \"fense\". Did you mean fence?",
         ),
         (
             "[check]\n\nintervall = 1",
-            "pg.toml:3: unknown key \"intervall\" here (top-level keys must come before all tables); expected one of: exec, interval",
+            "pg.toml:3: unknown key \"intervall\". Did you mean interval?",
+        ),
+        (
+            "[check]\n\nnode = 1",
+            "pg.toml:3: unknown key \"node\" here (top-level keys must come before all tables); expected one of: exec, interval",
         ),
         ("[check]\ninterval = 5", "pg.toml:2: expected a time, such as"),
         ("[program]\nexec = \"a b\"", "pg.toml:2: expected a list"),
@@ -93,6 +97,17 @@ fn error_names_file_line_and_remedy() {
         let found = file(text).unwrap_err();
         assert!(found.starts_with(error), "{found}");
     }
+}
+
+#[test]
+fn unknown_key_gets_only_suggestions_that_the_daemon_takes() {
+    let error =
+        |daemon| parser::parse_for(Some(daemon), "a.toml".as_ref(), b"listen-clent-urls = 1").unwrap_err();
+    assert!(error(Daemon::Etcd).ends_with("Did you mean listen-client-urls?"));
+    assert_eq!(
+        error(Daemon::Mount),
+        "a.toml:1: unknown key \"listen-clent-urls\"; expected an option of `ostrakon mount --help`, without its dashes"
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Commands, flags, exit codes and the keys of service files.
 
+use std::collections::BTreeSet;
+
 use clap::Command;
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_linux::cli::{self, Exit};
@@ -26,7 +28,7 @@ pub(super) fn collect(facts: &mut Facts) {
     ] {
         facts.add(format!("exit {exit:?} = {}", exit as u8));
     }
-    add_keys(facts);
+    add_keys(facts, &root);
     add_options_of_etcd(facts);
 }
 
@@ -83,17 +85,35 @@ fn add_command(facts: &mut Facts, path: &str, command: &Command) {
     }
 }
 
-/// The refusal of an unknown key lists the known ones.
-fn add_keys(facts: &mut Facts) {
+/// The refusal of an unknown key lists those of a table. A top-level key is named after an option.
+fn add_keys(facts: &mut Facts, root: &Command) {
     let trial = Trial::new(binary_under_test()).unwrap();
-    for table in ["", "[program]", "[check]", "[[filesystem]]", "[[address]]"] {
+    // The last key is always refused, so no daemon starts.
+    let refusal = |text: &str| {
         trial
-            .write("a.toml", format!("{table}\nunheard-of = 1\n"))
+            .write("a.toml", format!("{text}\nunheard-of = 1\n"))
             .unwrap();
-        let message = String::from_utf8(trial.command("run a.toml").output().unwrap().stderr).unwrap();
+        String::from_utf8(trial.command("run a.toml").output().unwrap().stderr).unwrap()
+    };
+    for table in ["[program]", "[check]", "[[filesystem]]", "[[address]]"] {
+        let message = refusal(table);
         let (_, keys) = message.split_once("expected one of: ").expect(&message);
+        facts.add(format!("key {table}"));
         for key in keys.trim().split(", ") {
             facts.add(format!("key {table}{key}"));
+        }
+    }
+    assert!(refusal("fense = 1").contains("unknown key \"fense\""));
+    let daemons = ["run", "etcd"].map(|name| root.find_subcommand(name).unwrap());
+    let options = daemons.iter().flat_map(|daemon| daemon.get_arguments());
+    let keys: BTreeSet<_> = (options.filter(|option| !option.is_hide_set()))
+        .filter_map(|option| Some(option.get_long()?.trim_end_matches("-ms")))
+        .chain(["device"])
+        .collect();
+    for key in keys {
+        let message = refusal(&format!("{key} = 1"));
+        if !message.contains(&format!("unknown key {key:?}")) && !message.contains(&format!("[{key}]")) {
+            facts.add(format!("key {key}"));
         }
     }
 }
