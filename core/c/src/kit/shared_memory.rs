@@ -68,9 +68,15 @@ pub struct ostrakon_shared_memory {
     pub area_end: u32,
 }
 
-/// Calling these callbacks is sound because the C caller guarantees their contract. The pin board, if there is
-/// one, knows the chip's protection.
-struct MemoryCalls(ostrakon_shared_memory, Option<NonNull<ostrakon_pin_board>>);
+/// Calling these callbacks is sound because the C caller guarantees their contract. It omits the area, because
+/// the kit must fit into the released `OSTRAKON_KIT_SHARED_MEMORY_BYTES`.
+struct MemoryCalls {
+    context: *mut c_void,
+    read: unsafe extern "C" fn(*mut c_void, u32, *mut u8, usize, u64) -> u32,
+    write: unsafe extern "C" fn(*mut c_void, u32, *const u8, usize, u64) -> u32,
+    /// Knows the chip's protection.
+    pin_board: Option<NonNull<ostrakon_pin_board>>,
+}
 
 impl MemoryCalls {
     /// # Safety
@@ -83,26 +89,30 @@ impl MemoryCalls {
         // SAFETY: the caller guarantees the pointer.
         let chip = unsafe { read_callbacks(chip, &REQUIRED) }?;
         let area = Area::new(chip.chip_bytes, chip.area_start..chip.area_end)?;
-        Ok((Self(chip, None), area))
+        let calls = Self {
+            context: chip.context,
+            read: chip.read,
+            write: chip.write,
+            pin_board: None,
+        };
+        Ok((calls, area))
     }
 }
 
 impl SharedMemory for MemoryCalls {
     fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
         // SAFETY: see `MemoryCalls`.
-        disk_result(unsafe {
-            (self.0.read)(self.0.context, offset, bytes.as_mut_ptr(), bytes.len(), limit.0)
-        })
+        disk_result(unsafe { (self.read)(self.context, offset, bytes.as_mut_ptr(), bytes.len(), limit.0) })
     }
 
     fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
         // SAFETY: see `MemoryCalls`.
-        disk_result(unsafe { (self.0.write)(self.0.context, offset, bytes.as_ptr(), bytes.len(), limit.0) })
+        disk_result(unsafe { (self.write)(self.context, offset, bytes.as_ptr(), bytes.len(), limit.0) })
     }
 
     fn block_protection(&self) -> u8 {
         // SAFETY: a pin board is valid forever.
-        self.1.map_or(
+        self.pin_board.map_or(
             0,
             |pin_board| unsafe { ostrakon_spi_fram_block_protection(pin_board.as_ptr()) } as u8,
         )
@@ -254,7 +264,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
         let board = read_diskless_board(board)?;
         let (mut chip, area) = MemoryCalls::from_c(chip)?;
         if is_pin_board(board.follow) {
-            chip.1 = NonNull::new(board.context.cast());
+            chip.pin_board = NonNull::new(board.context.cast());
         }
         init::<ELECTOR_OFFSET, _>(
             (memory, bytes),
