@@ -175,7 +175,8 @@ mod slow {
             .chunks_mut(4_096)
             .filter(|block| Origin::of(block[..].try_into().unwrap()).is_some())
         {
-            block[2_000] ^= 1;
+            // Another byte than above, or this would repair those blocks.
+            block[2_001] ^= 1;
         }
         fs::write(&replica, &abandoned).unwrap();
         fs::remove_file(&export).unwrap();
