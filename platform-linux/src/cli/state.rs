@@ -76,6 +76,8 @@ fn export(device: &Path, output: Option<&Path>) -> Result<Exit, Exit> {
 }
 
 fn import(device: &Path, input: Option<&Path>, replaces: bool) -> Result<Exit, Exit> {
+    // Report a wrong device before waiting for the input.
+    Volume::open(device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
     let decoded = match input.filter(|path| path.as_os_str() != "-") {
         Some(path) => File::open(path)
             .map_err(|error| error.to_string())
