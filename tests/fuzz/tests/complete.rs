@@ -119,6 +119,8 @@ fn decoders(text: &str) -> Vec<Decoder> {
             signature += lines.next().expect("a function has a body");
         }
         let (signature, _) = signature.split_once("->").unwrap_or((&signature, ""));
+        // A callback's parameters are output.
+        let (signature, _) = signature.split_once("impl FnMut(").unwrap_or((signature, ""));
         // Types of input parameters. A function that encodes writes to `out`, to a block or to a
         // buffer.
         let read = ["&[u8", "&'a [u8", "bytes: &'a mut [u8"];
