@@ -106,7 +106,7 @@ fn add_keys(facts: &mut Facts, root: &Command) {
     assert!(refusal("fense = 1").contains("unknown key \"fense\""));
     let daemons = ["run", "etcd"].map(|name| root.find_subcommand(name).unwrap());
     let options = daemons.iter().flat_map(|daemon| daemon.get_arguments());
-    let keys: BTreeSet<_> = (options.filter(|option| !option.is_hide_set()))
+    let keys: BTreeSet<_> = options
         .filter_map(|option| Some(option.get_long()?.trim_end_matches("-ms")))
         .chain(["device"])
         .collect();
