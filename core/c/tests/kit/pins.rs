@@ -222,10 +222,8 @@ impl Port {
     fn init_spi(&self) {
         assert_eq!(self.init(), 0);
         // SAFETY: all pointers are valid forever.
-        assert_eq!(
-            unsafe { ostrakon_spi_fram_init(self.pin_board, Some(spi_transfer), self.chip) },
-            0
-        );
+        let code = unsafe { ostrakon_spi_fram_init(self.pin_board, Some(spi_transfer), self.chip) };
+        assert_eq!(code, 0);
         hardware(self.pins.context).spi_chip = spi_chip::Chip::new(vec![0; 128 << 10]);
     }
 
