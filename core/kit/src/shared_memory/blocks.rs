@@ -170,7 +170,7 @@ impl<M: Bus> Chip<'_, M> {
                 let payload = self
                     .read_frames(clock, operation, (BlockKind::Super, claim.frame))
                     .await?;
-                swap.check_claim(clock.now(), self.hash_of(payload));
+                swap.check_claim(clock.now(), self.hash_of(payload))?;
             }
             if swap.is_swapped {
                 return Err(DiskError::Failed);
@@ -189,7 +189,7 @@ impl<M: Bus> Chip<'_, M> {
                     block,
                 )?;
                 if kind == BlockKind::Super {
-                    swap.check_superblock(usize::from(first != SUPER_FRAME), block);
+                    swap.check_superblock(usize::from(first != SUPER_FRAME), block)?;
                 }
                 return Ok(());
             }

@@ -3,7 +3,7 @@
 //! All chips have the same volume ID, so only the superblock's history tells them apart: its sequence number
 //! never decreases, and a leader's claim stays until that leader stops or is reset.
 
-use ostrakon_core::{Duration, Instant};
+use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::layout::read_u32;
 
@@ -24,6 +24,8 @@ pub(super) struct Claim {
 
 pub(super) struct SwapDetector {
     pub(super) is_swapped: bool,
+    /// The last check found another history.
+    is_suspect: bool,
     pub(super) claim: Option<Claim>,
     check_at: Instant,
     /// The sequence number that each copy had last.
@@ -33,6 +35,7 @@ pub(super) struct SwapDetector {
 impl SwapDetector {
     pub(super) const NEW: Self = Self {
         is_swapped: false,
+        is_suspect: false,
         claim: None,
         check_at: Instant(0),
         sequences: [0; _],
@@ -44,16 +47,28 @@ impl SwapDetector {
     }
 
     /// `found` is the hash of the claim's copy, or `None` if that copy is corrupt.
-    pub(super) fn check_claim(&mut self, now: Instant, found: Option<u32>) {
-        self.is_swapped |= self
-            .claim
-            .zip(found)
-            .is_some_and(|(claim, found)| claim.hash != found);
+    pub(super) fn check_claim(&mut self, now: Instant, found: Option<u32>) -> Result<(), DiskError> {
+        self.record_check(matches!((self.claim, found), (Some(claim), Some(found)) if claim.hash != found))?;
         self.check_at = now + CHECK_INTERVAL;
+        Ok(())
     }
 
-    pub(super) fn check_superblock(&mut self, copy: usize, block: &[u8]) {
+    pub(super) fn check_superblock(&mut self, copy: usize, block: &[u8]) -> Result<(), DiskError> {
         let sequence = read_u32(block, SEQUENCE_AT);
-        self.is_swapped |= sequence < core::mem::replace(&mut self.sequences[copy], sequence);
+        self.record_check(sequence < self.sequences[copy])?;
+        self.sequences[copy] = sequence;
+        Ok(())
+    }
+
+    /// Fails the attempt that found another history, and believes only its retry. One read proves nothing: a
+    /// flipped address bit can fetch a valid old frame that a stray write has left.
+    fn record_check(&mut self, is_foreign: bool) -> Result<(), DiskError> {
+        self.is_swapped |= is_foreign && self.is_suspect;
+        self.is_suspect = is_foreign;
+        if is_foreign {
+            Err(DiskError::Failed)
+        } else {
+            Ok(())
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Misread bits, corrupted writes and failed transfers, each at every step of an operation.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::{DiskError, Duration};
@@ -219,6 +221,34 @@ fn swapped_chip_stops_both_boards() {
                 .contains(&Event::Fault(Fault::DiskSwapped))
         );
         assert!(!node.kit.board().leads && chip.bytes() == other.bytes());
+    }
+}
+
+/// A stray write leaves a valid frame at a wrong address, which a read with the same flipped bit finds later.
+#[test]
+fn one_stale_superblock_is_no_swapped_chip() {
+    const FIRST_FRAMES: [usize; 2] = [23_832, 24_088];
+    let chip = Chip::blank(0);
+    drop(Node::leader(&chip, 1));
+    let old = chip.bytes();
+    let leader = Node::leader(&chip, 2);
+    let mut standby = Node::new(&chip, 3);
+    assert!((0..5).all(|_| standby.kit.poll_elector(standby.elector).is_continue()));
+    let new = chip.bytes();
+    for mut node in [leader, standby] {
+        let was_misread = Rc::new(Cell::new(false));
+        let flag = Rc::clone(&was_misread);
+        let frames = FIRST_FRAMES.map(|at| (new[at..][..64].to_vec(), old[at..][..256].to_vec()));
+        let wire = move |_, bytes: &mut [u8]| {
+            if let Some((_, stale)) = frames.iter().find(|(current, _)| bytes.starts_with(current))
+                && !flag.replace(true)
+            {
+                bytes.copy_from_slice(&stale[..bytes.len()]);
+            }
+            Ok(())
+        };
+        assert_eq!(with_wire(&chip, wire, || run(&mut node, 1)), None);
+        assert!(was_misread.get());
     }
 }
 
