@@ -131,9 +131,18 @@ impl Ballot {
 
 fn merge(current: &[&Vote], fenced_term: u64) -> Vec<Entry> {
     let mut log: Vec<Entry> = Vec::new();
-    for entry in current.iter().flat_map(|vote| &vote.log) {
-        if entry.term > fenced_term && !log.contains(entry) {
-            log.push(*entry);
+    for vote in current {
+        // Most blocks list the same entries in the same order, so a search is rarely needed.
+        let mut next = 0;
+        for entry in &vote.log {
+            if log.get(next) == Some(entry) {
+                next += 1;
+            } else if entry.term > fenced_term {
+                match log.iter().position(|known| known == entry) {
+                    Some(index) => next = index + 1,
+                    None => log.push(*entry),
+                }
+            }
         }
     }
     log

@@ -104,18 +104,19 @@ impl Vote {
             return None;
         }
         let count = (number(bytes, 40) as usize).min(ENTRIES_MAX);
-        let entry = |index: usize| {
-            let at = HEAD_BYTES + index * ENTRY_BYTES;
-            let term = number(bytes, at);
-            let rid = number(bytes, at + 8);
-            (rid != 0).then_some(Entry { term, rid })
+        let (entries, _) = bytes[HEAD_BYTES..].as_chunks::<ENTRY_BYTES>();
+        let entry = |bytes: &[u8; ENTRY_BYTES]| Entry {
+            term: number(bytes, 0),
+            rid: number(bytes, 8),
         };
+        let mut log: Vec<Entry> = entries[..count].iter().map(entry).collect();
+        log.retain(|entry| entry.rid != 0);
         Some(Self {
             term: number(bytes, 8),
             write_nr: number(bytes, 16),
             voter: number(bytes, 24),
             vote_for: number(bytes, 32),
-            log: (0..count).filter_map(entry).collect(),
+            log,
         })
     }
 
