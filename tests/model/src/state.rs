@@ -25,7 +25,7 @@ pub struct Block {
     pub confirmed: Ballots,
     /// Ballots that its writer has declared void.
     pub voids: Ballots,
-    /// Term of the writer. 0 except under the 2019 rules.
+    /// Term of the writer. 0 except under scoutfs's 2019 rules.
     pub term: u8,
 }
 

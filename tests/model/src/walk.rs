@@ -7,7 +7,7 @@ use crate::action::Action;
 use crate::state::{Ballots, Block, LATE_WRITES_MAX, LateWrite, Process, Stage, State, Step, members, seen};
 use crate::world::{World, give_up, highest, land, reset_process};
 
-/// Under the 2019 rules, a process leads after this many cycles with its entry in the log.
+/// Under scoutfs's 2019 rules, a process leads after this many cycles with its entry in the log.
 const CYCLES_2019: u8 = 2;
 
 impl World<'_> {

@@ -76,7 +76,7 @@ rules_off! {
     model_fails_unless_lease_renewal_reads_superblock_last "lease-look-ends-with-super"
     model_fails_if_clean_stop_ignores_lease "lease-stop-within-right"
     model_fails_without_merging_all_terms "r1-merge-all-terms"
-    model_fails_with_legacy_rules "rules-2019"
+    model_fails_with_scoutfs_2019_rules "rules-2019"
 
     @slow {
         model_fails_without_second_scan "r4-second-collect"

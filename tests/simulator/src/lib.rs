@@ -10,7 +10,7 @@
 //! - [`checksum`]: the checksum routines of all hosts, which compute nothing twice.
 //! - [`host`]: a machine and its process. It may crash, pause and restart.
 //! - `port`: the platform of a process, as the node's own loop sees it.
-//! - [`machine`]: the node in the process. It is the real one, or one under the rules of 2019
+//! - [`machine`]: the node in the process. It is the real one, or one under scoutfs's rules of 2019
 //!   ([`of2019`]) for comparison.
 //! - `electors`: runs in which the hosts have no network.
 //! - [`store`]: runs in which the volume has a store, with their requests and checks.

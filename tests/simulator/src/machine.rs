@@ -34,7 +34,7 @@ pub enum Rules {
     HalfDead,
     /// Our rules, in a storm of failed takeovers. The options of such a run say `Ours` or `Electors`.
     Storm,
-    /// The rules of 2019.
+    /// The rules of scoutfs's quorum voting of 2019.
     Of2019,
 }
 

@@ -99,7 +99,7 @@ enum RuleSet {
     Durable,
     /// The same, with clients that write to a disk under those locks, and are fenced
     DirectWriters,
-    /// The 2019 design under the same faults. It is known to fail
+    /// Our version of scoutfs's election of 2019, under the same faults. It is known to fail
     #[value(name = "2019")]
     Of2019,
 }

@@ -1,4 +1,4 @@
-//! Checks of runs under the 2019 rules. They validate the results, not the steps. Our rules must pass them
+//! Checks of runs under scoutfs's 2019 rules. They validate the results, not the steps. Our rules must pass them
 //! too, but there they follow from stricter checks.
 
 use ostrakon_core::format::SUPER_COPIES;

@@ -1,5 +1,6 @@
-//! A node under the 2019 rules, with the same functions as the real node. The documents compare
-//! our rules with it in the same worlds.
+//! A node under the *2019 rules*: Zach Brown's quorum voting for scoutfs, of August 2019 (commit 5b258cee),
+//! from which ostrakon's design comes. This is our own implementation of those rules. It has the same
+//! functions as the real node, so that both run in the same worlds.
 //!
 //! For a fair comparison it has two things that the 2019 version lacked: a fence that acts, and a rid in the
 //! superblock, by which the simulator names servers. Everything else is as it was:

@@ -1,4 +1,4 @@
-//! Regression scenarios for each safety or liveness flaw of the 2019 version.
+//! Regression scenarios for each safety or liveness flaw of scoutfs's quorum voting of 2019.
 //!
 //! The simulator checks its invariants after every step. Two leaders, a forgotten leader, a superblock
 //! rollback or a lost record fail any scenario.

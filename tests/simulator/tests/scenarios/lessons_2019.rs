@@ -1,4 +1,4 @@
-//! Scenarios for each lesson that the authors of the 2019 version learned later, and for the
+//! Scenarios for each lesson that the authors of scoutfs learned after 2019, and for the
 //! smallest cluster: two hosts and one vote.
 
 use ostrakon_core::platform::event::{Event, GaveUp};

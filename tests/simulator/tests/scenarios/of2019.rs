@@ -1,4 +1,4 @@
-//! Runs the 2019 rules in the same simulator, which must find their errors.
+//! Runs the election rules of scoutfs of 2019 in the same simulator, which must find their errors.
 
 use ostrakon_simulator::machine::Rules;
 use ostrakon_simulator::run::{Verdict, random_run_under};
@@ -11,7 +11,7 @@ fn of_2019(scenario: Scenario) -> Scenario {
 }
 
 #[test]
-fn legacy_rules_elect_without_faults() {
+fn scoutfs_2019_rules_elect_without_faults() {
     of_2019(voters(3).quorum(2).clients(2)).run(|world| {
         world.expect_leader();
         world.expect_connected_all();
@@ -19,7 +19,7 @@ fn legacy_rules_elect_without_faults() {
 }
 
 #[test]
-fn legacy_rules_reelect_after_crash() {
+fn scoutfs_2019_rules_reelect_after_crash() {
     of_2019(voters(3).quorum(2)).run(|world| {
         let first = world.expect_leader();
         world.expect_connected_all();
@@ -29,7 +29,7 @@ fn legacy_rules_reelect_after_crash() {
 }
 
 #[test]
-fn legacy_rules_overlook_unfenced_leader() {
+fn scoutfs_2019_rules_overlook_unfenced_leader() {
     // Votes may be lost when two voters write to one block. Both versions of the rules expect that.
     let lossy = of_2019(voters(3).quorum(2)).with(|options| options.disk.lost_ppm = 200_000);
     let failure = lossy.seeds(300).find(|world| {
@@ -45,7 +45,7 @@ fn legacy_rules_overlook_unfenced_leader() {
 }
 
 #[test]
-fn legacy_rules_never_elect_on_slow_disk() {
+fn scoutfs_2019_rules_never_elect_on_slow_disk() {
     let slow = of_2019(voters(3).quorum(2).disk_latency(38_000, 42_000));
     let failure = slow.seeds(1).find(|world| {
         world.expect_leader();
@@ -54,7 +54,7 @@ fn legacy_rules_never_elect_on_slow_disk() {
 }
 
 #[test]
-fn random_runs_find_legacy_rule_violations() {
+fn random_runs_find_violations_under_scoutfs_2019_rules() {
     let mut verdicts = (0..100).map(|seed| random_run_under(Rules::Of2019, seed, TraceMode::Off).verdict);
     assert!(verdicts.any(|verdict| verdict != Verdict::Passed));
 }
