@@ -1,4 +1,4 @@
-//! The commands of the README, of the store's trial and of the tutorial, run as they are printed.
+//! The commands of the READMEs, of the store's trial and of the tutorial, run as they are printed.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -7,6 +7,7 @@ use std::process::Command;
 
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::Cluster;
+use ostrakon_harness::fixture::free_addr;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::processes::{is_installed, output};
@@ -14,6 +15,7 @@ use ostrakon_harness::site::NODES;
 use ostrakon_harness::skipped;
 
 const README: &str = include_str!("../../../../../README.md");
+const CRATE_README: &str = include_str!("../../../../../platform-linux/README.md");
 const STORE: &str = include_str!("../../../../../docs/store.md");
 const TUTORIAL: &str = include_str!("../../../../../docs/two-hosts.md");
 
@@ -39,6 +41,9 @@ echo 'Status: ON'
 
 /// Stands in for the time that a reader takes between two steps.
 const AWAIT_BOTH: &str = "until ostrakon status pg >seen && grep -q 'may take over' seen; do sleep 0.2; done";
+
+/// Ends the nodes of a script that fails or times out.
+const KILL_JOBS: &str = "trap 'jobs -p | xargs -r kill -9' EXIT";
 
 fn commands(text: &str) -> impl Iterator<Item = &str> {
     text.split("\n```").filter_map(|block| block.strip_prefix("sh\n"))
@@ -84,17 +89,95 @@ fn store_tutorial_works_as_written() {
     let scratch = scratch();
     let script = commands(STORE).next().unwrap();
     let script = script.replace("127.0.0.1:4790", &scratch.free_addr().unwrap().to_string());
-    let script = format!("trap 'jobs -p | xargs -r kill -9' EXIT\n{script}\nkill $!\nwait $!");
+    let script = format!("{KILL_JOBS}\n{script}\nkill $!\nwait $!");
     let printed = run_script(&scratch.dir().join(NODES[0]), &script, |shell| shell);
     assert!(printed.contains("Delphi"), "{printed}");
 }
 
+/// The README's examples for Linux: the failover, etcd and the service. A fourth would need its own test.
+fn linux_examples() -> [&'static str; 3] {
+    let section = README.split("\n## ").find(|text| text.starts_with("On Linux"));
+    let blocks: Vec<_> = commands(section.unwrap()).collect();
+    blocks.try_into().expect("three examples")
+}
+
+/// Runs an example on free loopback addresses, and checks that it leaves no node behind.
+fn run_example(scratch: &Cluster, example: &str) -> String {
+    let mut script = example.to_owned();
+    for port in [2379, 4790, 4791, 4792, 4793] {
+        script = script.replace(&format!("127.0.0.1:{port}"), &free_addr());
+    }
+    let script = format!("{KILL_JOBS}\n{script}\ntest -z \"$(jobs -pr)\"");
+    run_script(&scratch.dir().join(NODES[0]), &script, |shell| shell)
+}
+
+/// A line of output without the words that change between runs: times, addresses, terms and rids.
+fn stable_words(line: &str) -> Vec<&str> {
+    line.split_whitespace()
+        .filter(|word| !word.contains(|letter: char| letter.is_ascii_digit() || letter == '…'))
+        .collect()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn readme_failover_fences_the_frozen_leader() {
+    let [failover, _, _] = linux_examples();
+    assert!(!failover.contains("--seat"), "{failover}");
+    let scratch = scratch();
+    let printed = run_example(&scratch, failover);
+
+    let shown = README
+        .split("\n```")
+        .find_map(|block| block.strip_prefix("text\n"));
+    let mut lines = printed.lines();
+    for line in shown.unwrap().lines() {
+        let is_printed = lines.any(|found| stable_words(found) == stable_words(line));
+        assert!(is_printed, "{line}\nis missing or out of order in\n{printed}");
+    }
+
+    let leaders: Vec<_> = printed
+        .lines()
+        .filter_map(|line| line.strip_prefix("Cluster: ")?.split(' ').next())
+        .collect();
+    assert_ne!(leaders[0], leaders[1]);
+    let log = |addr| fs::read_to_string(scratch.dir().join(NODES[0]).join(format!("{addr}.log"))).unwrap();
+    let old_log = log(leaders[0]);
+    let old_rid = old_log
+        .split_whitespace()
+        .skip_while(|word| *word != "node")
+        .nth(1);
+    let new_log = log(leaders[1]);
+    let confirmation = format!("{}: confirmed by ostrakon fence-kill", old_rid.unwrap());
+    let (before_serving, _) = new_log.split_once("Z serving").unwrap();
+    assert!(before_serving.contains(&confirmation), "{old_log}\n{new_log}");
+    assert!(new_log.contains("cleanly"), "{new_log}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn readme_store_serves_etcdctl() {
+    if !is_installed("etcdctl") {
+        return skipped::note("the README's etcd example", "it needs etcdctl");
+    }
+    let [_, etcd, _] = linux_examples();
+    // etcdctl's default endpoint is replaced like the other addresses. Its timeouts suit a busy machine.
+    let settings = "ETCDCTL_ENDPOINTS=127.0.0.1:2379 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s";
+    let printed = run_example(&scratch(), &format!("export {settings}\n{etcd}"));
+    assert!(printed.contains("town\nDelphi\n"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn crate_readme_works_as_written() {
+    let printed = run_example(&scratch(), commands(CRATE_README).next().unwrap());
+    assert!(printed.contains("Delphi"), "{printed}");
+}
+
+/// The service example needs two hosts and systemd, so it runs as part of the tutorial, below.
 #[test]
 #[ignore = "needs root"]
 fn tutorial_contains_all_readme_service_commands() {
-    let service = commands(README)
-        .find(|block| block.contains("systemctl"))
-        .unwrap();
+    let [_, _, service] = linux_examples();
     for line in service.lines() {
         let command = line.split('#').next().unwrap().trim();
         assert!(
