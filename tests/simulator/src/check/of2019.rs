@@ -1,5 +1,5 @@
-//! Checks of runs under scoutfs's 2019 rules. They validate the results, not the steps. Our rules must pass them
-//! too, but there they follow from stricter checks.
+//! Checks of runs under scoutfs's 2019 rules. They validate the results, not the steps. Our rules must
+//! pass them too, but there they follow from stricter checks.
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::{Ballot, Rid, Term};
