@@ -104,7 +104,7 @@ pub(super) struct Args {
     /// Maximum size of the store's page cache while this node leads, from 4M to 8G.
     ///
     /// The default is a 32nd of the host's or container's memory, and at least 30M.
-    /// Beyond 30M, the cache grows only when reads miss it.
+    /// The cache takes that memory gradually, as pages are read or written.
     #[arg(long, value_name = "SIZE", requires = "server_addr", value_parser = parse_store_cache)]
     store_cache: Option<u64>,
     /// This host's plug (outlet or VM name) on its power switch or hypervisor.

@@ -49,7 +49,7 @@ fn scattered(count: u64) -> Vec<u64> {
 }
 
 #[test]
-fn only_reads_fill_a_large_cache() {
+fn writes_fill_a_large_cache() {
     let mut world = world(
         40_000,
         Machine {
@@ -60,12 +60,28 @@ fn only_reads_fill_a_large_cache() {
     for number in 0..32 {
         put_all(&mut world, &[number], &vec![0; 1 << 20]);
     }
-    let reads = [(); 2].map(|()| {
-        let before = world.device.reads;
-        world.execute(0, &Request::of(&[at(0)]));
-        world.device.reads - before
-    });
-    assert!(reads[0] > 1_000 && reads[1] < 50, "{reads:?}");
+    let (_, _, reads) = measure(&mut world, &Request::of(&[at(0)]));
+    assert!(reads < 50, "{reads}");
+}
+
+#[test]
+fn recent_history_is_read_from_a_large_cache() {
+    let mut world = world(
+        60_000,
+        Machine {
+            pages: 16_384,
+            ..Machine::LARGE
+        },
+    );
+    let revision = put_all(&mut world, &(0..KEYS).collect::<Vec<_>>(), &[0; 4_000]);
+    let lines = world.execute(0, &Request::of(&[at(0)])).lines;
+    // 40 MB of history, in a cache of 64 MiB.
+    for keys in scattered(10_000).chunks(50) {
+        put_all(&mut world, keys, &[1; 4_000]);
+    }
+    let (call, _, reads) = measure(&mut world, &Request::of(&[at(revision)]));
+    assert_eq!(world.call(0, call).lines, lines);
+    assert!(reads < 10, "{reads}");
 }
 
 #[test]

@@ -16,9 +16,6 @@ const FRAMES_FOR_READERS: usize = 8;
 /// An unused inner page stays cached up to this many times as long as a leaf.
 const INNER_PASSES_MAX: usize = 16;
 
-/// Writes alone fill no more frames than this, so that a larger cache takes memory only when reads miss.
-const FRAMES_FOR_WRITES: usize = 7_424;
-
 /// Dirty or frozen frames: those from the allocation zone's high end, then the rest, each in zone order.
 #[derive(Clone, Copy, Debug)]
 struct List {
@@ -61,7 +58,7 @@ struct Load {
 #[repr(C)]
 pub(in crate::store) struct CacheState {
     empty: u32,
-    /// The frames from here on were never used. They end the list of empty frames.
+    /// The frames from here on were never used, and take no memory on Linux. They end the list of empty frames.
     untouched: u32,
     dirty: List,
     frozen: List,
@@ -231,7 +228,7 @@ impl<'a> Cache<'a> {
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
-        let frame = self.evict(true);
+        let frame = self.evict();
         let stage = LoadStage::Due;
         self.enter(frame, link, State::Loading);
         let free = self.state.loads.iter_mut().find(|load| load.is_none());
@@ -401,9 +398,7 @@ impl<'a> Cache<'a> {
 
     /// Makes a dirty frame for a new page. It evicts a clean page if no frame is empty.
     pub(super) fn add(&mut self, link: Link, end: ZoneEnd) -> u32 {
-        let touched = self.state.untouched as usize;
-        let pinned = self.frames.len() - self.spare();
-        let frame = self.evict(touched < FRAMES_FOR_WRITES.max(pinned + FRAMES_FOR_WRITES / 8));
+        let frame = self.evict();
         self.enter_dirty(frame, link, end);
         frame
     }
@@ -412,6 +407,7 @@ impl<'a> Cache<'a> {
     pub(super) fn relocate(&mut self, frame: u32, link: Link) -> u32 {
         let mut moved = frame;
         if self.is_frozen(frame) {
+            // The running checkpoint must still write the old content, which its tree links to.
             self.drop_page(frame);
             moved = self.add(link, ZoneEnd::Low);
             self.pages
@@ -453,6 +449,7 @@ impl<'a> Cache<'a> {
         let mut first = None;
         let mut count = 0;
         while let Some(frame) = self.frames.get(self.state.unwritten as usize) {
+            // A page that left the tree before the freeze is in no checkpoint. A `Replaced` one left later.
             if frame.state != State::Dropped {
                 let follows = *first.get_or_insert(frame.link.place) + count as u32 == frame.link.place;
                 if !follows {
@@ -534,25 +531,18 @@ impl<'a> Cache<'a> {
         (frame.state, frame.next) = (State::Empty, core::mem::replace(&mut self.state.empty, index));
     }
 
-    /// Takes an empty frame, or evicts a page. `may_grow` allows a frame that was never used.
-    fn evict(&mut self, may_grow: bool) -> u32 {
+    /// Takes an empty frame, or evicts a page if there is none.
+    fn evict(&mut self) -> u32 {
         assert!(self.spare() > 0, "a change checks its room first");
-        let grows = SERVES_LARGE && self.state.empty == self.state.untouched;
-        if (may_grow || !grows)
-            && let Some(frame) = self.frames.get(self.state.empty as usize)
-        {
-            self.state.untouched += u32::from(grows);
+        if let Some(frame) = self.frames.get(self.state.empty as usize) {
+            self.state.untouched += u32::from(SERVES_LARGE && self.state.empty == self.state.untouched);
             return core::mem::replace(&mut self.state.empty, frame.next);
         }
-        let touched = if grows {
-            self.state.untouched as usize
-        } else {
-            self.frames.len()
-        };
         loop {
             let index = self.state.hand;
-            self.state.hand = (index + 1) % touched;
+            self.state.hand = (index + 1) % self.frames.len();
             let frame = &mut self.frames[index];
+            // A dirty or frozen frame is its page's only copy. One spare frame exists, so this loop ends.
             if matches!(frame.state, State::Clean | State::Corrupt) {
                 let Some(passes) = frame.passes.checked_sub(1) else {
                     self.unhash(index as u32);
