@@ -11,6 +11,7 @@ use rustix::process::Signal;
 
 use crate::peers::{Etcd, Sanlock};
 use crate::report::{median, spread};
+use crate::rotation::Rotation;
 use crate::{Bench, server, switch, voter};
 
 const TEXT: &str = "\
@@ -54,13 +55,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
 
 fn ostrakon_and_etcd(bench: &mut Bench, rows: &mut Vec<Vec<String>>) -> Result<()> {
     let rounds = bench.rounds();
-    let builds = [
-        Some(("ostrakon", bench.binary.clone())),
-        bench.before.clone().map(|binary| ("before", binary)),
-    ];
-    for (build, binary) in builds.into_iter().flatten() {
-        ostrakon(bench, rows, build, &binary, rounds)?;
-    }
+    ostrakon(bench, rows)?;
     for (label, tight) in [("etcd", false), ("etcd, tuned", true)] {
         let times = Etcd::start(bench, tight).and_then(|mut etcd| etcd.failovers(rounds));
         if let Some(times) = bench.report.optional(label, times) {
@@ -70,37 +65,40 @@ fn ostrakon_and_etcd(bench: &mut Bench, rows: &mut Vec<Vec<String>>) -> Result<(
     Ok(())
 }
 
-/// Measures one build with each fence, and with slower disks.
-fn ostrakon(
-    bench: &Bench,
-    rows: &mut Vec<Vec<String>>,
-    build: &str,
-    binary: &Path,
-    rounds: usize,
-) -> Result<()> {
-    let agent = &Fence::Kill;
-    let lease = &Fence::Lease;
-    let times = failovers(bench, binary, agent, &[], rounds)?;
-    row(rows, &format!("{build}, agent"), &times, None);
-    let fast = median(&times.killed);
-    let times = failovers(bench, binary, &switch()?, &[], rounds)?;
-    row(rows, &format!("{build}, switch"), &times, None);
-    for (delay, rounds) in [(1, rounds), (10, rounds)] {
-        let times = failovers(
-            bench,
-            binary,
-            agent,
-            &["--io-delay-ms", &delay.to_string()],
-            rounds,
-        )?;
-        let label = format!("{build}, agent, {delay} ms added disk latency");
-        // Each operation on the critical path adds its delay to the total. A delay of 1 ms would be lost in
-        // the noise.
-        let operations = (median(&times.killed) - fast) / f64::from(delay);
-        row(rows, &label, &times, (delay > 1).then_some(operations));
+/// Measures each build with each fence, and with slower disks.
+fn ostrakon(bench: &Bench, rows: &mut Vec<Vec<String>>) -> Result<()> {
+    let mut builds: Vec<(&str, &Path)> = vec![("ostrakon", &bench.binary)];
+    builds.extend(bench.before.as_deref().map(|binary| ("before", binary)));
+    let mut rotation = Rotation::default();
+    let mut undelayed_ms = vec![0.0; builds.len()];
+    let setups = [
+        ("agent", Fence::Kill, 0),
+        ("switch", switch()?, 0),
+        ("agent, 1 ms added disk latency", Fence::Kill, 1),
+        ("agent, 10 ms added disk latency", Fence::Kill, 10),
+        ("lease", Fence::Lease, 0),
+    ];
+    for (setup, fence, delay_ms) in setups {
+        // Nothing kills a frozen leader under a lease, and it would stay in the cluster.
+        let rounds = if matches!(fence, Fence::Lease) {
+            1
+        } else {
+            bench.rounds()
+        };
+        let delay = format!("--io-delay-ms={delay_ms}");
+        for index in rotation.next_order(builds.len()) {
+            let (build, binary) = builds[index];
+            let times = failovers(bench, binary, &fence, &[&delay], rounds)?;
+            if matches!(fence, Fence::Kill) && delay_ms == 0 {
+                undelayed_ms[index] = median(&times.killed);
+            }
+            // Each operation on the critical path adds its delay to the total. A delay of 1 ms would be lost in
+            // the noise.
+            let added_ms = median(&times.killed) - undelayed_ms[index];
+            let operations = (delay_ms > 1).then(|| added_ms / f64::from(delay_ms));
+            row(rows, &format!("{build}, {setup}"), &times, operations);
+        }
     }
-    let times = failovers(bench, binary, lease, &[], 1)?;
-    row(rows, &format!("{build}, lease"), &times, None);
     Ok(())
 }
 
@@ -125,10 +123,10 @@ fn failovers(
 ) -> Result<Times> {
     let (mut cluster, client) = bench.cluster(binary, fence, arguments)?;
     let mut times = Times::default();
-    let signals = [Signal::KILL, Signal::TERM].repeat(rounds);
-    for (round, signal) in signals.into_iter().chain([Signal::STOP]).enumerate() {
+    let signals = [Signal::KILL, Signal::TERM, Signal::STOP].repeat(rounds);
+    for (round, signal) in signals.into_iter().enumerate() {
         // Let post-election work finish. After a power-switch fence, that takes another W.
-        let after_switch = matches!(fence, Fence::Other(_)) && signal == Signal::TERM;
+        let after_switch = matches!(fence, Fence::Other(_)) && signal != Signal::STOP;
         std::thread::sleep(Duration::from_millis(if after_switch { 4_500 } else { 500 }));
         let (leader, term) = server(&cluster)?;
         let from = cluster.log().mark();

@@ -11,7 +11,7 @@ use ostrakon_harness::processes::children;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Bench;
-use crate::peers::{Etcd, start, until};
+use crate::peers::{Etcd, etcd_program, start, until};
 use crate::report::number;
 
 const TEXT: &str = "\
@@ -143,7 +143,7 @@ fn etcd(bench: &Bench, _: &str) -> Result<(Duration, usize)> {
     let mut etcd = Etcd::start(bench, false)?;
     let endpoint = etcd.endpoint(0);
     two_hosts(&mut etcd.cluster, |_, script| {
-        let mut command = Command::new("etcdctl");
+        let mut command = Command::new(etcd_program("etcdctl"));
         command.args([
             "--endpoints",
             &endpoint,

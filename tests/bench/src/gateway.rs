@@ -3,6 +3,7 @@
 mod chart;
 mod figure;
 mod go;
+mod lineup;
 mod loads;
 mod pauses;
 pub(crate) mod resync;
@@ -17,14 +18,19 @@ use ostrakon_harness::gateways::Fault;
 
 use crate::Bench;
 use crate::peers::{Etcd, EtcdOptions, etcd_version};
-use crate::report::{CHART, number, percentiles};
+use crate::report::CHART;
 use figure::{Column, Figure, rows};
-use go::{Client, Load, Times};
-use loads::{IMPORTED, LARGE_READS, PUTS, RANGE, READ, SLOW_DISK, SMALL_REQUESTS};
+use go::Client;
+use lineup::Lineup;
+use loads::{IMPORTED, LARGE_READS, PUTS, RANGE, SLOW_DISK, SMALL_REQUESTS};
 use system::{Setup, System};
 
 const DISK_DELAY: Duration = Duration::from_millis(1);
-const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+const BEYOND_CACHE: &str = "a range of 40 MB, with a 30 MiB store cache";
+
+/// How long a load runs on one system before the next system has its turn.
+const SLICE: Duration = Duration::from_secs(1);
+const QUICK_SLICE: Duration = Duration::from_millis(50);
 
 /// One setup's column in each table.
 #[derive(Default)]
@@ -74,15 +80,15 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         etcd.save(&snapshot)
     });
     let snapshot = bench.report.optional("import", saved).map(|()| &*snapshot);
+    let mut lineup = Lineup::new(&client, if bench.quick { QUICK_SLICE } else { SLICE });
+    measure(bench, &client, snapshot, &mut lineup);
     // A failure must not lose the rows that were measured before it.
     let mut outcome: Result<()> = Ok(());
-    let all = Setup::ALL.map(|setup| {
-        eprintln!("{}", setup.name());
-        let mut results = Results::default();
-        match (setup, measure(bench, &client, setup, snapshot, &mut results)) {
-            (_, Ok(())) => {}
-            (Setup::OneDisk | Setup::Replicas, failed) => outcome = failed,
-            (_, Err(failure)) => bench.report.missing(setup.name(), &failure),
+    let all = lineup.finish().map(|(setup, results, failure)| {
+        match (setup, failure) {
+            (_, None) => {}
+            (Setup::OneDisk | Setup::Replicas, Some(failure)) => outcome = Err(failure),
+            (_, Some(failure)) => bench.report.missing(setup.name(), &failure),
         }
         results
     });
@@ -102,114 +108,50 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     outcome
 }
 
-fn measure(
-    bench: &Bench,
-    client: &Client,
-    setup: Setup,
-    snapshot: Option<&Path>,
-    results: &mut Results,
-) -> Result<()> {
-    let mut system = System::start(bench, setup, Duration::ZERO)?;
-    let mut meter: Meter<'_> = Meter::at_leader(bench, client, &system)?;
-    results.small = meter.rates(&SMALL_REQUESTS)?;
-    results.memory.push(meter.peak("during the small requests"));
+fn measure(bench: &Bench, client: &Client, snapshot: Option<&Path>, lineup: &mut Lineup<'_>) {
+    lineup.start(|setup| System::start(bench, setup, Duration::ZERO));
+    for (name, load) in SMALL_REQUESTS {
+        lineup.rate(name, load, |results| &mut results.small);
+    }
+    lineup.peak_memory("during the small requests");
     for (name, load) in LARGE_READS {
-        client.fill(system.addr(meter.host), load.keys)?;
-        results.large.push(Figure::latency(name, &meter.run(load)?.each));
+        lineup.latency(name, load);
     }
-    results
-        .memory
-        .push(meter.peak("during all requests, without the import"));
-    if system.hosts() > 1 {
-        meter.host = (meter.host + 1) % system.hosts();
-        results
-            .small
-            .extend(meter.rates(&[("puts, 64 clients at a follower", PUTS)])?);
-        for fault in [Fault::Kill, Fault::Freeze] {
-            results
-                .failover
-                .extend(pauses::measure(&mut system, fault, bench.rounds())?);
+    lineup.peak_memory("during all requests, without the import");
+
+    lineup.use_followers();
+    lineup.rate("puts, 64 clients at a follower", PUTS, |results| {
+        &mut results.small
+    });
+    for fault in [Fault::Kill, Fault::Freeze] {
+        lineup.in_turn(|running, results| {
+            let pauses = pauses::measure(&mut running.system, fault, bench.rounds())?;
+            results.failover.extend(pauses);
+            Ok(())
+        });
+    }
+
+    // etcd has no such limit: it reads through the kernel's page cache.
+    lineup.start(|setup| System::start_with(bench, setup, Duration::ZERO, &["--store-cache=30M"]));
+    lineup.latency(BEYOND_CACHE, RANGE);
+    lineup.peak_memory(&format!("only {BEYOND_CACHE}"));
+
+    lineup.start(|setup| System::start(bench, setup, DISK_DELAY));
+    for (name, load) in SLOW_DISK {
+        lineup.rate(name, load, |results| &mut results.slow_disk);
+    }
+
+    let Some(snapshot) = snapshot else { return };
+    lineup.start_empty(|setup| System::start(bench, setup, Duration::ZERO));
+    lineup.in_turn(|running, results| {
+        // Each member of etcd restores by itself, so three take as long as one.
+        if running.setup == Setup::ThreeMembers {
+            return Ok(());
         }
-    }
-    drop(system);
-    measure_beyond_cache(bench, client, setup, results)?;
-    results.slow_disk =
-        Meter::at_leader(bench, client, &System::start(bench, setup, DISK_DELAY)?)?.rates(&SLOW_DISK)?;
-    // Each member of etcd restores by itself, so three take as long as one.
-    if let Some(snapshot) = snapshot
-        && setup != Setup::ThreeMembers
-    {
-        let mut empty = System::start(bench, setup, Duration::ZERO)?;
-        let time = empty.import(snapshot)?;
-        client.expect_count(empty.addr(0), IMPORTED)?;
-        results
-            .large
-            .push(Figure::latency("import of a snapshot with 500,000 keys", &[time]));
-    }
-    Ok(())
-}
-
-/// etcd has no such limit: it reads through the kernel's page cache.
-fn measure_beyond_cache(bench: &Bench, client: &Client, setup: Setup, results: &mut Results) -> Result<()> {
-    const NAME: &str = "a range of 40 MB, with a 30 MiB store cache";
-    let system = System::start_with(bench, setup, Duration::ZERO, &["--store-cache=30M"])?;
-    let mut meter: Meter<'_> = Meter::at_leader(bench, client, &system)?;
-    client.fill(system.addr(meter.host), RANGE.keys)?;
-    results.large.push(Figure::latency(NAME, &meter.run(RANGE)?.each));
-    results.memory.push(meter.peak(&format!("only {NAME}")));
-    Ok(())
-}
-
-/// Runs loads at one host, and samples its memory meanwhile.
-struct Meter<'a> {
-    client: &'a Client,
-    system: &'a System,
-    host: usize,
-    time: Duration,
-    peak_mib: f64,
-}
-
-impl<'a> Meter<'a> {
-    fn at_leader(bench: &Bench, client: &'a Client, system: &'a System) -> Result<Self> {
-        let host = system.leader()?;
-        client.fill(system.addr(host), READ)?;
-        Ok(Self {
-            client,
-            system,
-            host,
-            time: Duration::from_millis(if bench.quick { 200 } else { 4000 }),
-            peak_mib: 0.0,
-        })
-    }
-
-    fn run(&mut self, load: Load) -> Result<Times> {
-        let client = self.client;
-        let addr = self.system.addr(self.host);
-        let time = self.time;
-        std::thread::scope(|scope| {
-            let running = scope.spawn(move || client.run(addr, load, time));
-            while !running.is_finished() {
-                self.peak_mib = self.peak_mib.max(self.system.memory_mib(self.host));
-                std::thread::sleep(MEMORY_INTERVAL);
-            }
-            running.join().expect("no load panics")
-        })
-    }
-
-    fn rates(&mut self, loads: &[(&str, Load)]) -> Result<Column> {
-        let rate = |&(name, load): &(&str, Load)| {
-            let Times { total, mut each } = self.run(load)?;
-            let rate = each.len() as f64 / total.as_secs_f64();
-            let text = format!("{} ({})", number(rate), percentiles(&mut each, &[99]));
-            Ok(Figure {
-                speed: Some(rate),
-                ..Figure::plain(name, text)
-            })
-        };
-        loads.iter().map(rate).collect()
-    }
-
-    fn peak(&self, name: &str) -> Figure {
-        Figure::plain(name, number(self.peak_mib))
-    }
+        let time = running.system.import(snapshot)?;
+        client.expect_count(running.system.addr(0), IMPORTED)?;
+        let figure = Figure::latency("import of a snapshot with 500,000 keys", &[time]);
+        results.large.push(figure);
+        Ok(())
+    });
 }

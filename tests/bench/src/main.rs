@@ -8,6 +8,7 @@ mod gateway;
 mod idle;
 mod peers;
 mod report;
+mod rotation;
 mod scale;
 mod service;
 

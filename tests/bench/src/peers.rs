@@ -61,11 +61,10 @@ pub(crate) fn etcd_version() -> String {
     numbers.map(u32::to_string).collect::<Vec<_>>().join(".")
 }
 
-/// A program of the newest etcd's release.
-fn etcd_program(name: &str) -> PathBuf {
-    NEWEST_ETCD
-        .as_ref()
-        .map_or_else(|| name.into(), |(_, path)| path.with_file_name(name))
+/// A program of the newest etcd's release, or else the one in PATH.
+pub(crate) fn etcd_program(name: &str) -> PathBuf {
+    let beside = NEWEST_ETCD.as_ref().map(|(_, path)| path.with_file_name(name));
+    beside.filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
 #[derive(Clone, Copy)]

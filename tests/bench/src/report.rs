@@ -118,14 +118,12 @@ fn machine() -> String {
         .lines()
         .find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
     let kernel = read("/proc/sys/kernel/osrelease");
-    let load = read("/proc/loadavg");
     format!(
-        "Measured on {}, with {} cores ({}), Linux {}, load average {} when the run ended",
+        "Measured on {}, with {} cores ({}), Linux {}",
         run("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default(),
         std::thread::available_parallelism().map_or(1, usize::from),
         model.unwrap_or("unknown"),
         kernel.split('-').next().unwrap_or_default().trim(),
-        load.split(' ').next().unwrap_or_default(),
     )
 }
 

@@ -53,6 +53,7 @@ pub(super) struct Load {
 }
 
 /// The time of a whole run, and of each of its requests.
+#[derive(Default)]
 pub(super) struct Times {
     pub(super) total: Duration,
     pub(super) each: Vec<Duration>,
