@@ -63,7 +63,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "manual",
         lane: Lane::First,
-        about: "no broken links, no guide is too long, and the README names the right Rust version",
+        about: "no broken links, no guide is too long, and the README and the install guide name the right Rust versions",
         run: || rust_version::check().and_then(|()| manual::check()),
     },
     Step {
