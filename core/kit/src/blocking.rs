@@ -226,8 +226,8 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     #[cfg(feature = "kv")]
-    fn set_read_patience(&mut self, patience: Duration) {
-        self.guard.set_patience(patience);
+    fn set_read_retry_time(&mut self, time_max: Duration) {
+        self.guard.set_retry_time(time_max);
     }
 
     #[cfg(feature = "kv")]

@@ -48,7 +48,7 @@ pub(crate) struct SwapGuard {
     /// Set by the first miss or early probe after a confirmation.
     glitch_since: Instant,
     /// Early probes hold core's requests back for this long. A `Duration` would not fit the C kit's memory.
-    patience_us: u32,
+    retry_time_us: u32,
     write_time_max: Duration,
     /// `None` turns the guard off.
     volume: Option<VolumeId>,
@@ -72,7 +72,7 @@ impl SwapGuard {
         Self {
             confirmed_until: Instant(0),
             glitch_since: Instant::NEVER,
-            patience_us: GLITCH_TIME_MAX.0 as u32,
+            retry_time_us: GLITCH_TIME_MAX.0 as u32,
             write_time_max,
             volume: None,
             retry: Retry::NEW,
@@ -92,8 +92,8 @@ impl SwapGuard {
         self.volume = Some(volume);
     }
 
-    pub(crate) fn set_patience(&mut self, patience: Duration) {
-        self.patience_us = patience.min(GLITCH_TIME_MAX).0 as u32;
+    pub(crate) fn set_retry_time(&mut self, time_max: Duration) {
+        self.retry_time_us = time_max.min(GLITCH_TIME_MAX).0 as u32;
     }
 
     /// The early probe for a write that core is about to authorize, or after a failed request. `None` if none
@@ -104,7 +104,7 @@ impl SwapGuard {
         {
             return None;
         }
-        let left = Duration(self.patience_us.into()) - self.glitch_time(now);
+        let left = Duration(self.retry_time_us.into()) - self.glitch_time(now);
         let start = now
             + self
                 .retry

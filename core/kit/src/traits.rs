@@ -185,7 +185,7 @@ pub trait Disk {
 
     /// Follows [`bind_volume`](Self::bind_volume), and limits how long [`check_medium`](Self::check_medium)
     /// may wait for read errors to pass. A wrapper should forward this call.
-    fn set_read_patience(&mut self, _patience: Duration) {}
+    fn set_read_retry_time(&mut self, _time_max: Duration) {}
 
     /// A store node calls this before it authorizes a write, and after a failed request. The disk may check
     /// its medium, and return no [`buffer`](Self::buffer) meanwhile. A wrapper should forward this call.

@@ -214,8 +214,8 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     #[cfg(feature = "kv")]
-    fn set_read_patience(&mut self, patience: Duration) {
-        self.guard.set_patience(patience);
+    fn set_read_retry_time(&mut self, time_max: Duration) {
+        self.guard.set_retry_time(time_max);
     }
 
     #[cfg(feature = "kv")]

@@ -107,7 +107,7 @@ impl Engine {
             kit.disk.bind_volume(volume);
             // A leader that waits still answers pings, so the wait adds to the failover time.
             kit.disk
-                .set_read_patience(self.config.silence_max.times(2).divided(3));
+                .set_read_retry_time(self.config.silence_max.times(2).divided(3));
         }
         (self.polled_at, self.phase) = (kit.now(), Phase::Mounted);
         // A boot ID is compared only together with a host ID.
