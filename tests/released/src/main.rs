@@ -1,6 +1,7 @@
 //! `cargo xtask release`: the long checks of a release.
 
 mod guides;
+mod hidden;
 mod installs;
 mod mixed;
 mod reexports;
@@ -13,7 +14,7 @@ use clap::{Parser, ValueEnum};
 use ostrakon_harness::cargo::cargo;
 use ostrakon_harness::failure::{Result, exit};
 use ostrakon_harness::processes::succeed;
-use ostrakon_harness::released::RELEASES;
+use ostrakon_harness::released::{RELEASES, VERSION_0_8_0};
 
 /// Checks that this release interoperates with earlier ones, and that it installs.
 ///
@@ -27,7 +28,8 @@ struct Options {
 
 #[derive(Clone, Copy, ValueEnum, Debug)]
 enum Check {
-    /// The Rust API of the newest release is unchanged, and its examples compile. CI runs this one
+    /// The Rust API of the newest release is unchanged, with the items hidden since 0.8.0, and its examples
+    /// compile. CI runs this one
     Api,
     /// The same for the releases before it, whose interfaces the newest one has kept
     OlderApi,
@@ -61,7 +63,12 @@ fn main() -> ExitCode {
 
 fn run(check: Check) -> Result<()> {
     match check {
-        Check::Api => rust_api::check(&RELEASES[..1]),
+        Check::Api => {
+            // Later releases hide items that 0.8.0 has promised, so their own descriptions lack them.
+            let mut commits = vec![RELEASES[0], VERSION_0_8_0];
+            commits.dedup();
+            rust_api::check(&commits)
+        }
         Check::OlderApi => rust_api::check(&RELEASES[1..]),
         Check::Guides => guides::check(&RELEASES[..1]),
         Check::OlderGuides => guides::check(&RELEASES[1..]),

@@ -1,6 +1,9 @@
 //! The public Rust items of released commits against today's, and their examples.
+//!
+//! A release promises the items that its documentation shows. They must remain, even if they have since
+//! become `#[doc(hidden)]`. An item that no release has shown may change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +14,7 @@ use ostrakon_harness::processes::{is_installed, output, succeed};
 use ostrakon_harness::released;
 use serde_json::Value;
 
-use crate::{reexports, signatures};
+use crate::{hidden, reexports, signatures};
 
 const LIBRARIES: [&str; 5] = [
     "ostrakon-core",
@@ -21,14 +24,37 @@ const LIBRARIES: [&str; 5] = [
     "ostrakon-linux-shim",
 ];
 
-/// These features are for our own tests, or need symbols from a firmware.
-const FEATURES_LEFT_OUT: [&str; 4] = ["testing", "rules-off", "panic-handler", "platform-checksum"];
+const FEATURES_LEFT_OUT: [&str; 6] = [
+    // For our own tests.
+    "testing",
+    "rules-off",
+    // These need symbols from a firmware.
+    "panic-handler",
+    "platform-checksum",
+    // Adds a program with many dependencies, and nothing to the library.
+    "etcd",
+    // Would enable `etcd`. Its other members are enabled by name.
+    "default",
+];
 
 const EXAMPLES: [&str; 3] = [
     "core/examples/no_network.rs",
     "core/examples/two_controllers.rs",
     "platform-linux/examples/follow_leader.rs",
 ];
+
+/// A library's place in a source tree, and its features.
+struct Package {
+    dir: PathBuf,
+    features: Vec<String>,
+}
+
+/// Whether a description includes the `#[doc(hidden)]` items.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Items {
+    Shown,
+    ShownAndHidden,
+}
 
 /// What a release has promised: one line for each fact of a library.
 struct Library {
@@ -39,16 +65,20 @@ struct Library {
 }
 
 pub(crate) fn check(commits: &[&str]) -> Result<()> {
-    let today = describe(&workspace(), "today")?;
+    let today = describe(&workspace(), "today", Items::ShownAndHidden)?;
     let has_semver_checks = is_installed("cargo-semver-checks");
-    if !has_semver_checks {
+    if has_semver_checks {
+        for library in &today {
+            hidden::show_all(&library.file)?;
+        }
+    } else {
         println!(
             "SKIPPED the further rules of cargo-semver-checks (cargo install --locked cargo-semver-checks)"
         );
     }
     for commit in commits {
         let sources = released::sources(commit)?;
-        for old in describe(&sources, commit)? {
+        for old in describe(&sources, commit, Items::Shown)? {
             let new = today.iter().find(|new| new.name == old.name);
             let new = new.ok_or_else(|| Failure::new(format!("{} of {commit} is gone", old.name)))?;
             let lost = signatures::lost(&old.facts, &new.facts).join("\n");
@@ -74,15 +104,16 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The libraries in these sources, each with its features.
-fn libraries(sources: &Path) -> Result<Vec<(String, Vec<String>)>> {
+/// The libraries in these sources, by name.
+fn libraries(sources: &Path) -> Result<BTreeMap<String, Package>> {
     let text = output(&mut cargo_in(sources, "metadata --no-deps --format-version 1"))?;
     let metadata: Value = serde_json::from_str(&text).during("reading cargo's metadata")?;
     let packages = metadata["packages"].as_array().into_iter().flatten();
     let found = packages.filter_map(|package| {
         let name = package["name"].as_str().filter(|name| LIBRARIES.contains(name))?;
-        let features = package["features"].as_object()?.keys().cloned();
-        Some((name.to_owned(), features.collect()))
+        let dir = Path::new(package["manifest_path"].as_str()?).parent()?.to_owned();
+        let features = package["features"].as_object()?.keys().cloned().collect();
+        Some((name.to_owned(), Package { dir, features }))
     });
     Ok(found.collect())
 }
@@ -103,8 +134,38 @@ fn cargo_in(dir: &Path, arguments: &str) -> Command {
     command
 }
 
+/// Writes a package that uses these libraries with their features, at the dependency versions of `sources`.
+///
+/// A build in the workspace would resolve the features for each library separately, and so compile their
+/// dependencies several times. It would also optimize the C code of `ring`.
+fn write_user(
+    dir: &Path,
+    sources: &Path,
+    libraries: &BTreeMap<String, Package>,
+    targets: &str,
+) -> Result<()> {
+    let mut manifest = format!(
+        "[workspace]\n[package]\nname = 'user'\nedition = '2024'\n{targets}\
+         [profile.dev]\ndebug = false\nincremental = false\n[dependencies]\n"
+    );
+    for (name, package) in libraries {
+        let mut features = package.features.clone();
+        features.retain(|feature| !FEATURES_LEFT_OUT.contains(&feature.as_str()));
+        manifest += &format!(
+            "{name} = {{ path = '{}', default-features = false, features = {features:?} }}\n",
+            package.dir.display()
+        );
+    }
+    fs::create_dir_all(dir.join("src"))
+        .and_then(|()| fs::write(dir.join("src/lib.rs"), ""))
+        .and_then(|()| fs::write(dir.join("Cargo.toml"), manifest))
+        .and_then(|()| fs::copy(sources.join("Cargo.lock"), dir.join("Cargo.lock")))
+        .during(format!("writing a package in {}", dir.display()))?;
+    Ok(())
+}
+
 /// Describes each library with all its features. `name` names the directory of the descriptions.
-fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
+fn describe(sources: &Path, name: &str, items: Items) -> Result<Vec<Library>> {
     let libraries = libraries(sources)?;
     let made = build_dir().join("doc");
     let kept = build_dir().join(name);
@@ -112,27 +173,22 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
     for dir in [&made, &kept].into_iter().filter(|dir| dir.exists()) {
         fs::remove_dir_all(dir).during(format!("removing {}", dir.display()))?;
     }
-    // Until the version is raised, cargo mistakes a release's builds for today's. All others depend on core.
-    succeed(&mut cargo_in(sources, "clean --package ostrakon-core"))?;
-    // One at a time. With `PACKAGE/FEATURE`, only a dependency of the kit's tests would get a feature.
-    for (name, features) in &libraries {
-        let shown = features
-            .iter()
-            .filter(|feature| !FEATURES_LEFT_OUT.contains(&feature.as_str()));
-        let mut command = cargo_in(sources, &format!("doc --locked --lib --no-deps --package {name}"));
-        command.args(shown.map(|feature| format!("--features={feature}")));
-        succeed(command.env(
-            "RUSTDOCFLAGS",
-            "-Zunstable-options --output-format=json --cap-lints=allow",
-        ))?;
+    let user = build_dir().join("user");
+    write_user(&user, sources, &libraries, "")?;
+    let mut flags = String::from("-Zunstable-options --output-format=json --cap-lints=allow");
+    if items == Items::ShownAndHidden {
+        flags += " --document-hidden-items";
     }
+    let mut command = cargo_in(&user, "doc --lib --no-deps");
+    command.args(libraries.keys().map(|name| format!("--package={name}")));
+    succeed(command.env("RUSTDOCFLAGS", flags))?;
     fs::rename(&made, &kept).during("keeping the descriptions")?;
     let shim = kept.join("ostrakon_linux_shim.json");
     // Older releases have no shim.
     if shim.exists() {
         reexports::inline(&kept.join("ostrakon_linux.json"), &shim)?;
     }
-    let read = |(name, features): (String, Vec<String>)| {
+    let read = |(name, Package { features, .. }): (String, Package)| {
         let file = kept.join(format!("{}.json", name.replace('-', "_")));
         let mut facts = signatures::read(&file)?;
         facts.extend(features.iter().map(|feature| format!("feature {feature}")));
@@ -144,22 +200,20 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
 fn compile_examples(sources: &Path) -> Result<()> {
     let dir = build_dir().join("examples");
     let today = workspace();
-    let mut manifest = format!(
-        "[workspace]\n[package]\nname = 'examples'\nedition = '2024'\n[dependencies]\n\
-         ostrakon-core.path = '{0}/core'\nostrakon-linux.path = '{0}/platform-linux'\n\
-         ostrakon-kit = {{ path = '{0}/core/kit', features = ['voter', 'blocking'] }}\n",
-        today.display()
-    );
+    let mut libraries = libraries(&today)?;
+    // The kit gets only the features that the examples name. The C API would add more.
+    libraries.remove("ostrakon-c");
+    if let Some(kit) = libraries.get_mut("ostrakon-kit") {
+        kit.features = vec!["voter".to_owned(), "blocking".to_owned()];
+    }
+    let mut targets = String::new();
     for (number, path) in EXAMPLES.iter().enumerate() {
-        manifest += &format!(
+        targets += &format!(
             "[[bin]]\nname = 'example{number}'\npath = '{}'\n",
             sources.join(path).display()
         );
     }
-    fs::create_dir_all(&dir)
-        .and_then(|()| fs::write(dir.join("Cargo.toml"), manifest))
-        .and_then(|()| fs::copy(today.join("Cargo.lock"), dir.join("Cargo.lock")))
-        .during("writing a package of the examples")?;
+    write_user(&dir, &today, &libraries, &targets)?;
     succeed(&mut cargo_in(&dir, "check --offline"))?;
     let mut cc = Command::new("cc");
     cc.args(["-fsyntax-only", "-Werror", "-DOSTRAKON_STORE", "-I"])
