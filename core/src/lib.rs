@@ -8,30 +8,39 @@
 //! | In your firmware | `ostrakon-kit`, or `ostrakon-c` from C | Implement its `Driver`, `Clock` and `Board`. Then run a `Kit`, or a `kv::Node` for the key-value store |
 //! | On Linux | `ostrakon-linux` | The `ostrakon` command, or `kv::Connection`. For only the disk, network and clock, use `ostrakon-linux-shim` |
 //!
-//! # Porting
+//! # Start here
 //!
-//! Use this crate directly if none of these platforms fits. The simplest port runs an [`Elector`], which
-//! needs the shared disk, a clock and a way to fence, but no network. Every host runs this:
+//! Use this crate directly if none of these platforms fits. An [`Elector`] needs the shared disk, a clock
+//! and a way to fence. A [`Mount`] is a node that also connects to the leader over a network.
+//!
+//! | step | without a network | with a network |
+//! |---|---|---|
+//! | 1. Implement the I/O | [`ElectorPlatform`] | [`Platform`] |
+//! | 2. Configure the node | [`Config::elector`] | [`Config::client`], and for a voter [`VoterConfig::fencing`] |
+//! | 3. Open the volume, or format a blank disk | [`volume::Opener`] | the same, or `ostrakon format` |
+//! | 4. Create the node | [`Elector::new`] | [`Mount::new`], with a [`FixedMemory`] and [`NoService`] |
+//! | 5. Run it, or call `turn` in your own loop | [`Elector::run`] | [`Mount::run`] |
+//! | 6. Start and stop your service as [`Leadership`] changes | [`ElectorPlatform::follow`] | [`Platform::follow`] |
+//! | 7. Leave. The run returns an [`Unmounted`] | [`Elector::unmount`] | [`Mount::unmount`] |
+//!
+//! **With `ostrakon-kit`, do not call these `run` and `turn` methods.** They compile, but miss the kit's
+//! checks for a lost disk or clock. The kit's first page compares its own calls, under "Driving a node".
 //!
 //! ```
 //! use ostrakon_core::{Config, Elector, ElectorPlatform, FenceParam, Rid};
 //!
 //! /// `rid` (the node ID) and `seed` are random, and new at every start.
 //! /// `fence_param` tells the other hosts how to fence this one.
-//! fn run(board: &mut impl ElectorPlatform, rid: Rid, seed: u64, fence_param: FenceParam) {
-//!     let mut elector = Elector::new(board.now(), Config::elector(rid, fence_param), seed);
-//!     // Calls `board.follow` to start your service when this host leads, and to stop it.
-//!     elector.run(board);
+//! fn run(port: &mut impl ElectorPlatform, rid: Rid, seed: u64, fence_param: FenceParam) {
+//!     let mut elector = Elector::new(port.now(), Config::elector(rid, fence_param), seed);
+//!     // Calls `port.follow` to start your service when this host leads, and to stop it.
+//!     elector.run(port);
 //! }
 //! ```
 //!
-//! | you want | use |
-//! |---|---|
-//! | to open the disk at boot, and format it if it is blank | [`volume`] |
-//! | an election through the disk alone | [`Elector`] and [`ElectorPlatform`] |
-//! | a node that also connects to the leader over a network | [`Mount`] and [`Platform`] |
-//! | a transactional key-value store on the same disk | the `store` module and feature |
-//! | your own server on the leader, with a durable state | the `durable` module, with the `store` feature |
+//! [A complete platform](#a-complete-platform-and-a-failover) ends this page, and `docs/examples.md` in the
+//! repository lists all examples. The `store` feature adds two optional applications: the `store` module is a
+//! transactional key-value store, and `durable` runs your own server on the leader.
 //!
 //! This crate does no I/O. It consists of state machines, to which a *platform* supplies the time, random
 //! bytes and I/O completions. It is `no_std`, does not allocate, and has no `unsafe`. [`platform`] states
@@ -39,8 +48,12 @@
 //!
 //! # How an election works
 //!
-//! *Voters* write their votes to the 64 blocks of the disk's *quorum region*. A candidacy is identified
-//! by its *ballot*: a term and the node's random ID, the *rid*. The winner then takes three steps:
+//! *Voters* write their votes to random blocks among the 64 of the disk's *quorum region*. A candidacy is
+//! identified by its *ballot*: a term and the node's random ID, the *rid*.
+//!
+//! Each block also holds the *election log*, which lists the elected ballots. A voter merges the logs of all
+//! blocks that it reads, and writes the result with its vote, so a winner knows every predecessor. The merge
+//! is in `src/election/rules/log.rs`. The winner then takes three steps:
 //!
 //! 1. It *seals* its ballot: writes it to so many blocks that every later candidate will see it.
 //! 2. It *silences* every earlier leader that has not stopped cleanly: fences it, or waits out its lease.
@@ -49,10 +62,56 @@
 //! A leader's last write is its *clean stop*, which saves it from being fenced. *W* is the longest time
 //! that a write may take, [`Config::write_time_max`]. [`safety`] explains references such as R7 and A3.
 //!
+//! # How voters leave
+//!
+//! The other nodes need a quorum of voters to elect a new leader, so a voter may leave only while a quorum
+//! remains. The last quorum stays until every node wants to leave. The leader then raises the *unmount
+//! barrier* in the superblock, and that one write releases them all. The leader decides this in
+//! `src/server/members/farewell.rs`, and a node waits for it in `src/client/leave.rs`. Electors have no
+//! clients, and may leave at any time.
+//!
+//! # Features
+//!
+//! | feature | effect |
+//! |---|---|
+//! | none | Only [`Elector`] and [`volume`]: no network and no cryptography |
+//! | `client` | Adds [`Mount`], as a client that does not vote |
+//! | `voter` (default) | A `Mount` can also vote and lead. Implies `client` |
+//! | `store` | The key-value store and the `durable` module; without `voter`, only their clients. Implies `client` |
+//! | `store-large` | Can lead stores of format 4: 4 KiB keys, 1,024 operations, 10 MiB requests. Costs code and stack, so not for firmware. Implies `store` |
+//! | `log`, `defmt` | Logs each event to the crate of that name. `defmt` also implements `defmt::Format` |
+//! | `small` | A smaller but slower handshake hash |
+//! | `key-table` | Generates connection keys three times as fast, with a 30 KiB table. Implies `client` |
+//! | `ring` | Faster encryption with the `ring` crate, which needs a C compiler and an operating system. Implies `client` |
+//! | `wide` | An alias of `client` |
+//! | `rules-off` | Lets tests disable safety rules. Never use it with a real device |
+//! | `testing` | Exposes the unit tests' in-memory cluster to the fuzzer. Needs `std`. Implies `client` |
+//!
+//! # Source map
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `base` | Time, checksums and small helpers. `platform` re-exports the first two |
+//! | [`platform`] | The porting interface: disk, network, fence, time, configuration, events |
+//! | [`format`](mod@format) | On-disk and wire formats |
+//! | `superblock` | Reads and updates the superblock's two copies |
+//! | [`volume`] | Opens a volume at boot, and formats a blank disk |
+//! | `election` | Elects a leader. `election::rules` has the pure decisions, such as the merge of the election log |
+//! | [`elector`] | The election alone, with a disk heartbeat instead of a network |
+//! | `session` | The handshake, and requests that survive a reconnect |
+//! | `client` | Finds the leader, joins, sends keep-alives, and leaves |
+//! | [`server`] | Membership at the leader: admits, records, evicts and releases clients, and raises the unmount barrier |
+//! | `store` | The key-value store and its client |
+//! | `durable` | Runs an application's server, and commits its state |
+//! | [`mount`] | One node: combines client, election and server |
+//! | [`bounds`] | Fixed limits and timeouts |
+//! | [`safety`] | The rules and assumptions on which safety depends |
+//!
 //! # A complete platform, and a failover
 //!
 //! Two boards share a disk in memory. The first formats it, is elected and then loses power. The second
 //! finds the volume, fences the first, and only then leads. `random` stands for your hardware RNG.
+//! This port does not use the kit, so it calls [`Elector::turn`].
 //!
 //! ```
 //! use ostrakon_core::bounds::BLOCK_BYTES;
@@ -154,43 +213,6 @@
 //!     }
 //! }
 //! ```
-//!
-//! # Features
-//!
-//! | feature | effect |
-//! |---|---|
-//! | none | Only [`Elector`] and [`volume`]: no network and no cryptography |
-//! | `client` | Adds [`Mount`], as a client that does not vote |
-//! | `voter` (default) | A `Mount` can also vote and lead. Implies `client` |
-//! | `store` | The key-value store and the `durable` module; without `voter`, only their clients. Implies `client` |
-//! | `store-large` | Can lead stores of format 4: 4 KiB keys, 1,024 operations, 10 MiB requests. Costs code and stack, so not for firmware. Implies `store` |
-//! | `log`, `defmt` | Logs each event to the crate of that name. `defmt` also implements `defmt::Format` |
-//! | `small` | A smaller but slower handshake hash |
-//! | `key-table` | Generates connection keys three times as fast, with a 30 KiB table. Implies `client` |
-//! | `ring` | Faster encryption with the `ring` crate, which needs a C compiler and an operating system. Implies `client` |
-//! | `wide` | An alias of `client` |
-//! | `rules-off` | Lets tests disable safety rules. Never use it with a real device |
-//! | `testing` | Exposes the unit tests' in-memory cluster to the fuzzer. Needs `std`. Implies `client` |
-//!
-//! # Source map
-//!
-//! | module | responsibility |
-//! |---|---|
-//! | `base` | Time, checksums and small helpers. `platform` re-exports the first two |
-//! | [`platform`] | The porting interface: disk, network, fence, time, configuration, events |
-//! | [`format`](mod@format) | On-disk and wire formats |
-//! | `superblock` | Reads and updates the superblock's two copies |
-//! | [`volume`] | Opens a volume at boot, and formats a blank disk |
-//! | `election` | Elects a leader. `election::rules` has the pure decisions |
-//! | [`elector`] | The election alone, with a disk heartbeat instead of a network |
-//! | `session` | The handshake, and requests that survive a reconnect |
-//! | `client` | Finds the leader, joins, sends keep-alives, and leaves |
-//! | [`server`] | Membership at the leader: admits, records, evicts and releases clients |
-//! | `store` | The key-value store and its client |
-//! | `durable` | Runs an application's server, and commits its state |
-//! | [`mount`] | One node: combines client, election and server |
-//! | [`bounds`] | Fixed limits and timeouts |
-//! | [`safety`] | The rules and assumptions on which safety depends |
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -207,6 +229,7 @@ pub mod format;
 pub mod mount;
 pub mod platform;
 pub mod safety;
+#[doc(alias("leader", "membership"))]
 #[cfg(feature = "client")]
 pub mod server;
 #[cfg(feature = "store")]

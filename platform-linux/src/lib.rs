@@ -1,35 +1,37 @@
-//! ostrakon on Linux: the `ostrakon` command, and the event loop that drives a *mount* (one node's
-//! membership in a volume's cluster).
+//! ostrakon on Linux: the library behind the `ostrakon` command. Service failover and the etcd gateway need
+//! only that command. Use the library to take part in a cluster from your own program.
 //!
-//! It builds on the *shim*, [`ostrakon_linux_shim`], which gives core its disk, network and clock. A
-//! program with its own event loop and fence needs only core and the shim. These modules are re-exported
-//! from it:
+//! # Start here
 //!
-//! - [`disk`]: direct I/O on a block device or image file, with a timeout for every request.
-//! - [`net`]: non-blocking TCP.
-//! - [`clock`], [`entropy`], [`machine`]: time, randomness and host identity.
-//! - [`untrusted`]: escapes untrusted text for printing.
+//! First create a volume, with `ostrakon format` or [`offline::format::format_with`].
 //!
-//! This crate adds:
+//! | you want | use, in this order |
+//! |---|---|
+//! | to use the key-value store | [`kv::Connection::open`], then [`put`](kv::Connection::put), [`get`](kv::Connection::get) and [`txn`](kv::Connection::txn) |
+//! | your own server on the leader | Implement [`durable::Application`], describe it in a [`durable::Spec`], and call [`durable::run_voter`] on each voter |
+//! | to call that server | [`durable::Connection::open`], then [`call`](durable::Connection::call) |
+//! | to know which host leads | [`offline::Volume::open`], [`host::HostOptions::client`], [`host::Host::start`], then [`run`](host::Host::run) |
+//! | your own event loop and fence | Only [`ostrakon_core`] and [`ostrakon_linux_shim`] |
 //!
-//! - [`runtime`]: host-local locks, from which other processes can detect that a mount has died.
-//! - [`fence`]: fence agents, and fences that a host can confirm without an agent.
-//! - [`program`]: runs a program only while this host is the leader.
-//! - [`placement`]: decides on which host that program runs.
-//! - [`host`]: the event loop, which polls a mount and executes its requests.
-//! - [`kv`]: the key-value store client.
-//! - [`durable`]: your own server on the leader, and its client.
-//! - [`offline`]: reads and changes a volume without mounting it.
-//! - [`cli`]: the `ostrakon` command.
+//! [`kv`] begins with an example, and `docs/examples.md` in the repository lists complete programs.
 //!
-//! `examples/follow_leader.rs` mounts a volume from a program of your own.
+//! [`disk`], [`net`], [`clock`], [`entropy`], [`machine`] and [`untrusted`] are re-exported from the shim,
+//! which gives core its I/O.
+//!
+//! # Hidden items
+//!
+//! The command line, fence agents, service supervision and host-local locks belong to the `ostrakon` program,
+//! and are hidden from this documentation. `ARCHITECTURE.md` in the repository maps them. A hidden item stays
+//! compatible if any release has documented it. The others may change in any release.
 
 // Denied and not forbidden, because sys/kernel.rs and fence/reservation/passthrough.rs need it.
 #![deny(unsafe_code)]
 
 mod application;
+#[doc(hidden)]
 pub mod cli;
 pub mod durable;
+#[doc(hidden)]
 pub mod fence;
 pub mod host;
 pub mod kv;
@@ -37,8 +39,10 @@ mod leftovers;
 mod node;
 pub mod offline;
 pub mod placement;
+#[doc(hidden)]
 pub mod program;
 mod report;
+#[doc(hidden)]
 pub mod runtime;
 mod setup;
 mod shim;

@@ -1,13 +1,15 @@
 //! ostrakon's C API. It keeps all state in caller-provided memory, and never allocates.
 //!
-//! `include/ostrakon.h` is generated from this crate, and begins with the recommended calls. There are
-//! three levels:
+//! `include/ostrakon.h` is generated from this crate, and begins with the recommended calls. Use the first
+//! level that fits:
 //!
-//! | calls | purpose | features |
+//! | you want | features | calls, in the order of use |
 //! |---|---|---|
-//! | `ostrakon_kv_...` | A key-value store for a controller pair | `kit`, `store` |
-//! | `ostrakon_kit_...` | Leader election on a counter, a blocking disk and an optional serial port | `kit` |
-//! | all others | Your own I/O, as with [`ostrakon_core::Mount`] and [`ostrakon_core::Platform`] | `store` for `ostrakon_store_...`, `durable` for `ostrakon_durable_...` |
+//! | a key-value store for a controller pair | `kit`, `store` | Fill in an `ostrakon_board`. Then `ostrakon_kv_start_serial` or `ostrakon_kv_start_tcp`, `ostrakon_kv_put`, `ostrakon_kv_get`, `ostrakon_kv_wait` |
+//! | leader election on a counter and a blocking disk | `kit` | Fill in an `ostrakon_board`. Then `ostrakon_kit_init_formatting_elector`, [`ostrakon_elector_config_default`], `ostrakon_kit_start`, and `ostrakon_kit_run` or `ostrakon_kit_turn` |
+//! | your own I/O, as with [`ostrakon_core::Platform`] | none; `store` for `ostrakon_store_...`, `durable` for `ostrakon_durable_...` | Fill in an [`ostrakon_platform`]. Then [`ostrakon_config_default`], [`ostrakon_start`], [`ostrakon_run`], [`ostrakon_release`] |
+//!
+//! `docs/examples.md` in the repository lists complete programs.
 //!
 //! A *mount* is a node with a network, and an *elector* is a voter without one. The *server* is the
 //! leader. A *rid* is a node's random ID. A *turn* is one event loop iteration. *W* is

@@ -2,7 +2,26 @@
 //! allocate.
 //!
 //! `ostrakon-core` does no I/O. A [`Kit`] does it on core's behalf, using a [`Clock`], a shared [`Disk`],
-//! your [`Board`] and an optional network. For the key-value store, start with the `kv` module.
+//! your [`Board`] and an optional network.
+//!
+//! # Start here
+//!
+//! Every controller of a pair takes these steps. Names without a link need the [feature](#features) shown.
+//!
+//! | step | use |
+//! |---|---|
+//! | 1. Provide the time | [`Clock`], or `CounterClock::new` for a hardware counter (`counter`) |
+//! | 2. Provide the disk | Implement `Driver`, and pass it to `BlockingDisk::new` (`blocking`). For an FRAM, use `shared_memory::MemoryDisk` (`shared-memory`) |
+//! | 3. Implement [`Board`] | [`random`](Board::random), [`fence_param`](Board::fence_param), [`fence`](Board::fence), and [`follow`](Board::follow), which starts and stops the leader's work |
+//! | 4. Combine them | [`Kit::new`] |
+//!
+//! For an election alone, continue with [`Kit::open_or_format`], [`Kit::start_elector`] and
+//! [`Kit::run_elector`], as in the example below.
+//!
+//! For a key-value store (`kv`), give the kit a network such as `link::Link` (`link`), and declare a
+//! `kv::memory!`. Pass both to `kv::Node::new`, and call its `get`, `put`, `watch` and `wait`.
+//!
+//! `docs/examples.md` in the repository lists complete programs.
 //!
 //! # Example
 //!
@@ -29,6 +48,20 @@
 //!     }
 //! }
 //! ```
+//!
+//! # Driving a node
+//!
+//! Choose by who owns the main loop. All four ways run the same election, and end with the same result.
+//!
+//! | your firmware | elector | mount | who sleeps |
+//! |---|---|---|---|
+//! | has a task or a main loop to spare. **Start with this** | [`Kit::run_elector`] | `run_mount` | the kit, in [`Board::sleep`] |
+//! | has a superloop with other work, and lets the kit wait | [`Kit::turn_elector`], then [`wait`](ostrakon_core::ElectorPlatform::wait) | `turn_mount`, then `wait` | the kit, in [`Board::sleep`] |
+//! | has a superloop or a scheduler that sleeps by itself | [`Kit::poll_elector`] | `poll_mount` | you, for at most the returned time |
+//! | has an async executor | `run_elector_async`; on an FRAM `poll_elector_async` | `run_mount_async` | the executor |
+//!
+//! Core's `Elector::run` and `Elector::turn`, and those of `Mount`, are for a port without the kit. Do not
+//! pass them a `Kit`: they do not detect a lost disk or clock. A `kv::Node` drives its own mount.
 //!
 //! # Formatting the volume
 //!

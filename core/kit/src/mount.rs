@@ -169,6 +169,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// Runs the mount until it ends. After [`Unmounted::Evicted`] or [`Unmounted::Superseded`], start a
     /// new one.
     ///
+    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    ///
     /// # Errors
     /// If the disk, the clock or the network has failed. Reset the machine.
     pub fn run_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) -> Result<Unmounted, Error> {
@@ -184,6 +186,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// Runs one event loop iteration, for your own loop that also calls [`Platform::wait`]. Once the
     /// mount has ended, returns the result of [`run_mount`](Self::run_mount). If the board is still
     /// leading then, it receives one final step-down request.
+    ///
+    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    #[doc(alias = "tick")]
     pub fn turn_mount<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,
@@ -203,6 +208,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     ///
     /// `Continue` holds the maximum time until the next call. Call sooner if input arrives. `Break` holds
     /// the result of [`run_mount`](Self::run_mount).
+    ///
+    /// [Driving a node](crate#driving-a-node) compares the alternatives.
     pub fn poll_mount<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,

@@ -11,6 +11,7 @@ use crate::Error;
 
 /// Your controller's hooks for fencing, leadership, entropy, sleep and logging. Only
 /// [`sleep`](Self::sleep) may block.
+#[doc(alias("callbacks", "HAL"))]
 pub trait Board {
     /// Fills `bytes` from a hardware random number generator. Returns `false` on failure.
     ///

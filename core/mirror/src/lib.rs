@@ -5,7 +5,9 @@
 //! does no I/O, so Linux and the simulator run the same code. Numbers such as C3 name the safety rules C1
 //! to C21 of `docs/internals/two-copies.md`.
 //!
-//! This crate is a part of `ostrakon-linux`. Its interface may change in any release.
+//! This crate is a part of `ostrakon-linux`. Its interface may change in any release. To replicate a store,
+//! use the `ostrakon` command as `docs/two-copies.md` describes. To read the code, start with [`Settings`] and
+//! [`Mirror`], then the [`Output`] that it requests and the [`Report`] that it gives.
 //!
 //! | module | responsibility |
 //! |---|---|

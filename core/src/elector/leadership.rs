@@ -73,6 +73,7 @@ impl Elector {
 
     /// Leaves cleanly, as [`Unmounted::Farewell`]. A leader steps down first. An elector needs no
     /// other host to leave.
+    #[doc(alias("shutdown", "leave"))]
     pub fn unmount(&mut self, now: Instant) {
         if self.lifecycle != Lifecycle::Running {
             return;

@@ -31,6 +31,7 @@ impl NewVolume {
     ///
     /// # Panics
     /// If `block` is not one whole block long.
+    #[doc(alias = "format")]
     pub fn lay_out<E, F>(&self, checksum: Checksum, block: &mut [u8], mut write: F) -> Result<(), E>
     where
         F: FnMut(BlockNo, &[u8]) -> Result<(), E>,

@@ -183,6 +183,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     ///
     /// Call this at any time, also while the node waits for a quorum. A leader steps down first,
     /// as for [`resign`](Self::resign), and serves meanwhile.
+    #[doc(alias("shutdown", "leave"))]
     pub fn unmount(&mut self, now: Instant) {
         if !self.is_leaving() && self.client.ended().is_none() {
             self.events.begin_unmounting();

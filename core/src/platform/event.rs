@@ -115,6 +115,7 @@ pub enum Event {
     /// This node has ended.
     Unmounted(Unmounted),
     /// The response to a request has arrived.
+    #[doc(alias = "response received")]
     Answered {
         /// The request.
         id: RequestId,
@@ -172,6 +173,7 @@ impl Spares {
 }
 
 /// How a node ended.
+#[doc(alias("exit reason", "shutdown"))]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Unmounted {
@@ -226,6 +228,7 @@ pub enum GaveUp {
 }
 
 /// Why a predecessor is known to issue no more writes (R7).
+#[doc(alias = "quiesced")]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Silenced {

@@ -7,6 +7,7 @@
 use crate::format::LogEntry;
 
 /// A request to fence a former leader.
+#[doc(alias = "STONITH")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceRequest {
     /// The victim's log entry: ballot, host, boot, address, fencing parameter.

@@ -49,6 +49,7 @@ pub struct Closed;
 ///
 /// The platform hands it to a helper that outlives the process, and sends it only after the death. The
 /// voters then elect at once, and fence the server.
+#[doc(alias = "crash notice")]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ProofOfDeath(pub [u8; FRAME_BYTES]);
 

@@ -3,14 +3,15 @@
 //! Core does no I/O. To run it on Linux, implement [`Platform`](ostrakon_core::Platform) by forwarding
 //! its requests to these modules. `examples/voter.rs` is a complete voter.
 //!
-//! | module | provides |
-//! |---|---|
-//! | [`disk`] | Direct I/O on a block device or image file, with a timeout for every request |
-//! | [`net`] | Non-blocking TCP, driven by a [`mio::Poll`] |
-//! | [`clock`] | A monotonic clock that keeps running during suspend |
-//! | [`entropy`] | Random identifiers, keys and seeds |
-//! | [`machine`] | Host and boot identifiers |
-//! | [`untrusted`] | Escaping for text that came from a disk or a peer |
+//! | step | use | provides |
+//! |---|---|---|
+//! | 1. Identify the node | [`entropy::rid`], [`machine::host_id`], [`machine::boot_id`] | The IDs in core's `Config` |
+//! | 2. Open the disk | [`disk::DeviceFile::open`], [`disk::Pool::start`] | Direct I/O on a block device or image file, with a timeout for every request |
+//! | 3. Create the network | [`net::Net::new`] | Non-blocking TCP, driven by a [`mio::Poll`] |
+//! | 4. Create and run a [`Mount`](ostrakon_core::Mount) | [`clock::now`], [`entropy::bytes`] | A monotonic clock that keeps running during suspend, and the seed |
+//! | 5. Pass it input in `Platform::wait` | [`disk::Pool::next_completed`], [`net::Net::turn`] | Disk completions and network events |
+//!
+//! Before you print text that came from a disk or a peer, escape it with [`untrusted`].
 //!
 //! You supply the event loop and the fence. The crate `ostrakon-linux` builds the `ostrakon` program on
 //! this one, and adds an event loop, fence agents, a watchdog and service supervision.

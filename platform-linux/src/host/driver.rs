@@ -51,12 +51,16 @@ pub struct HostOptions {
     /// The lock that shows other nodes on this host that this one is alive. It is released when the last
     /// disk request completes, even if that outlives the `Host`. A plain client writes nothing, and needs
     /// none. Without a lock, no program runs.
+    #[doc(hidden)]
     pub lock: Option<MountLock>,
     /// An exclusive open of the device. It is closed together with the lock.
+    #[doc(hidden)]
     pub claim: Option<DeviceFile>,
     /// Memory for the clients, if this mount is a voter.
+    #[doc(hidden)]
     pub memory: HeapMemory,
     /// A voter's fencing configuration.
+    #[doc(hidden)]
     pub means: Option<Means>,
     /// Commands from other threads.
     pub orders: Orders,
@@ -64,12 +68,16 @@ pub struct HostOptions {
     /// program's helpers. `main` must then call `cli::main` if its first argument is
     /// [`SUPERVISOR_ARGUMENT`](crate::program::SUPERVISOR_ARGUMENT) or
     /// [`STEWARD_ARGUMENT`](crate::program::service::STEWARD_ARGUMENT).
+    #[doc(hidden)]
     pub program: Option<ProgramOptions>,
     /// Aborts this process before it acts on an expired lease, if leadership is leased.
+    #[doc(hidden)]
     pub guard: Option<Guard>,
     /// Shell commands that run on election, step-down and connection.
+    #[doc(hidden)]
     pub hooks: HookCommands,
     /// A liveness callback, for example for the service manager's watchdog.
+    #[doc(hidden)]
     pub heartbeat: Option<Heartbeat>,
 }
 
@@ -293,6 +301,7 @@ impl<S: Service> Host<S> {
     ///
     /// # Errors
     /// As [`run`](Self::run).
+    #[doc(hidden)]
     pub fn run_steered(
         &mut self,
         steer: &mut impl Steer<S>,
@@ -329,6 +338,7 @@ impl<S: Service> Host<S> {
     }
 
     /// How the program ended, if this host leaves for that reason.
+    #[doc(hidden)]
     pub const fn program_ending(&self) -> Option<Ending> {
         self.system.tasks.program_ending()
     }

@@ -22,6 +22,7 @@ pub enum HostEvent {
     /// An event of core's state machine, `Mount`.
     Mount(Event),
     /// An event of the platform.
+    #[doc(hidden)]
     Notice(Notice),
 }
 

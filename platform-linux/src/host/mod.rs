@@ -1,19 +1,24 @@
 //! The event loop of a node. Core's state machine, the *mount*, does no I/O: this module feeds it the
 //! time and completions, and executes its disk, network and fence requests.
 //!
+//! To follow the leader as a plain client, pass [`HostOptions::client`] to [`Host::start`], and call
+//! [`Host::run`]. For a voter, use [`run_voter`](crate::durable::run_voter).
+//!
+//! # Source map
+//!
 //! - [`Host`] (in `driver`): the loop. It drives core's `Mount` through the `Platform` trait.
 //! - `embedded`: a plain (non-voting) client that another program's event loop drives.
 //! - `system`: the loop's I/O resources and state.
 //! - `mirror`: the devices and the replication link in replicated mode.
-//! - [`Steer`]: an extension of the loop, which decides whether a leader runs its service.
+//! - `Steer`: an extension of the loop, which decides whether a leader runs its service.
 //! - [`Orders`]: commands from other threads, such as the signal handler.
 //! - [`HostEvent`]: the events that the loop reports.
-//! - [`Part`]: components that can fail while the host stays up.
-//! - [`Hooks`]: shell commands that run on election, step-down and connection.
+//! - `Part`: components that can fail while the host stays up.
+//! - `Hooks`: shell commands that run on election, step-down and connection.
 //! - `leader_tasks`: sequences the hooks and the service.
-//! - [`Guard`], [`Watchdog`]: abort this process or reset this host before it acts on an expired lease.
-//! - [`HeapMemory`]: memory for a leader's clients.
-//! - [`with_store`]: the leader's key-value store, and its memory.
+//! - `Guard`, `Watchdog`: abort this process or reset this host before it acts on an expired lease.
+//! - `HeapMemory`: memory for a leader's clients.
+//! - `with_store`: the leader's key-value store, and its memory.
 
 mod commands;
 mod component;
@@ -34,17 +39,29 @@ mod waits;
 mod watchdog;
 
 pub use commands::{Order, Orders};
+#[doc(hidden)]
 pub use component::{Copies, CopyStanding, Fill, Part};
-pub use driver::{Heartbeat, Host, HostOptions, StartError};
+#[doc(hidden)]
+pub use driver::Heartbeat;
+pub use driver::{Host, HostOptions, StartError};
 pub(crate) use embedded::EmbeddedClient;
-pub use events::{HostEvent, Notice};
+pub use events::HostEvent;
+#[doc(hidden)]
+pub use events::Notice;
 pub(crate) use extension::ExtensionPair;
+#[doc(hidden)]
 pub use extension::{Course, Steer, Steering};
+#[doc(hidden)]
 pub use guard::Guard;
+#[doc(hidden)]
 pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
+#[doc(hidden)]
 pub use memory::HeapMemory;
 pub(crate) use mirror::{MirrorHealthChannel, MirrorOptions};
 pub(crate) use store::CacheSize;
+#[doc(hidden)]
 pub use store::{StoreHeap, StoreNews, WithStore, with_store};
+#[doc(hidden)]
 pub use waits::{Wait, Waiting};
+#[doc(hidden)]
 pub use watchdog::{Watchdog, WatchdogError};

@@ -107,6 +107,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`open`](Self::open).
+    #[doc(hidden)]
     pub fn open_with_timeout(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
         Self::open_for(TimeoutScope::Responses, device, timeout)
     }

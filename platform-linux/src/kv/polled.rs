@@ -54,6 +54,7 @@ impl PolledMount {
 
     /// Runs one loop iteration: sends requests, and delivers responses. Returns the delay until the next
     /// one, or `None` when the mount has ended. Drop it then, so that outstanding requests fail.
+    #[doc(alias = "tick")]
     pub fn turn(&mut self) -> Option<std::time::Duration> {
         self.take_turn().map(clock::std_duration)
     }

@@ -273,12 +273,15 @@ impl From<OfflineError> for FormatError {
 ///
 /// # Panics
 /// If `quorum_count` is 0.
+#[doc(hidden)]
 pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatError> {
     format_with(path, options, None)
 }
 
-/// Like [`format()`], with a store if `store` is given. A store of up to 128 MiB for at most 64 clients
-/// gets format 3, so that firmware can lead it. [`format_for_linux`] gives it format 4.
+/// Creates a volume on `path`, with a store if `store` is given.
+///
+/// A store of up to 128 MiB for at most 64 clients gets format 3, so that firmware can lead it.
+/// [`format_for_linux`] gives it format 4.
 ///
 /// # Panics
 /// If `quorum_count` is 0.

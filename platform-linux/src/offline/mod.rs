@@ -19,7 +19,9 @@
 
 pub(crate) mod allocation;
 pub(crate) mod archive;
+#[doc(hidden)]
 pub mod change;
+#[doc(hidden)]
 pub mod content;
 mod damage;
 mod error;
@@ -40,14 +42,21 @@ pub(crate) mod upgrade;
 mod volume;
 pub(crate) mod witness;
 
+#[doc(hidden)]
 pub use damage::Damage;
-pub use error::{OfflineError, super_error_text};
+pub use error::OfflineError;
+#[doc(hidden)]
+pub use error::super_error_text;
+#[doc(hidden)]
 pub use region::{Region, RegionState};
+#[doc(hidden)]
 pub use store::StoreHead;
+#[doc(hidden)]
 pub use table::{CopyState, Table, TableState};
 pub use volume::Volume;
 
 /// CRC-32C, hardware-accelerated where the CPU supports it.
+#[doc(hidden)]
 pub fn checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
 }

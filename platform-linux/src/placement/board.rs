@@ -36,7 +36,7 @@ struct LastPoll {
     version: u64,
 }
 
-/// Runs on the leader: collects the hosts' reports, and publishes the service status ([`Bulletin`]).
+/// Runs on the leader: collects the hosts' reports, and publishes the service status.
 ///
 /// A service that wraps it must forward [`Service::handles_admin_commands`], or it gets no reports. Forward
 /// [`Service::tolerates_late_writes`] too, unless the wrapper stores data.

@@ -5,6 +5,10 @@
 //! hosts) and the *roster* (health of all voters). Each host polls them, and decides for itself whether
 //! to run the service, whether to hand it over, and how soon to become a candidate.
 //!
+//! Only a leader with a service of your own needs anything here: it wraps a [`Board`].
+//!
+//! # Source map
+//!
 //! - `view`: decides who can take over, and why not. `successors` reports its changes.
 //! - `bulletin`: the service status, and the rules derived from it.
 //! - `snapshot`, `profile`: fields added to the bulletin after 0.1.0, and how a host maintains its own.
@@ -14,12 +18,12 @@
 //! - `write_times`: the longest `io-timeout` of all voters.
 //! - [`Board`]: the leader's side.
 //! - `exchange`, `chunks`: the transport for reports, the bulletin and the roster.
-//! - [`Member`]: a host that may run the service.
-//! - `poller`, [`Visitor`]: the event loop side of an operator command.
+//! - `Member`: a host that may run the service.
+//! - `poller`, `Visitor`: the event loop side of an operator command.
 //! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
 //! - `local_monitor`: monitors a host's mount table and standby flag.
-//! - [`StateDir`]: state that survives a reboot, such as the `clone_record`.
+//! - `StateDir`: state that survives a reboot, such as the `clone_record`.
 
 mod background;
 mod board;
@@ -44,16 +48,20 @@ mod view;
 mod write_times;
 
 pub use board::Board;
+#[doc(hidden)]
 pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving, Version};
 pub(crate) use clone_record::CloneRecord;
 pub(crate) use health::{GatewayFault, GatewayHealth, GatewayReport, Grower, HealthMonitor, VoterExtension};
+#[doc(hidden)]
 pub use member::{Member, Policy};
 pub(crate) use network::{Network, NetworkNeeds};
 pub(crate) use node_service::{ApplicationServer, NodeService};
 pub(crate) use poller::{LeaderReply, Subject};
+#[doc(hidden)]
 pub use poller::{Progress, Visitor};
 pub(crate) use self_check::{CheckScope, Reason, SelfCheckFn};
 pub(crate) use snapshot::{Profile, ServiceSnapshot, StandbyCommand};
+#[doc(hidden)]
 pub use state::StateDir;
 pub(crate) use view::{Blocker, ClusterView, HostView};
 pub(crate) use write_times::WriteTimes;

@@ -335,6 +335,7 @@ impl Net {
 
     /// Delivers pending events to core: established connections, input, closes, and then new connections,
     /// which can use the slots just freed.
+    #[doc(alias = "tick")]
     pub fn turn(&mut self, now: Instant, sink: &mut impl NetSink) {
         for id in std::mem::take(&mut self.connected) {
             sink.connected(now, id);
