@@ -21,8 +21,7 @@ use super::{Copies, Fill, HookReport, Part, Waiting};
 pub enum HostEvent {
     /// An event of core's state machine, `Mount`.
     Mount(Event),
-    /// An event of the platform.
-    #[doc(hidden)]
+    /// An event of the platform, which the `ostrakon` program logs. Other programs can ignore it.
     Notice(Notice),
 }
 

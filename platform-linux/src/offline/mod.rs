@@ -3,9 +3,9 @@
 //!
 //! - [`Volume`]: an open device and its superblock.
 //! - `archive`: the format of an export.
-//! - [`content`]: checks whether a device is blank.
+//! - `content`: checks whether a device is blank.
 //! - [`format`](mod@format): creates a volume.
-//! - [`change`]: changes the quorum count.
+//! - `change`: changes the quorum count.
 //! - `in_process`: entry points for the simulator.
 //! - `log`: clears a full election log.
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
@@ -13,7 +13,7 @@
 //! - `seats`: assigns the two hosts that may lead a volume without fencing.
 //! - `state`: reads, exports and imports a durable application's state.
 //! - `store`: verifies, repairs, upgrades and grows the store.
-//! - [`Region`], [`Table`]: the voters' election blocks, and the table of admitted nodes.
+//! - `Region`, `Table`: the voters' election blocks, and the table of admitted nodes.
 //! - `allocation`, `exclusive`, `witness`: helpers for preallocation, ordered writes, and paths that may
 //!   hang.
 
