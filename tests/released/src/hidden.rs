@@ -1,7 +1,4 @@
-//! Removes `#[doc(hidden)]` from rustdoc's JSON.
-//!
-//! cargo-semver-checks counts a newly hidden item as removed. Without the attribute, it checks the item like
-//! any other.
+//! Finds and removes `#[doc(hidden)]` in rustdoc's JSON.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +6,15 @@ use std::path::Path;
 use ostrakon_harness::failure::{During, Result};
 use serde_json::Value;
 
+/// Whether the item itself has the attribute. It does not inherit that of its module.
+pub(crate) fn is_hidden(item: &Value) -> bool {
+    item["attrs"].as_array().into_iter().flatten().any(is_doc_hidden)
+}
+
 /// Rewrites `file` as if its crate hid nothing.
+///
+/// cargo-semver-checks counts a newly hidden item as removed. Without the attribute, it checks the item like
+/// any other.
 pub(crate) fn show_all(file: &Path) -> Result<()> {
     let mut document: Value =
         serde_json::from_slice(&fs::read(file).during(file.display())?).during(file.display())?;

@@ -14,6 +14,7 @@ use ostrakon_harness::processes::{is_installed, output, succeed};
 use ostrakon_harness::released;
 use serde_json::Value;
 
+use crate::signatures::Items;
 use crate::{hidden, reexports, signatures};
 
 const LIBRARIES: [&str; 5] = [
@@ -49,13 +50,6 @@ struct Package {
     features: Vec<String>,
 }
 
-/// Whether a description includes the `#[doc(hidden)]` items.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Items {
-    Shown,
-    ShownAndHidden,
-}
-
 /// What a release has promised: one line for each fact of a library.
 struct Library {
     name: String,
@@ -76,21 +70,21 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
             "SKIPPED the further rules of cargo-semver-checks (cargo install --locked cargo-semver-checks)"
         );
     }
+    let mut lost_count = 0;
     for commit in commits {
         let sources = released::sources(commit)?;
         for old in describe(&sources, commit, Items::Shown)? {
             let new = today.iter().find(|new| new.name == old.name);
             let new = new.ok_or_else(|| Failure::new(format!("{} of {commit} is gone", old.name)))?;
-            let lost = signatures::lost(&old.facts, &new.facts).join("\n");
-            ensure(lost.is_empty(), || {
-                format!(
-                    "released in {} of {commit}, but gone or changed:\n{lost}",
-                    old.name
-                )
-            })?;
+            let lost = signatures::lost(&old.facts, &new.facts);
+            for fact in &lost {
+                eprintln!("gone or changed: {fact}");
+            }
+            lost_count += lost.len();
             println!(
-                "{} of {commit}: {} API facts are unchanged",
+                "{} of {commit}: {} of {} API facts are unchanged",
                 old.name,
+                old.facts.len() - lost.len(),
                 old.facts.len()
             );
             if has_semver_checks {
@@ -101,7 +95,9 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
         }
         compile_examples(&sources)?;
     }
-    Ok(())
+    ensure(lost_count == 0, || {
+        format!("{lost_count} released API facts are gone or changed: see the list above")
+    })
 }
 
 /// The libraries in these sources, by name.
@@ -175,10 +171,8 @@ fn describe(sources: &Path, name: &str, items: Items) -> Result<Vec<Library>> {
     }
     let user = build_dir().join("user");
     write_user(&user, sources, &libraries, "")?;
-    let mut flags = String::from("-Zunstable-options --output-format=json --cap-lints=allow");
-    if items == Items::ShownAndHidden {
-        flags += " --document-hidden-items";
-    }
+    // Without hidden items, the JSON would also lack the shown re-exports from hidden modules.
+    let flags = "-Zunstable-options --output-format=json --document-hidden-items --cap-lints=allow";
     let mut command = cargo_in(&user, "doc --lib --no-deps");
     command.args(libraries.keys().map(|name| format!("--package={name}")));
     succeed(command.env("RUSTDOCFLAGS", flags))?;
@@ -190,7 +184,7 @@ fn describe(sources: &Path, name: &str, items: Items) -> Result<Vec<Library>> {
     }
     let read = |(name, Package { features, .. }): (String, Package)| {
         let file = kept.join(format!("{}.json", name.replace('-', "_")));
-        let mut facts = signatures::read(&file)?;
+        let mut facts = signatures::read(&file, items)?;
         facts.extend(features.iter().map(|feature| format!("feature {feature}")));
         Ok(Library { name, file, facts })
     };

@@ -6,6 +6,15 @@ use std::path::Path;
 use ostrakon_harness::failure::{During, Result, ensure};
 use serde_json::Value;
 
+use crate::hidden::is_hidden;
+
+/// Whether a list includes the `#[doc(hidden)]` items.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Items {
+    Shown,
+    ShownAndHidden,
+}
+
 /// Where rustdoc's JSON lists the members of an item.
 const MEMBERS: [&str; 10] = [
     "/module/items",
@@ -57,11 +66,11 @@ pub(crate) fn lost<'a>(old: &'a BTreeSet<String>, new: &'a BTreeSet<String>) -> 
 }
 
 /// Lines for each public path: its type, its traits, and the member lists that must not grow.
-pub(crate) fn read(path: &Path) -> Result<BTreeSet<String>> {
+pub(crate) fn read(path: &Path, items: Items) -> Result<BTreeSet<String>> {
     let document: Value =
         serde_json::from_slice(&std::fs::read(path).during(path.display())?).during(path.display())?;
     let mut lines = BTreeSet::new();
-    visit(&document, &document["root"], "", None, &mut lines);
+    visit(&document, items, &document["root"], "", None, &mut lines);
     ensure(lines.len() > 1, || {
         format!(
             "{}: no item found; rustdoc's format may have changed",
@@ -72,8 +81,18 @@ pub(crate) fn read(path: &Path) -> Result<BTreeSet<String>> {
 }
 
 /// `alias` is the name that a re-export gives. A glob gives the empty one.
-fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines: &mut BTreeSet<String>) {
+fn visit(
+    document: &Value,
+    items: Items,
+    id: &Value,
+    parent: &str,
+    alias: Option<&str>,
+    lines: &mut BTreeSet<String>,
+) {
     let item = &document["index"][id.to_string()];
+    if items == Items::Shown && is_hidden(item) {
+        return;
+    }
     let inner = &item["inner"];
     if let Some(export) = inner.get("use") {
         let alias = if export["is_glob"] == true {
@@ -81,7 +100,7 @@ fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines:
         } else {
             export["name"].as_str()
         };
-        return visit(document, &export["id"], parent, alias, lines);
+        return visit(document, items, &export["id"], parent, alias, lines);
     }
     // The trait owns the types of its implementations.
     if let Some(implemented) = inner
@@ -100,7 +119,7 @@ fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines:
     let path = name.map_or_else(|| parent.to_owned(), |name| format!("{parent}::{name}"));
     lines.insert(path.clone());
     lines.extend(
-        closed_members(document, item).map(|members| match inner.get("trait") {
+        closed_members(document, items, item).map(|members| match inner.get("trait") {
             Some(_) => format!(
                 "{path}{REQUIRES}{}",
                 members.into_iter().collect::<Vec<_>>().join(" ")
@@ -125,20 +144,23 @@ fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines:
         .filter_map(|place| inner.pointer(place)?.as_array())
         .flatten()
     {
-        visit(document, member, &path, None, lines);
+        visit(document, items, member, &path, None, lines);
     }
 }
 
 /// The members that a user must all name: those of an exhaustive type, and the required ones of a trait.
-fn closed_members<'a>(document: &'a Value, item: &Value) -> Option<BTreeSet<&'a str>> {
+fn closed_members<'a>(document: &'a Value, items: Items, item: &Value) -> Option<BTreeSet<&'a str>> {
     let mut lists = MEMBERS
         .iter()
         .filter(|place| !place.contains("impl") && !place.starts_with("/module"));
     let ids = lists.find_map(|place| item["inner"].pointer(place)?.as_array())?;
     let has_private =
         ids.contains(&Value::Null) || item["inner"]["struct"]["kind"]["plain"]["has_stripped_fields"] == true;
-    let is_open = has_private || item["attrs"].to_string().contains("non_exhaustive");
     let members = ids.iter().map(|id| &document["index"][id.to_string()]);
+    // A struct with a hidden field does not promise that users can build it.
+    let has_hidden_field =
+        items == Items::Shown && item["inner"].get("struct").is_some() && members.clone().any(is_hidden);
+    let is_open = has_private || has_hidden_field || item["attrs"].to_string().contains("non_exhaustive");
     let has_default =
         |inner: &Value| inner["function"]["has_body"] == true || inner["assoc_const"]["value"].is_string();
     let required = members.filter(|member| !has_default(&member["inner"]));
