@@ -35,10 +35,9 @@ fn merge(document: &mut Value, mut dependency: Value) {
     for table in ["index", "paths"] {
         for (id, entry) in dependency[table].as_object_mut().into_iter().flatten() {
             renumber(entry, new_id);
-            for (type_id, impl_id) in &implementations {
-                if entry["id"] == *type_id {
-                    attach(entry, impl_id);
-                }
+            let impl_ids = entry["id"].as_u64().and_then(|id| implementations.get(&id));
+            for impl_id in impl_ids.into_iter().flatten() {
+                attach(entry, impl_id);
             }
             if table == "paths" && entry["crate_id"] == 0 {
                 entry["path"][0] = crate_name.clone();
@@ -51,16 +50,19 @@ fn merge(document: &mut Value, mut dependency: Value) {
     }
 }
 
-/// Pairs of type id and impl id. Rustdoc lists `impl From<A> for B` under both types, but only within a crate.
-fn implementations(document: &Value) -> Vec<(Value, Value)> {
+/// The impl ids by type id. Rustdoc lists `impl From<A> for B` under both types, but only within a crate.
+fn implementations(document: &Value) -> BTreeMap<u64, Vec<Value>> {
     const TYPE_IDS: [&str; 2] = [
         "/inner/impl/for/resolved_path/id",
         "/inner/impl/trait/args/angle_bracketed/args/0/type/resolved_path/id",
     ];
-    (document["index"].as_object().into_iter().flatten())
-        .flat_map(|(_, item)| TYPE_IDS.map(|place| Some((item.pointer(place)?.clone(), item["id"].clone()))))
-        .flatten()
-        .collect()
+    let mut by_type: BTreeMap<u64, Vec<Value>> = BTreeMap::new();
+    for (_, item) in document["index"].as_object().into_iter().flatten() {
+        for type_id in TYPE_IDS.iter().filter_map(|place| item.pointer(place)?.as_u64()) {
+            by_type.entry(type_id).or_default().push(item["id"].clone());
+        }
+    }
+    by_type
 }
 
 fn attach(item: &mut Value, impl_id: &Value) {
