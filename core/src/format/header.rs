@@ -30,7 +30,7 @@ pub enum Kind {
     Clients = 4,
     /// The size and the limits of the store.
     StoreLabel = 5,
-    /// An epoch record: names the leader's epoch that last used one of the store's block sets.
+    /// An epoch record: names the generation that last claimed a block set. The `store` module defines both.
     StoreMarker = 6,
     /// A checkpoint record of the store.
     StoreRoot = 7,

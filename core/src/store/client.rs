@@ -139,6 +139,8 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         let state = self.touch_lane(lane);
         assert!(!state.is_busy, "one request at a time on each lane");
         *state = LaneState {
+            // Only a new request gets a new ticket. A resent one keeps it, so the leader can return the
+            // saved result instead of applying it twice (S6).
             ticket: state.ticket + 1,
             is_busy: true,
             cancel_due: state.cancel_due,
@@ -231,6 +233,8 @@ impl LaneState {
         let bytes = &rest[..rest.len().min(PART_BYTES)];
         if self.sent.replace(offset + bytes.len()).is_none() {
             self.is_paused_on_server = false;
+            // A request stays in its first session. A later one has no saved result for it, and could apply
+            // it again (S8).
             if let (0, false, Session::Open(number)) = (self.session, self.opens_session, session) {
                 self.session = number;
             }
@@ -257,6 +261,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         self.has_greeted = false;
         for lane in 0..LANES as u8 {
             let state = self.touch_lane(Lane(lane));
+            // The old connection may have delivered the request, and lost only the response.
             state.may_be_applied |= state.session != 0;
             (state.sent, state.is_requested_resend, state.cancel_due) = (None, false, false);
             if let Some(block) = state.skipped_block

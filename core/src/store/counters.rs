@@ -1,6 +1,8 @@
 //! Store-wide counters, such as the revision and the applied log index.
 //!
 //! Applying a write-ahead log record updates them, and each checkpoint saves them with the B+tree.
+//! `applied` advances only in a record's last step, so recovery replays a record that a checkpoint holds in
+//! part.
 
 use super::limits::{LEASES_PER_REVISION, LOG_RECORDS_MAX};
 use crate::bounds::COUNTER_MAX;

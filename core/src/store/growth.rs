@@ -1,8 +1,11 @@
 //! The state machine for online growth, driven by `Store::poll`. It follows rules G1 to G5.
 //!
 //! A checkpoint record announces the new layout. The leader then empties its write-ahead log, commits the
-//! layout with a second checkpoint record, and reopens the store as a new generation (leader epoch).
-//! Clients reconnect and resend their open requests.
+//! layout with a second checkpoint record, and reopens the store as a new
+//! [generation](crate::store#generations). Clients reconnect and resend their open requests.
+//!
+//! The checkpoints before and after the commit hold the same data, so a crash at any step loses nothing:
+//! the next leader recovers either layout.
 
 use super::disk::{Context, DiskEvent, GROWTH_TAG, Layout, Opening, Recovery};
 use super::limits::Block;
@@ -180,9 +183,13 @@ impl<M: StoreMemory> Store<M> {
         }
         growth.step = match growth.step {
             Step::Announce(_) if !engine.is_serving() => Step::Idle,
+            // The new generation takes another block set, which brings the reuse of a predecessor's set
+            // closer. So that leader's delayed writes must have landed first (G5).
             Step::Announce(_) if self.seat.is_none() && now < growth.quiet_at => {
                 return growth.due_at = growth.quiet_at.if_ever();
             }
+            // No new block is written before the announcement has settled. A successor that does not know
+            // the plan could put its own pages where this leader's delayed writes land (G1).
             Step::Announce(_) if !engine.disk.checkpoint.is_settled() => return,
             Step::Announce(new)
                 if self
@@ -199,7 +206,10 @@ impl<M: StoreMemory> Store<M> {
             }
             Step::Close(_) if !is_closed => return growth.due_at = Some(now + CLOSING_TICK),
             Step::Close(new) if engine.disk.may_commit(&new) => Step::Commit(new, 0),
+            // No settled checkpoint has emptied the log, so the new rings would lack its records (G4).
+            // Reopen with the old layout. The plan stays announced.
             Step::Close(_) => Step::Reopen,
+            // The new generation would take a late completion for one of its own transfers.
             Step::Reopen if growth.outstanding == 0 => {
                 self.memory.release();
                 self.lifecycle = Lifecycle::Opening(Opening::new(&growth.site, self.seat));
@@ -221,6 +231,7 @@ impl<M: StoreMemory> Store<M> {
         };
         let mut engine = run.engine(self.memory.areas(), &mut self.notices)?;
         match (&growth.step, growth.label, growth.issued) {
+            // One durable write at a time, so that the map precedes the checkpoint record (G4).
             (Step::Commit(new, written), _, None) => {
                 growth.issued = engine.disk.commit_write(new, *written, out);
                 if growth.issued.is_none() {

@@ -41,7 +41,8 @@ pub struct Areas<'a> {
     pub frames: &'a mut [Frame],
     /// The write-ahead log buffer, with at least [`LOG_BLOCKS_MIN`] blocks.
     pub log: &'a mut [Block],
-    /// Two copies of the page allocation map, and format 4's accounting: [`Needs::map_bytes`].
+    /// The page allocation map, a snapshot of it that a checkpoint writes while requests continue, and
+    /// format 4's accounting: [`Needs::map_bytes`].
     pub maps: &'a mut [u8],
     /// Holds requests that are too long for their call slots. Format 4 also reserves
     /// [`LONG_KEY_CALL_BYTES`] per call slot here, and uses only the slots that this covers.

@@ -36,19 +36,32 @@
 //! The leader appends each change to a write-ahead log, and applies it to a cached copy-on-write B+tree,
 //! which checkpoints write out. MVCC history in the same tree serves watches and reads at old revisions.
 //!
-//! A *generation* is one leader's epoch. It starts by writing an epoch record, and writes only
-//! to one of four rotating block sets, so that its predecessor's delayed writes are harmless.
-//! Before it responds, a leader checks that no later epoch record exists.
-//!
 //! | module | responsibility |
 //! |---|---|
 //! | `protocol`, `client` | Wire format; retries across connections and leaders |
+//! | `startup` | Chooses a generation's number, and obtains its memory |
 //! | `serve` | Request queues and the scheduler |
 //! | `data` | Keys, MVCC history, leases and saved results, as B+tree rows |
 //! | `tree` | The B+tree, page cache and page allocation |
 //! | `disk` | Write-ahead log, checkpoints and recovery |
 //! | `maintenance`, `growth` | Online verify, repair, factory reset and growth |
 //! | `rules` | The safety-critical decisions, shared with the model checker |
+//!
+//! # Generations
+//!
+//! A *generation* is one leader's epoch in the store, from its recovery until it stops. Generations are
+//! numbered in ascending order. An online growth or a factory reset starts a new one under the same leader.
+//!
+//! A deposed leader's writes may still be in flight when its successor starts. To make them harmless, the
+//! store has four *block sets*, each with its own log ring, checkpoint slots and free pages. Generation *g*
+//! uses set *g* mod 4, and claims it by writing *g* to the set's *epoch record*, before it reads any data.
+//!
+//! A *leadership check* reads the epoch record that a successor would have written. The result of every
+//! read and write waits for one, so a deposed leader neither serves stale data nor acknowledges a write
+//! that its successor has missed.
+//!
+//! Comments cite the safety rules by number. They are stated in `docs/internals`: S1 to S10 in `store.md`,
+//! F1 to F8 in `store-without-fence.md`, G1 to G5 in `growth.md`, and M1 to M6 in `maintenance.md`.
 
 mod client;
 mod counters;
@@ -64,6 +77,7 @@ mod protocol;
 #[doc(hidden)]
 pub mod rules;
 mod serve;
+mod startup;
 mod tree;
 
 /// Block and row access for the offline tools of `ostrakon-linux`. It may change in any release.
@@ -104,10 +118,10 @@ use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
-use disk::{Context, Opening, OwnSeat, Recovery, WriteBatch};
+use disk::{Opening, OwnSeat};
 use growth::Growth;
 use large_only::LargeOnly;
-use rules::{Generation, Rules};
+use rules::Rules;
 use serve::{Engine, RunState};
 
 /// Limits on the store's in-flight disk requests. Two log writes, one leadership check and one scrub read
@@ -137,7 +151,7 @@ impl Parallel {
 pub enum Notice {
     /// The store has started serving, after recovery or after being stuck.
     Recovered {
-        /// The number of this leader's epoch. It increases with each leader.
+        /// The number of this leader's [generation](crate::store#generations).
         generation: u64,
         /// The newest revision.
         revision: u64,
@@ -337,106 +351,6 @@ impl<M: StoreMemory> Store<M> {
         };
         run.engine(self.memory.areas(), &mut self.notices)
     }
-
-    // Not inlined, so that the new generation's state is not on the stack while requests run.
-    #[inline(never)]
-    fn finish_opening(&mut self, now: Instant) {
-        if let Lifecycle::Opening(opening) = &mut self.lifecycle
-            && opening.is_done(now)
-        {
-            let opening = *opening;
-            self.open(now, &opening);
-        }
-    }
-
-    /// Starts a generation from the metadata that `opening` has read, or reports why it cannot.
-    fn open(&mut self, now: Instant, opening: &Opening) {
-        if let Some(block) = opening.missing_block() {
-            self.notices.emit(Notice::Unreadable(block));
-            self.lifecycle = if opening.should_step_down() {
-                Lifecycle::Failed(unreadable(block))
-            } else {
-                Lifecycle::Opening(opening.repeat(now))
-            };
-            return;
-        }
-        let Some(layout) = opening.layout else {
-            opening
-                .last_generation
-                .inspect(|_| self.notices.emit(Notice::NoLabel));
-            self.lifecycle = Lifecycle::Off;
-            return;
-        };
-        if opening.has_mirror() {
-            self.notices.emit(Notice::HasMirror);
-            self.lifecycle = Lifecycle::Off;
-            return;
-        }
-        let mut claim = None;
-        if let Some((seat, records)) = self.seat.zip(opening.seat_records) {
-            claim = seat.choose_block_set(self.rules, &records, None);
-            if claim.is_none() || !seat.is_held(self.rules, &records) {
-                self.lifecycle = Lifecycle::Failed(Fault::SeatTaken);
-                return;
-            }
-        }
-        let context = Context {
-            headers: opening.headers,
-            layout,
-            generation: Generation {
-                number: claim.map_or(opening.last_generation.unwrap_or(0) + 1, |claim| claim.number),
-                term: opening.site.term.0,
-            },
-            rules: self.rules,
-            seat: self.seat,
-            batch: WriteBatch {
-                writes: self.parallel.writes.max(1),
-                blocks: self.parallel.write_blocks.max(1),
-            },
-        };
-        self.run(now, context, Recovery::new(claim), opening);
-    }
-
-    /// Asks the platform for the memory of this layout, and releases it unless it is enough.
-    fn acquire_memory(&mut self, layout: &Layout, clients: u32) -> bool {
-        let needs = Needs::of(layout, clients);
-        self.memory.prepare_for(layout, &needs);
-        self.is_unfit = !self.memory.areas().has(layout.cache_pages_min(), &needs);
-        self.lacks_memory_for = self.is_unfit.then_some((*layout, clients));
-        if self.is_unfit {
-            self.memory.release();
-        }
-        !self.is_unfit
-    }
-
-    /// Starts recovery, if the format is supported. If memory is short, schedules a retry of `opening`.
-    #[inline(always)]
-    fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) {
-        let layout = context.layout;
-        self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
-        if self.unsupported_format.is_some() {
-            (self.is_unfit, self.lacks_memory_for) = (true, None);
-            self.notices.emit(Notice::NoLabel);
-            self.lifecycle = Lifecycle::Off;
-            return;
-        }
-        let clients = opening.site.clients;
-        if !self.acquire_memory(&layout, clients) {
-            self.notices
-                .emit(Notice::LacksMemory(Needs::of(&layout, clients)));
-            self.lifecycle = Lifecycle::Opening(opening.repeat_soon(now));
-            return;
-        }
-        if let Some(growth) = self.growth.get_mut() {
-            growth.begin(&layout);
-        }
-        self.lifecycle = Lifecycle::Running(RunState::new(
-            context,
-            recovery,
-            self.memory.areas(),
-            self.parallel.reads,
-        ));
-    }
 }
 
 impl<M> AsMut<Self> for Store<M> {
@@ -533,6 +447,7 @@ impl<M: StoreMemory> Backend for Store<M> {
 
     fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         if self.is_paused() {
+            // Online growth closes all connections when it ends, and the client then resends the request.
             return Ok(());
         }
         self.engine().ok_or(BadFrame)?.handle_frame(seat, client, frame)

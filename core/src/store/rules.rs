@@ -1,9 +1,9 @@
 //! The store's safety-critical decisions, as pure functions that the store and the model checker share.
 //! Rules S1 to S10 always apply, G1 to G5 cover online growth, and F1 to F8 a store without a fence.
 //!
-//! In the public names, a *generation* is one leader's epoch, a *turn* is one of four block sets, a
-//! *marker* is an epoch record, and a *root* is a checkpoint record. A *look* is a leadership check: a
-//! read of the epoch record that a successor would have written.
+//! The public names use older words for the terms of a [generation](crate::store#generations): a *turn* is
+//! a block set, a *marker* is an epoch record, a *look* is a leadership check, and a *root* is a checkpoint
+//! record.
 
 /// The number of block sets. Generations rotate through them, so that delayed writes hit nothing live.
 pub const TURNS: u64 = 4;
@@ -184,7 +184,7 @@ impl Rule {
     ];
 }
 
-/// One leader's epoch in the store.
+/// The identity of a [generation](crate::store#generations).
 #[doc(alias = "epoch")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Generation {
@@ -251,7 +251,8 @@ impl Rules {
     }
 
     /// The number that generation `own` must switch to, given the generation of the `newest` checkpoint
-    /// record. It must be later, and in another block set. `None` if `own` already is (S1).
+    /// record. It must be later, and in another block set. `None` if `own` already is (S1). In the same
+    /// set, its log copy would overwrite the log that it is recovering.
     pub fn renumber(self, own: u64, newest: u64) -> Option<u64> {
         let shares_block_set = own % TURNS == newest % TURNS && self.hold(Rule::SkipTurn);
         (own <= newest || shares_block_set).then(|| own.max(newest) + 1)
@@ -267,12 +268,14 @@ impl Rules {
             .or((holds_fallback && self.hold(Rule::SpareFallback)).then_some(own + 1))
     }
 
-    /// Whether a generation may execute requests (S2).
+    /// Whether a generation may execute requests (S2). Before its first checkpoint, the next recovery would
+    /// read the old log ring, and miss them.
     pub fn may_serve(self, first_checkpoint_is_settled: bool) -> bool {
         first_checkpoint_is_settled || !self.hold(Rule::ServeAfterRoot)
     }
 
-    /// Whether one valid checkpoint record is newer than another (S3).
+    /// Whether one valid checkpoint record is newer than another (S3). The generation comes first, because
+    /// a deposed leader's delayed record may have a sequence number as high as its successor's.
     pub fn is_newer(self, one: RootName, other: RootName) -> bool {
         let order = |checkpoint: RootName| {
             (
@@ -296,31 +299,37 @@ impl Rules {
         found.generation == successor && found.number >= copied && self.hold(Rule::LogShowsRoot)
     }
 
-    /// The slot of a checkpoint record within its block set (S4).
+    /// The slot of a checkpoint record within its block set (S4). The slots alternate, so that a torn write
+    /// cannot destroy the newest record.
     pub fn slot(self, seq: u64) -> u64 {
         if self.hold(Rule::TwoSlots) { seq % SLOTS } else { 0 }
     }
 
     /// Whether a checkpoint record may be written (S4). Its tree reflects log blocks below `log_until`.
+    /// Written earlier, a crash could leave it pointing to missing pages, or to half a transaction that the
+    /// log cannot finish.
     pub fn may_write_root(self, pages_are_durable: bool, log_durable: u64, log_until: u64) -> bool {
         (pages_are_durable || !self.hold(Rule::RootAfterPages))
             && (log_durable >= log_until || !self.hold(Rule::RootAfterLog))
     }
 
     /// Whether a durable checkpoint is settled, so that its allocation zone and the log blocks that it
-    /// frees may be written (S4).
+    /// frees may be written (S4). Without the check, a successor might be recovering from the previous
+    /// checkpoint, which still uses those blocks.
     pub fn is_settled(self, check_has_passed: bool) -> bool {
         check_has_passed || !self.hold(Rule::SettleAfterLook)
     }
 
     /// Whether a leadership check that starts now can confirm a response which depends on the log blocks
-    /// below `log_until` (S5).
+    /// below `log_until` (S5). If they became durable only after the check, a successor could read the log
+    /// in between, and miss an acknowledged write.
     pub fn look_confirms(self, log_durable: u64, log_until: u64) -> bool {
         log_durable >= log_until || !self.hold(Rule::AnswerDurable)
     }
 
     /// Whether a leadership check passes (S5). `next_epoch` is the generation in the next block set's epoch
-    /// record, or `None` if that block is invalid.
+    /// record, or `None` if that block is invalid. That fails too, because it may be a successor's torn
+    /// write.
     pub fn look_succeeds(self, own: u64, next_epoch: Option<u64>) -> bool {
         next_epoch.is_some_and(|next_epoch| next_epoch <= own) || !self.hold(Rule::LookForSuccessor)
     }
@@ -328,12 +337,15 @@ impl Rules {
 
 /// The decisions of an online growth.
 impl Rules {
-    /// Whether a growth to `wanted` may start, if the newest checkpoint has announced `planned` (G1).
+    /// Whether a growth to `wanted` may start, if the newest checkpoint has announced `planned` (G1). A
+    /// paused leader may still write to the blocks of that plan, so no other plan may give them another
+    /// role.
     pub fn may_announce<L: Eq>(self, planned: Option<L>, wanted: L) -> bool {
         planned.is_none_or(|planned| planned == wanted) || !self.hold(Rule::KeepPlan)
     }
 
-    /// Whether the new layout may be committed after a settled checkpoint (G1, G4).
+    /// Whether the new layout may be committed after a settled checkpoint (G1, G4). The new layout has new
+    /// log rings, so a record left in the old ring would be lost.
     pub fn may_commit_growth(self, is_announced: bool, is_log_empty: bool) -> bool {
         (is_announced || !self.hold(Rule::AnnounceGrowth))
             && (is_log_empty || !self.hold(Rule::CommitEmptyLog))
@@ -436,10 +448,12 @@ impl Rules {
             // The less recently used block set rarely holds the newest checkpoint record.
             None => first + u64::from(number(first + 1) <= number(first)),
         };
+        // The first number from `next` on that maps to this block set.
         Some(next + (block_set + TURNS - next % TURNS) % TURNS)
     }
 
-    /// Whether a host may read the epoch records in order to claim a block set (F2).
+    /// Whether a host may read the epoch records in order to claim a block set (F2). A delayed write of its
+    /// previous process could otherwise land in the set that it has claimed.
     pub fn may_take_turn(self, own_writes_have_ended: bool) -> bool {
         own_writes_have_ended || !self.hold(Rule::WaitForOwnWrites)
     }
@@ -471,7 +485,8 @@ impl Rules {
         }
     }
 
-    /// Whether the first checkpoint may start (F5). The leadership check must follow the old log's last read.
+    /// Whether the first checkpoint may start (F5). The leadership check must follow the old log's last
+    /// read. Otherwise a successor may have reused that ring, and the copy may lack acknowledged writes.
     pub fn may_begin_first_root(self, check_has_passed: bool) -> bool {
         check_has_passed || !self.hold(Rule::LookBeforeRoot)
     }
@@ -481,7 +496,8 @@ impl Rules {
         old_writes_have_ended || !self.hold(Rule::WaitForOldHost)
     }
 
-    /// The epoch record that assigns a block set to `host`. `None` if `old` has no valid copy (F1).
+    /// The epoch record that assigns a block set to `host`. `None` if `old` has no valid copy (F1). The
+    /// number stays, because a deposed leader on the other seat detects its successor by it.
     pub fn handed_over<H>(self, old: &MarkerCopies<H>, host: H) -> Option<Marker<H>> {
         let number = self.marker_number(old)?;
         Some(Marker {

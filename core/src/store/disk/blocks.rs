@@ -1,8 +1,10 @@
-//! The on-disk encoding of the store's metadata and write-ahead log blocks.
+//! The on-disk encoding of the store's metadata and write-ahead log blocks: the [`Label`], the epoch record
+//! of a [generation](crate::store#generations), the checkpoint record ([`Root`]) with its page allocation
+//! *map*, and the [`LogBlock`]. `seat` encodes the epoch records of a store without a fence.
 //!
-//! The *label* describes the layout. An *epoch record* names the generation (leader epoch) that owns a
-//! block set. A [`Root`] is a checkpoint record, and has its own page allocation *map*. `seat` encodes
-//! the epoch records of a store without a fence.
+//! No block write is assumed to be atomic. A torn or misdirected block fails its header's checks, and
+//! decodes as `None`. A lost write leaves an intact older block, so maps and log blocks also name their
+//! checkpoint or log position, which the caller must compare.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
@@ -108,6 +110,7 @@ impl Label {
                     layout.retired = Retired::decode(input, layout.pages)?;
                 }
 
+                // An unknown flag marks a kind of store whose rules this release would break by writing.
                 if flags & !known != 0 {
                     return None;
                 }
@@ -165,7 +168,8 @@ impl Headers {
         self.finish(block, kind, at);
     }
 
-    /// Verifies a block and decodes its fields. The remaining bytes must be zero.
+    /// Verifies a block and decodes its fields. The remaining bytes must be zero, so that a field of a
+    /// newer release is never silently ignored.
     pub(super) fn read<'a, T>(
         &self,
         bytes: &'a [u8],
@@ -337,7 +341,7 @@ fn read_layout(input: &mut Input<'_>) -> Option<LargeOnly<Layout>> {
     Some(found)
 }
 
-/// Decodes a counter, and rejects a value above `COUNTER_MAX`.
+/// Decodes a counter. A value above `COUNTER_MAX` is rejected, so that later arithmetic cannot overflow.
 pub(super) fn counter(input: &mut Input<'_>) -> Option<u64> {
     input.u64().filter(|&number| number <= COUNTER_MAX)
 }
@@ -358,7 +362,10 @@ pub(super) fn read_name(input: &mut Input<'_>) -> Option<RootName> {
     })
 }
 
-/// A checkpoint record: points to the B+tree, and to the write-ahead log to replay on top of it.
+/// A *checkpoint record*: points to the B+tree, and to the write-ahead log to replay on top of it.
+///
+/// Writing it commits a checkpoint, so everything that it refers to must be durable first. Recovery starts
+/// from the valid record with the highest generation, and then sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Root {
@@ -412,7 +419,8 @@ pub(super) struct LogBlock {
     generation: U64,
     term: U64,
     number: U64,
-    /// The blocks below this one were durable when this one was written.
+    /// The blocks below this one were durable when this one was written. If recovery finds one of them
+    /// invalid, that is corruption, and not the log's end.
     pub(super) durable: U64,
     pub(super) used: U16,
     /// The number of leading bytes that continue a record from the previous block.

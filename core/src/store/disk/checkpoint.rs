@@ -7,6 +7,9 @@
 //! 4. Write the checkpoint record ([`Root`]) to the slot that does not hold the newest one. This commits.
 //! 5. Pass a leadership check, because a successor could be recovering from the previous checkpoint. Only
 //!    then is this one *settled*, and the pages and log blocks that it frees may be overwritten.
+//!
+//! After a crash, recovery uses the previous checkpoint and its log, unless a copy of the new record has
+//! landed intact.
 
 use core::mem::replace;
 
@@ -99,7 +102,7 @@ impl Checkpoint {
 pub(super) const SEQ_BITS: u32 = 22;
 
 /// The tag (`Link::birth`) of the pages that this checkpoint writes. It combines the low bits of the
-/// generation (leader epoch) and of the sequence number.
+/// generation and of the sequence number, so that a reader can tell a page from its block's earlier content.
 pub(super) const fn checkpoint_tag(checkpoint: RootName) -> u32 {
     (checkpoint.generation.number as u32) << SEQ_BITS ^ checkpoint.seq as u32
 }
@@ -122,15 +125,17 @@ impl Disk<'_> {
         let cache = &self.tree.cache.state;
         let log = &self.log.state;
         let layout = &self.context.layout;
-        let (end, blocks_max) = match (self.defers_checkpoints(), is_appending) {
-            (false, _) => (log.end, layout.tail_blocks()),
+        let (end, blocks_max) = if !self.defers_checkpoints() {
+            (log.end, layout.tail_blocks())
+        } else if is_appending && log.end - log.from == layout.ring() {
             // A record must not wait for ever in a full ring.
-            (true, true) if log.end - log.from == layout.ring() => (log.end, 0),
+            (log.end, 0)
+        } else {
             // Only the blocks that the checkpoint frees count, so it covers the newest record too.
-            (true, _) => (
+            (
                 log_from,
                 layout.tail_blocks().max(SHORT_LOG_BLOCKS).min(layout.ring()),
-            ),
+            )
         };
         let frees_log = log_from > log.from && end - log.from >= blocks_max;
         let corrupt_page_changed = self.checkpoint.corrupt_page != self.checkpoint.record.damaged;
@@ -153,6 +158,8 @@ impl Disk<'_> {
 
     /// Step 1: captures the tree, map and counters without any I/O. A log record may be partly applied.
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
+        // This checkpoint may write pages that the previous one freed, and reuses the slot of the one
+        // before that. Recovery may need both until the previous one has settled.
         debug_assert!(
             self.checkpoint.is_settled(),
             "the previous checkpoint has settled (S4)"
@@ -166,6 +173,7 @@ impl Disk<'_> {
         );
         let generation = self.context.generation;
         let seq = self.checkpoint.record.name.seq + 1;
+        // Pages that change from now on belong to the next checkpoint, so they get its tag.
         self.tree.freeze(
             self.context.block_set(),
             checkpoint_tag(RootName {
@@ -173,6 +181,9 @@ impl Disk<'_> {
                 seq: seq + 1,
             }),
         );
+        // Requests go on changing the live map, but the saved one must match the frozen tree. The copy
+        // follows the freeze, so that it lists the refilled allocation zone, which successors then keep
+        // clear of this leader's delayed writes (S1).
         self.frozen_map.copy_from_slice(self.tree.space.map);
         (self.checkpoint.stage, self.checkpoint.written) = (Stage::Pages { map_next: 0 }, 0);
         let layout = &self.context.layout;
@@ -194,6 +205,7 @@ impl Disk<'_> {
             tree: *self.tree.root,
             used: self.tree.space.state.used,
             log_from,
+            // The tree may reflect any record appended so far, durable or not. Step 3 waits for these.
             log_until: self.log.state.end,
             counters: *counters,
             has_mirror: false,
@@ -228,10 +240,14 @@ impl Disk<'_> {
                 self.tree.cache.thaw();
                 self.write_record(0, out)
             }
+            // A flush covers only completed writes, so it waits for all of them. Without it, a crash could
+            // leave a checkpoint record that points to pages which never reached the device (S4).
             Stage::Pages { .. } if is_idle => {
                 self.checkpoint.stage = Stage::Flush;
                 Tag::Checkpoint.transfer(Action::Flush, 0, 0)
             }
+            // The log must be durable first. Otherwise a crash could leave half a transaction in the tree,
+            // without the log record from which recovery would finish it (S4).
             Stage::Record { copy } if is_idle && may_write_record(true) => self.write_record(copy, out),
             _ => return None,
         };
@@ -290,6 +306,7 @@ impl Disk<'_> {
     fn write_map(&mut self, map_next: u64, out: &mut [Block]) -> Transfer {
         let context = self.context;
         let name = self.checkpoint.record.name;
+        // The two slots alternate, so a crash during this write leaves the newest checkpoint's map intact.
         let first = context
             .layout
             .map(context.block_set(), context.rules.slot(name.seq))
@@ -305,6 +322,8 @@ impl Disk<'_> {
         Tag::Checkpoint.transfer(Action::Write, first, count)
     }
 
+    /// Step 4. Recovery accepts either copy, so the first one to land commits the checkpoint. A crash
+    /// between the two costs only redundancy.
     fn write_record(&mut self, copy: u64, out: &mut [Block]) -> Transfer {
         let context = self.context;
         let checkpoint = &self.checkpoint.record;
@@ -330,11 +349,13 @@ impl Disk<'_> {
                     self.checkpoint.writes == 0,
                     "the flush follows all page and map writes (S4)"
                 );
+                // The pages are on the device now, so the cache may evict them and read them back.
                 self.tree.cache.thaw();
                 self.checkpoint.stage = Stage::Record { copy: 0 };
             }
             Stage::Record { copy: COPIES } => {
                 self.checkpoint.stage = Stage::Durable;
+                // No check has passed yet, so this settles only in a test that disables `SettleAfterLook`.
                 self.settle(false);
             }
             _ => {}
@@ -351,6 +372,8 @@ impl Disk<'_> {
     fn settle(&mut self, is_confirmed: bool) {
         if self.context.rules.is_settled(is_confirmed) {
             self.checkpoint.stage = Stage::Settled;
+            // Only now may the ring overwrite the older log blocks. A successor that started before the
+            // record landed could still be copying them, and the check has ruled that out (S4).
             self.log.state.from = self.checkpoint.record.log_from;
         }
     }

@@ -1,7 +1,10 @@
-//! Finds the newest checkpoint record (`Root`, S3), and detects whether a newer one was lost (S9), which
-//! would silently drop acknowledged writes. Recovery and the offline tools share this code.
+//! Finds the newest checkpoint record ([`Root`], S3), and detects whether a newer one was lost (S9).
+//! Recovery and the offline tools share this code.
 //!
-//! A *generation* is one leader's epoch. It writes to one of four block sets (`TURNS`).
+//! A record that a crash prevented and one that was corrupted later look the same. Falling back to the
+//! older checkpoint is right in the first case, but silently drops acknowledged writes in the second. So
+//! [`LossScan`] looks for blocks that a [generation](crate::store#generations) writes only after its record
+//! is durable.
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -50,6 +53,7 @@ impl CheckpointScan {
                 self.count(context, checkpoint);
             }
         }
+        // From format 3 on, the second copies lie in the lowest pages, far from the first ones.
         self.next = if at + 1 == MAPS { layout.page(1) } else { at + 1 };
         self.next_read(context).1 == 0
     }
@@ -71,6 +75,8 @@ impl CheckpointScan {
         self.previous = older.filter(is_nearer).or(self.previous);
     }
 
+    /// What recovery needs to choose its block set. While the newest record has only one copy, the previous
+    /// one is the fallback, and its log ring must not be reused (S1).
     pub(super) fn found(&self) -> FoundRoots {
         FoundRoots {
             newest: self
@@ -197,6 +203,8 @@ impl LossScan {
                 let known = self.successors[block_set as usize].filter(|&successor| successor != UNKNOWN);
                 let generation = known.or(later).unwrap_or(UNKNOWN);
                 self.is_ring_unreadable = bytes.is_empty() && (self.is_ring_unreadable || copy == 0);
+                // Recovery copies only the blocks below `copied`. This one was appended while serving, so
+                // the first checkpoint record existed. It held the same tree, and can be rebuilt.
                 if block.is_some_and(|block| context.rules.has_served(generation, copied, block.name())) {
                     let seq = newest.name.seq + 1;
                     let checkpoint = Root {
@@ -209,6 +217,7 @@ impl LossScan {
                     let content = Some(checkpoint);
                     return Some(Err(LostRoot { at, content }));
                 } else if copy + 1 == context.layout.log_copies() {
+                    // An unreadable block might be that proof, so it cannot count as absent.
                     return if self.is_ring_unreadable {
                         Some(Err(LostRoot { at, content: None }))
                     } else {
@@ -235,6 +244,7 @@ impl LossScan {
         map: Option<RootName>,
         is_map_unreadable: bool,
     ) -> Option<u64> {
+        // The generations between the newest record's and this one, none of which has a valid record.
         let mut later = (newest.generation.number + 1..context.generation.number).take(TURNS as usize);
         let is_newer = map.is_some_and(|map| context.rules.is_newer(map, newest));
         let is_successor_slot = later.any(|number| context.rules.turn(number) == slot / SLOTS);
@@ -243,6 +253,7 @@ impl LossScan {
             && slot % SLOTS == context.rules.slot(newest.seq + 1)
             && !self.has_duplicate_seq
         {
+            // This may be the map of a successor's first checkpoint, so its ring must be examined too.
             self.successors[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
         let may_have_checkpoint = is_successor_slot
@@ -252,10 +263,13 @@ impl LossScan {
             return Some(slot);
         }
         let map = map.filter(|map| map.generation.number > newest.generation.number)?;
+        // A map is written before its record. So a first checkpoint's map alone proves no loss: its leader
+        // may have crashed between the two. The ring decides.
         if map.seq == newest.seq + 1 && !self.has_duplicate_seq {
             self.successors[(slot / SLOTS) as usize] = Some(map.generation);
         }
-        // The checkpoint record before that map was in the other slot of the same block set.
+        // A later checkpoint starts only once its predecessor's record is durable (S4). That record was in
+        // the other slot of the same block set, and is lost.
         (map.seq >= newest.seq + 2).then_some(slot ^ 1)
     }
 

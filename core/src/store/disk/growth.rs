@@ -1,5 +1,12 @@
-//! The disk writes of online growth, which `store::growth` sequences: the announcement in a checkpoint
-//! record (`Root`), the commit of the new layout, and the label updates.
+//! The disk writes of online growth, which `store::growth` sequences. In order:
+//!
+//! 1. A checkpoint record ([`Root`]) announces the new layout, so that every successor knows which new
+//!    blocks this leader may write (G1).
+//! 2. The allocation map is written to its new location.
+//! 3. A checkpoint record with the new layout commits the growth (G4).
+//! 4. The labels are updated. Until then, the checkpoint record overrides them (G3).
+//!
+//! A crash before step 3 leaves the old layout in force, with the same data.
 
 use super::blocks::{Label, MAP_BYTES, Root};
 use super::layout::Layout;
@@ -20,7 +27,8 @@ const fn transfer(action: Action, first: u64, count: u32) -> Transfer {
 }
 
 impl Context {
-    /// The page numbers that must never be allocated (G2).
+    /// The page numbers that must never be allocated: they held former maps and log rings, where an earlier
+    /// leader's delayed write may still land (G2).
     pub(in crate::store) fn retired(&self) -> Retired {
         if self.rules.hold(Rule::RetireBlocks) {
             self.layout.retired
@@ -76,10 +84,15 @@ impl Disk<'_> {
 
     /// Lets the checkpoint that has just begun, and all later ones, announce this layout (G1).
     pub(in crate::store) fn announce(&mut self, planned: Layout) {
+        debug_assert!(
+            !self.checkpoint.is_settled(),
+            "a plan counts as announced once its checkpoint settles (G1)"
+        );
         self.checkpoint.record.layout.set(Some(self.context.layout));
         self.checkpoint.record.planned.set(Some(planned));
     }
 
+    /// The new layout has new log rings, so a record left in the old ring would be lost (G4).
     pub(in crate::store) fn may_commit(&self, new: &Layout) -> bool {
         let is_announced = self.checkpoint.record.planned.get() == Some(new);
         let is_log_empty = self.log.state.from == self.log.state.end;
@@ -99,6 +112,8 @@ impl Disk<'_> {
         checkpoint.name.seq += 1;
         checkpoint.layout.set(Some(*new));
         checkpoint.planned.set(None);
+        // The record comes last. If it landed first, a crash would leave the newest checkpoint without a
+        // map.
         if let Some(copy) = written.checked_sub(new.map_blocks()) {
             let at = *context.checkpoint_copies(checkpoint.name).get(copy as usize)?;
             context.headers.write_checkpoint(&mut out[0], at, &checkpoint);

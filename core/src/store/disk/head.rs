@@ -1,5 +1,8 @@
 //! Decodes the fixed metadata blocks at the start of a store: labels, epoch records and checkpoint
 //! records. Tools use this to display a volume without mounting it.
+//!
+//! Firmware also uses it to decide whether a volume may be reformatted. So an intact block that this
+//! release cannot decode is kept apart from a corrupt one: it may hold a newer release's data.
 
 use super::blocks::{Headers, Root, read_name};
 use super::layout::{CHECKPOINT_RECORDS, EPOCH_RECORDS, LAST_LABEL, Layout, MAPS};
@@ -14,7 +17,7 @@ use crate::store::protocol::bytes::Input;
 pub enum HeadBlock {
     /// A copy of the label, which describes the layout.
     Label(Layout),
-    /// An epoch record, with the generation (leader epoch) that wrote it.
+    /// An epoch record, with the [generation](crate::store#generations) that wrote it.
     #[doc(alias = "epoch record")]
     Marker(u64),
     /// A copy of a checkpoint record.
@@ -27,7 +30,7 @@ pub enum HeadBlock {
 #[doc(alias = "checkpoint")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RootSummary {
-    /// The leader epoch that wrote the checkpoint. The newest checkpoint has the highest.
+    /// The generation that wrote the checkpoint. The newest checkpoint has the highest.
     pub generation: u64,
     /// Orders the checkpoints of one generation.
     pub seq: u64,
@@ -60,6 +63,7 @@ impl HeadBlock {
         let volume = state.volume;
         let index = at.0.saturating_sub(headers.first.0);
         let (kind, block) = match index {
+            // This block is a label copy from format 3 on, and a checkpoint record's copy before that.
             LAST_LABEL if headers.verify(bytes, Kind::StoreLabel, index).is_some() => (
                 Kind::StoreLabel,
                 headers.read_label(bytes, index).map(Self::Label),
@@ -131,6 +135,7 @@ impl HeadEvidence {
             });
         }
         match fields(Kind::StoreRoot).and_then(|mut input| read_name(&mut input)) {
+            // A factory reset's intent record has a reserved term, which names no leader.
             Some(name) if name.generation.term != Root::RESET_TERM => {
                 Some(Self::Checkpoint(Term(name.generation.term)))
             }

@@ -1,9 +1,13 @@
 //! Sizes a store, and computes its block addresses, relative to the store's first block.
 //!
-//! A new store has, in order: labels, epoch records, checkpoint records, allocation maps,
-//! write-ahead log rings, and B+tree pages. Leaders rotate through four block sets (`TURNS`). Each has an
-//! epoch record, two checkpoint slots with maps, a log ring, and an allocation zone: the free pages that
-//! its leader may write.
+//! A new store has, in order: labels, epoch records, checkpoint records, allocation maps, write-ahead log
+//! rings, and B+tree pages. There are four block sets ([`TURNS`]), so that each
+//! [generation](crate::store#generations) writes to other blocks than its predecessor, whose writes may
+//! still be in flight (S1). A set has an epoch record, two checkpoint slots with maps, a log ring, and an
+//! allocation zone: the free pages that its leader may write.
+//!
+//! From format 3 on, the copies of a label, checkpoint record or log block lie far apart, so that one
+//! corrupt extent of 64 KiB cannot destroy them all.
 
 mod growth;
 mod large;
@@ -352,6 +356,8 @@ impl Layout {
         self.used_max() as u64 * BLOCK_BYTES as u64
     }
 
+    /// Whether the sizes are within their limits, and no two areas overlap. A label that fails this counts
+    /// as corrupt, so that no write can hit another area.
     pub(super) fn is_valid(&self) -> bool {
         self.has_valid_sizes()
             && u64::from(self.maps_from.min(self.pages_from)) >= if self.has_seats { SEATS_END } else { MAPS }
@@ -379,6 +385,8 @@ impl Layout {
         (RecordHeader::bytes(Format::One) + self.request_bytes()).div_ceil(LOG_BYTES) as u32
     }
 
+    /// A record is applied only once it is fully appended, and no checkpoint can free its blocks before
+    /// that. So the ring must hold both copies of the longest one.
     const fn ring_blocks_min(&self) -> u32 {
         2 * self.record_blocks() + 12
     }
@@ -471,7 +479,8 @@ impl Layout {
         self.map_bytes().div_ceil(MAP_BYTES) as u64
     }
 
-    /// The first block of a checkpoint slot's allocation map.
+    /// The first block of a checkpoint slot's allocation map. Each slot has its own, so a checkpoint never
+    /// overwrites the map that a crash would fall back to (S4).
     pub(super) const fn map(&self, block_set: u64, slot: u64) -> u64 {
         self.maps_from as u64 + (block_set * SLOTS + slot) * self.map_blocks()
     }

@@ -1,8 +1,12 @@
-//! Leadership checks. A leader learns of a successor by reading the next epoch's record, or all epoch
-//! records in a store without a fence.
+//! Leadership checks. A leader learns of a successor by reading the epoch record of the next
+//! [generation](crate::store#generations), or all epoch records in a store without a fence.
 //!
-//! It must do so before it acknowledges a request (S5), relies on a checkpoint (S4), or reports
-//! corruption (S7). One check runs at a time. This file counts them, and `Disk` issues the reads.
+//! A successor writes its epoch record before it reads any data. So a check that finds none proves that
+//! every successor will see what was durable when the check *started*, and that none had overwritten a
+//! block by then. A leader needs that proof before it acknowledges a request (S5), reuses the space that a
+//! checkpoint frees (S4), or reports corruption (S7).
+//!
+//! One check runs at a time. This file counts them, and `Disk` issues the reads.
 
 /// The number of the first check that starts after some read. A successor reuses its predecessor's
 /// blocks, so an invalid block counts as corrupt only once that check has passed.
@@ -26,7 +30,8 @@ pub(super) struct LeadershipChecks {
 }
 
 impl LeadershipChecks {
-    /// Requests a check that starts after now. One that is already in flight does not count.
+    /// Requests a check that starts after now. One that is already in flight does not count, because it may
+    /// have read the epoch record just before a successor wrote it.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn require(&mut self) -> RequiredCheck {
         self.needed = self.passed + 1 + u64::from(self.current == CheckState::Issued);

@@ -1,7 +1,8 @@
 //! The store's disk I/O. `serve` polls [`Disk`] for transfers, and passes their completions back.
 //!
-//! A *generation* is one leader's epoch. It claims one of four block sets by writing an epoch record. A
-//! `Root` is a checkpoint record.
+//! Transfers in flight may complete in any order. Wherever the order of two matters, the second is issued
+//! only after the first has completed. All state here belongs to one
+//! [generation](crate::store#generations).
 //!
 //! - `layout`, `blocks`, `retired`, `new_store`: block addresses, encodings and formatting.
 //! - `opening`, `recovery`, `replay`: starting a generation.
@@ -200,8 +201,12 @@ impl Disk<'_> {
         self.reads.checks.current == CheckState::None
     }
 
-    /// Queues a leadership check, if a response, the checkpoint or a `RequiredCheck` is waiting for one.
+    /// Queues a leadership check, if a response, the checkpoint or a [`RequiredCheck`] is waiting for one.
     pub(super) fn begin_check(&mut self, responses_wait: bool) {
+        debug_assert!(
+            self.may_begin_check(),
+            "a check in flight began too early to confirm anything new (S4, S5)"
+        );
         if responses_wait || self.checkpoint.needs_check() || self.reads.checks.is_required() {
             self.reads.checks.current = CheckState::Due;
             self.checkpoint.begin_check();
@@ -228,6 +233,8 @@ impl Disk<'_> {
             self.reads.checks.current = CheckState::Issued;
             let next_block = self.next_epoch_block();
             let records = &mut self.reads.epoch_records;
+            // With a fence, a successor claims the next block set before it uses any data. With seats it
+            // may claim any, so the check reads all epoch records (F3).
             let read = match self.context.seat {
                 Some(_) => records.poll(now, blocks_max as u64),
                 None => records.reader.read(now, next_block, 1),
@@ -296,6 +303,8 @@ impl Disk<'_> {
                 self.retry_epoch_record(now);
                 return Some(DiskEvent::Unwritable(first));
             }
+            // A failed write may have landed in part, or may still land, so this leader no longer knows
+            // what the device holds. It stops, and the next recovery treats that like a crash.
             return Some(DiskEvent::Failed(Fault::Disk {
                 first,
                 write: true,
@@ -362,6 +371,8 @@ impl Disk<'_> {
         } else if !bytes.is_empty() && !self.has_failed_often(tag, DiskOutcome::Read(bytes)) {
             self.tree.cache.repeat_read(tag);
         } else {
+            // Not proof of corruption yet: a successor may have reused this block. The read stays open
+            // until a later leadership check has ruled that out (S7).
             let others = self.reads.suspect_reads.map_or(0, |(reads, _)| reads);
             self.reads.suspect_reads = Some((others | 1 << tag, self.reads.checks.require()));
         }
@@ -373,6 +384,8 @@ impl Disk<'_> {
             .context
             .headers
             .verify(bytes, Kind::StorePage, self.context.layout.page(link.place));
+        // If the device lost a write, the block may hold an older page with a valid checksum. Only the
+        // checkpoint tag in the link exposes that.
         let block = block.filter(|block| Page::of(block).is_page_of(link))?;
         if self.checkpoint.corrupt_page == link.place {
             self.checkpoint.corrupt_page = 0;
@@ -394,6 +407,7 @@ impl Disk<'_> {
         Some(link.place)
     }
 
+    /// Handles the read of a leadership check, in a store with a fence.
     fn handle_check(&mut self, now: Instant, outcome: DiskOutcome<'_>) -> Option<DiskEvent> {
         let (at, bytes) = self.reads.epoch_records.reader.blocks(now, outcome).next()?;
         let generation = self.context.headers.read_epoch_record(bytes, at);
@@ -405,6 +419,8 @@ impl Disk<'_> {
         {
             return None;
         }
+        // A higher number is a successor's claim. An invalid record may be its torn write, so that ends
+        // this generation too (S5).
         if !self
             .context
             .rules

@@ -1,5 +1,8 @@
 //! Generates the blocks of an empty store, for formatting and factory reset: epoch records, one
 //! checkpoint record with its allocation map, an empty B+tree leaf, and the labels.
+//!
+//! The labels are written last, because a leader opens no store without one. Formatting leaves the log
+//! rings and other pages alone: what an earlier volume left there has another volume id, and so is invalid.
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
 use super::checkpoint::checkpoint_tag;
@@ -68,6 +71,8 @@ impl NewStore {
         let [checkpoint, copy] = layout.checkpoint_copies(0);
         let leaf = layout.page(layout.first_page());
         let runs = [
+            // All four must be valid, because a leadership check takes an invalid one for a successor's
+            // (S5).
             EPOCH_RECORDS..CHECKPOINT_RECORDS,
             checkpoint..checkpoint + 1,
             copy..copy + 1,

@@ -1,7 +1,9 @@
 //! A new leader's read-only first step: finds the store's label, which describes its layout, and the
-//! highest generation (leader epoch) in its epoch records.
+//! highest [generation](crate::store#generations) in its epoch records. The new generation must take a
+//! higher number, so that it writes to another block set than its predecessor (S1).
 //!
-//! It needs none of the store's memory. `Store::open` uses the result to size that memory and start recovery.
+//! It needs none of the store's memory. `Store::open` uses the result to size that memory and start
+//! recovery.
 
 use super::blocks::{Headers, Root};
 use super::layout::{CHECKPOINT_RECORDS, EPOCH_RECORDS, LAST_LABEL, Layout, MAPS};
@@ -36,7 +38,8 @@ pub(in crate::store) struct Opening {
     pub(in crate::store) layout: Option<Layout>,
     /// The highest generation in a valid epoch record.
     pub(in crate::store) last_generation: Option<u64>,
-    /// The newest checkpoint record. Recovery re-reads it once its own epoch record is durable (S1).
+    /// The newest checkpoint record, only for `has_mirror`. Recovery must not start from it: a predecessor
+    /// can commit newer ones until this leader's epoch record is durable (S1).
     checkpoint: Option<Root>,
     seat: Option<OwnSeat>,
     seat_reader: EpochRecordReader,
@@ -60,6 +63,7 @@ impl Opening {
                 checksum,
             },
             reader: BlockReader::default(),
+            // A volume with so few reserved blocks has no store, so nothing is read.
             next: if site.blocks < MAPS { MAPS } else { 0 },
             unreadable: 0,
             is_closed: false,
@@ -205,6 +209,9 @@ impl Opening {
                     .map(|label| label.layout)
                     .filter(|layout| layout.fits(self.site.blocks))
                     .filter(|layout| layout.has_seats == self.seat.is_some());
+                // A tool that crashed may have left only some copies closed. One is enough to stay off: if
+                // the open ones were lost later, a tool would take the log for empty, and drop what this
+                // leader wrote.
                 self.is_closed |= label.is_some_and(|label| label.is_closed);
                 self.layout = if self.is_closed {
                     None

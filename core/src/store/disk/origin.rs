@@ -15,7 +15,7 @@ use crate::store::tree::Page;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Origin {
-    /// An epoch record of this generation (leader epoch).
+    /// An epoch record of this [generation](crate::store#generations).
     Marker(u64),
     /// A checkpoint record.
     Root(RootName),

@@ -2,6 +2,9 @@
 //!
 //! It validates single blocks on the device, bypassing the cache, and rewrites corrupt labels. It also
 //! lets recovery continue with a rebuilt allocation map.
+//!
+//! A repair discards what is reported here. So a block counts as corrupt only after repeated reads, and
+//! after a leadership check has shown that no successor has reused it (S7).
 
 use super::blocks::{Label, Root};
 use super::layout::COPIES;
@@ -142,6 +145,7 @@ impl Probe {
         outcome: DiskOutcome<'_>,
     ) {
         match self.state {
+            // The read-back decides, because a device can also lose a write that it reports as successful.
             State::Write { at, .. } => self.state = State::Read(at, Target::Label),
             State::Read(_, target) => {
                 for (at, bytes) in self.reader.blocks(now, outcome) {
@@ -165,6 +169,7 @@ impl Probe {
         let generation = disk.context.generation;
         let is_intact = match target {
             Target::Label | Target::NewLabel => headers.read_label(bytes, at).is_some(),
+            // An intact block of another checkpoint or log position is the trace of a lost write.
             Target::Checkpoint => headers.read_checkpoint(bytes, at)?.name == name,
             Target::Map => headers.read_map(bytes, at)?.0 == name,
             Target::Log(number) => headers.read_log(bytes, at)?.name() == LogName { generation, number },
@@ -204,7 +209,8 @@ impl Disk<'_> {
         })
     }
 
-    /// Whether this leader's checkpoint is settled, its log is durable, and no page is being read.
+    /// Whether this leader's checkpoint is settled, its log is durable, and no page is being read. Before
+    /// that, a block may look corrupt merely because its write is still in flight.
     pub(in crate::store) fn is_quiescent(&self) -> bool {
         matches!(
             self.recovery.stage,

@@ -1,6 +1,10 @@
 //! Reads block ranges with retries, one request at a time, for recovery, leadership checks and verification.
 //!
 //! It narrows a failed read down to single blocks, and tells a bad block from an unresponsive device.
+//!
+//! Callers halt the store or discard data over a bad block, so a passing outage must not look like one.
+//! After each failed attempt on a block, the reader therefore waits until the device has responded to the
+//! read of a *control* block. Only then does it try again.
 
 use super::Tag;
 use super::layout::LAST_LABEL;
@@ -108,11 +112,13 @@ impl BlockReader {
         let spent = self.tries + retry_cost(outcome);
         let (bytes, count) = match outcome {
             _ if core::mem::take(&mut self.is_ignored) => (&[][..], 0),
+            // Even a medium error shows that the device responds.
             _ if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) => {
                 self.needs_control = false;
                 (&[][..], 0)
             }
             DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => (bytes, count),
+            // The device has responded between all attempts, so the fault is in this block.
             _ if count == 1 && !is_control && spent >= RETRY_BUDGET => {
                 self.has_failed = true;
                 (&[][..], 1)

@@ -1,4 +1,5 @@
-//! Recovery, which starts every generation (one leader's epoch) after `opening` (S1 to S3).
+//! Recovery, which starts every [generation](crate::store#generations) after `opening` (S1 to S3). The
+//! predecessor may have crashed at any point, and its last writes may still be in flight.
 //!
 //! 1. Write the epoch record, claiming one of four block sets. Earlier leaders now fail their leadership
 //!    checks, so the following reads see everything that they ever acknowledge.
@@ -9,6 +10,10 @@
 //!    change it.
 //! 5. Write a first checkpoint, with the old tree and the copied log. The old ring is then obsolete.
 //! 6. Replay the copied log, with ordinary checkpoints: see `replay`.
+//!
+//! Nothing that the old checkpoint needs is changed, so after a crash before step 5 has committed, the next
+//! leader recovers from that same checkpoint. A corrupt block without an intact copy halts recovery (it is
+//! *stuck*), because continuing could silently drop acknowledged writes.
 //!
 //! Without a fence, leadership checks follow the reads of steps 2 and 4: see `seat_steps`.
 
@@ -134,13 +139,18 @@ impl Disk<'_> {
     pub(in crate::store) fn recovery_progress(&mut self) -> RecoveryProgress {
         let is_copied = self.log.state.durable == self.log.state.end;
         match (self.recovery.stuck, &self.recovery.stage) {
+            // The block may only look corrupt because a successor has reused it (S7).
             (Some((at, check)), _) if self.reads.checks.confirms(check) => RecoveryProgress::Stuck(at),
             (Some(_), _) => RecoveryProgress::NotYet,
+            // Until the first checkpoint is durable, the next leader would follow the old one to the old
+            // ring, and miss every record appended to this ring (S2).
             (_, RecoveryStage::FirstCheckpoint)
                 if is_copied && self.context.rules.may_serve(self.checkpoint.is_settled()) =>
             {
                 self.recovery.stage =
                     RecoveryStage::Replay(Replay::new(&self.log, self.context.layout.format));
+                // Later log blocks carry this flag, which proves that the checkpoint record existed, should
+                // both its copies be lost (S9).
                 self.log.state.has_checkpoint = true;
                 RecoveryProgress::ReplayBegins
             }
@@ -179,6 +189,8 @@ impl Disk<'_> {
                 if let Some(seat) = &context.seat {
                     return Some(self.write_seat_epoch_record(seat, &mut out[0]));
                 }
+                // Step 2 waits until this write is durable. In the opposite order, the predecessor could
+                // pass a leadership check, and acknowledge a write that this recovery has not read (S5).
                 let at = self.own_epoch_block();
                 context
                     .headers
@@ -227,6 +239,8 @@ impl Disk<'_> {
                     is_issued: false,
                 }
             }
+            // A seat's epoch record has two copies. They are written in turn, so that a crash tears at most
+            // one (F3).
             _ if !copies.is_empty() => RecoveryStage::EpochRecord { is_issued: false },
             _ => self.recovery.read_checkpoints(),
         };
@@ -241,6 +255,7 @@ impl Disk<'_> {
     ) -> Option<u64> {
         let context = self.context;
         for (at, bytes) in self.recovery.reader.blocks(now, outcome) {
+            // The other steps also read slots and ring blocks that may never have been written.
             let must_exist = matches!(
                 self.recovery.stage,
                 RecoveryStage::Map { .. } | RecoveryStage::Replay(_)
@@ -263,6 +278,7 @@ impl Disk<'_> {
                     let verdict = scan.handle_block(context, &self.checkpoint.record, (at, bytes));
                     match verdict {
                         Some(Ok(())) => self.recovery.stage = RecoveryStage::Map { next: 0 },
+                        // The older checkpoint is intact, but lacks what was acknowledged since (S9).
                         Some(Err(lost)) => self.mark_stuck_before_copy(lost.at),
                         None => {}
                     }
@@ -336,6 +352,8 @@ impl Disk<'_> {
             self.recovery.stage = self.recovery.read_checkpoints();
             return None;
         }
+        // If the checkpoint lies in the claimed block set, step 4 would overwrite the log that it is
+        // copying, so take another number (S1). With a seat, `choose_recovery_step` decides that.
         let number = match self.context.seat {
             Some(_) => None,
             None => self
@@ -351,6 +369,8 @@ impl Disk<'_> {
         self.recovery.stage = match number {
             Some(_) => RecoveryStage::EpochRecord { is_issued: false },
             None if self.context.seat.is_some() => {
+                // Nothing stops a deposed leader here, and its copy could overwrite the ring that its
+                // successor is about to read (F4).
                 RecoveryStage::CheckBeforeCopy(self.reads.checks.require())
             }
             None => RecoveryStage::LostCheckpoint(LossScan::new(checkpoints)),
@@ -361,6 +381,7 @@ impl Disk<'_> {
     /// Loads one block of the allocation map. Returns whether more are needed.
     fn load_map_block(&mut self, index: u64, at: u64, bytes: &[u8]) -> bool {
         let map = self.context.headers.read_map(bytes, at);
+        // An intact map of another checkpoint would show pages of this tree as free.
         let Some((_, part)) = map.filter(|&(name, _)| name == self.checkpoint.record.name) else {
             self.mark_stuck_before_copy(at);
             return false;
@@ -390,14 +411,19 @@ impl Disk<'_> {
             LogStep::Block(block) => self.log.adopt(block),
             LogStep::Nothing => {}
             LogStep::Reread => return false,
+            // Ending the log at this block could drop acknowledged records.
             LogStep::Lost(number) => {
                 let at = scan.address(context, number);
                 self.mark_stuck(at);
             }
+            // A leader that was paused may have copied a ring that a successor has since reused. Its
+            // checkpoint would then hide acknowledged writes (F5).
             LogStep::Ends(_) if context.seat.is_some() && !context.rules.may_begin_first_root(false) => {
                 self.recovery.stage = RecoveryStage::CheckBeforeCheckpoint(self.reads.checks.require());
             }
             LogStep::Ends(_) => {
+                // The copy starts at block 0 of this ring. The checkpoint record waits until it is durable
+                // (S4), so a crash leaves either the old checkpoint and log, or both new ones.
                 self.begin_checkpoint(counters, 0);
                 self.recovery.stage = RecoveryStage::FirstCheckpoint;
             }

@@ -2,6 +2,9 @@
 //! into its own ring. `serve::execute` applies them.
 //!
 //! If the whole log fits in the log buffer, it is still there and needs no reads.
+//!
+//! Replay changes only the cached tree, and ordinary checkpoints save its progress. After a crash, the next
+//! leader continues from the last of those.
 
 use super::log::{Log, RecordHeader};
 use super::recovery::RecoveryStage;
@@ -64,6 +67,7 @@ impl Replay {
             return true;
         }
         let block = context.headers.read_log(bytes, at);
+        // A valid checksum is not enough: after a lost write, the ring still holds an older block here.
         let is_valid = block.is_some_and(|block| block.name() == LogName { generation, number });
         if is_valid {
             log.buffer[log.slot(number)].copy_from_slice(bytes);
@@ -125,6 +129,7 @@ impl Disk<'_> {
         };
         loop {
             match replay.next(&self.log, request) {
+                // Replay starts at a block boundary, so the tree may already contain the first records.
                 Ok(Some(header)) if header.index <= applied => continue,
                 Ok(Some(header))
                     if header.index == applied + 1 && is_valid(&header, request, replay.format) =>
@@ -132,7 +137,9 @@ impl Disk<'_> {
                     return Some((header, replay.begins));
                 }
                 Ok(None) if replay.block < self.log.state.end => {}
+                // An incomplete last record is dropped. It was never durable, so never acknowledged (S3).
                 Ok(None) => self.recovery.stage = RecoveryStage::Done,
+                // Skipping a record would lose an acknowledged write, and later ones may depend on it.
                 Ok(Some(_)) | Err(()) => {
                     let (at, _) = self
                         .context
@@ -177,6 +184,8 @@ impl Disk<'_> {
     }
 }
 
+/// Whether a record is safe to apply. The applier relies on a well-formed request and on counters that
+/// cannot overflow, and a checksum guarantees neither.
 fn is_valid(header: &RecordHeader, request: &[u8], format: Format) -> bool {
     let format = if SERVES_LARGE {
         format.max(Format::Three)

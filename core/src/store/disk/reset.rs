@@ -1,10 +1,11 @@
-//! The writes of a factory reset (M1 to M3), which `maintenance` runs with the store stopped.
+//! The writes of a factory reset (M1 to M3), which `maintenance` runs with the store stopped. A power cut
+//! at any point leaves the old store, the empty one, or a reset that the next leader finishes.
 //!
-//! 1. Write the *intent*: a checkpoint record (`Root`) without a tree. This commits the reset, and the
-//!    next leader finishes it after a power cut.
+//! 1. Write the *intent*: a checkpoint record ([`Root`]) without a tree. This commits the reset. Without
+//!    it, a power cut in step 2 would leave a half-erased store that looks corrupt.
 //! 2. Overwrite all other blocks with those of an empty store, and flush.
-//! 3. Write the empty store's checkpoint record.
-//! 4. Erase the intent.
+//! 3. Write the empty store's checkpoint record, which outranks the intent.
+//! 4. Erase the intent, which would start another reset if all newer records were ever lost.
 
 use super::blocks::Root;
 use super::layout::COPIES;
@@ -63,6 +64,10 @@ impl Disk<'_> {
     }
 
     pub(in crate::store) fn begin_reset(&self, old: &Counters, reserved_blocks: u64) -> Reset {
+        debug_assert!(
+            self.may_reset(),
+            "the intent goes to a checkpoint slot that this leader may write (M2)"
+        );
         let Context {
             headers,
             layout,
@@ -90,6 +95,8 @@ impl Disk<'_> {
         let mut checkpoint = store.checkpoint(
             RootName {
                 generation,
+                // The intent takes the number in between, and so the other slot. It thus spares the newest
+                // record, and a torn intent leaves the old store (M2).
                 seq: self.checkpoint.record.name.seq + 2,
             },
             counters,
@@ -175,6 +182,7 @@ impl Reset {
 
     /// The step for the blocks from this one on.
     fn step_at(&self, mut at: u64) -> Step {
+        // The intent must survive step 2, and the new record must not appear before step 3.
         while self.intent_copies.contains(&at) || self.checkpoint_copies.contains(&at) {
             at += 1;
         }
@@ -217,6 +225,8 @@ impl Reset {
             (Step::Intent(0), _) => Step::Intent(1),
             (Step::Intent(_), _) => self.step_at(0),
             (Step::Overwrite(_), _) => self.step_at(end),
+            // The record ends the reset. If it landed before the flush, a power cut could leave old data in
+            // place, and no leader would erase it (M3).
             (Step::Flush, _) => Step::Checkpoint(0),
             (Step::Checkpoint(0), _) => Step::Checkpoint(1),
             (Step::Checkpoint(_), _) => Step::EraseIntent(0),

@@ -1,5 +1,8 @@
 //! Encodes `Retired` for labels and checkpoint records: the page number ranges that online growth has
 //! taken out of use, because they held the old allocation maps and log rings.
+//!
+//! An earlier leader's delayed write may still land in those blocks, and would destroy a page stored there
+//! (G2). So the list is persistent, and every later leader avoids them too.
 
 use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::bytes::{Input, Output};

@@ -76,6 +76,7 @@ impl Disk<'_> {
                 self.reads.scrub.stage = Stage::Find;
                 None
             }
+            // A successor may have reused the block, so a bad read waits for a leadership check (S7).
             Stage::Read {
                 suspect: Some(check), ..
             } if !self.reads.checks.confirms(check) => return None,
@@ -85,6 +86,8 @@ impl Disk<'_> {
         let (found, scanned) = self.tree.skip_page(self.reads.scrub.level, &mut next);
         let corrupt_page = match (found, read) {
             (Err(Stall::Wait), _) => return None,
+            // The result counts only if the tree still links to that page. A freed block may have been
+            // reused.
             (Ok(found), Some((link, is_corrupt))) if found == link && self.reads.scrub.failures == 0 => {
                 is_corrupt.then_some(link.place)
             }
@@ -127,7 +130,8 @@ impl Disk<'_> {
         scrub.stage = Stage::Pause(now + if ends_pass { PASS_PAUSE } else { pause });
     }
 
-    /// Whether a checkpoint has written this page.
+    /// Whether a checkpoint has written this page. Until then its block holds older content, which would
+    /// look corrupt.
     pub(in crate::store) fn is_written(&self, link: Link) -> bool {
         let may_be_frozen =
             !self.checkpoint.is_settled() && link.birth == checkpoint_tag(self.checkpoint.record.name);

@@ -1,8 +1,9 @@
-//! The extra recovery steps and leadership checks of a store without a fence (F1 to F5).
+//! The extra recovery steps and leadership checks of a store without a fence (F1 to F5). Nothing stops a
+//! deposed leader there: it may pause at any step, and continue after its successor has started.
 //!
-//! Each host's *seat* owns two of the four block sets. A generation (one leader's epoch) claims one by
-//! writing both copies of its epoch record (`Marker`). A successor may be in any block set, so a
-//! leadership check reads all epoch records.
+//! Each host's *seat* owns two of the four block sets, so the hosts never write to the same set. A
+//! [generation](crate::store#generations) claims one by writing both copies of its epoch record
+//! ([`Marker`]). A successor may be in any block set, so a leadership check reads all epoch records.
 
 use super::blocks::Headers;
 use super::checkpoint_scan::LossScan;
@@ -66,6 +67,7 @@ impl EpochRecordReader {
         }
         let records = self.records;
         let has_skipped = self.unreadable != 0;
+        // A record without a valid copy ends the generation, so a skipped copy gets another chance first.
         let lacks_record = records.contains(&[None, None]);
         self.unreadable = if lacks_record {
             0
@@ -126,7 +128,8 @@ pub(super) struct SeatRecovery {
 }
 
 impl Disk<'_> {
-    /// Writes the next copy of this generation's epoch record (F3).
+    /// Writes the next copy of this generation's epoch record. One copy is written at a time, an invalid
+    /// one first, so that a torn write leaves a valid copy. A record without one stops both hosts (F3).
     pub(super) fn write_seat_epoch_record(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
         let number = self.context.generation.number;
         let host = Some(seat.holder);
@@ -164,15 +167,19 @@ impl Disk<'_> {
             .reads
             .epoch_records
             .handle(now, outcome, (&context.headers, seat))?;
+        // A handover keeps the numbers, so only the holder shows that another host now has the seat (F1).
         if !rules.seat_look_succeeds(context.generation.number, &records) || !seat.is_held(rules, &records) {
             return Some(DiskEvent::Superseded);
         }
         self.reads.checks.pass();
         self.confirm_checkpoint();
         match self.recovery.stage {
+            // No successor existed when the checkpoint records were read, so the log copy cannot overwrite
+            // a ring that one needs (F4).
             RecoveryStage::CheckBeforeCopy(check) if self.reads.checks.confirms(check) => {
                 return Some(self.choose_recovery_step(seat, &records));
             }
+            // No successor had reused the old ring when it was read, so the copy is complete (F5).
             RecoveryStage::CheckBeforeCheckpoint(check) if self.reads.checks.confirms(check) => {
                 self.begin_checkpoint(counters, 0);
                 self.recovery.stage = RecoveryStage::FirstCheckpoint;
@@ -191,12 +198,15 @@ impl Disk<'_> {
         let found = self.recovery.checkpoints.found();
         self.recovery.stage = match rules.after_roots(own, found, true) {
             AfterRoots::CopyLog => RecoveryStage::LostCheckpoint(LossScan::new(&self.recovery.checkpoints)),
+            // The newest record has one copy, and this block set holds its fallback's log. Restore the
+            // second copy before that log is overwritten (F1).
             AfterRoots::CompleteRoot if !core::mem::replace(&mut state.has_completed_checkpoint, true) => {
                 RecoveryStage::CompleteCheckpoint {
                     copy: 0,
                     is_issued: false,
                 }
             }
+            // This block set holds the newest checkpoint or its fallback, which must survive (F1).
             AfterRoots::OtherTurn => {
                 let Some(claim) = seat.choose_block_set(rules, records, Some(own)) else {
                     return DiskEvent::Superseded;

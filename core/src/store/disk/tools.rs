@@ -1,7 +1,12 @@
-//! Block-level access to a store, for offline tools such as verify, repair and upgrade.
+//! Block-level access to a store, for offline tools such as verify, repair and upgrade. It runs recovery's
+//! own scans, so that a tool and a leader agree on the newest checkpoint and on the end of its log.
 //!
-//! Block numbers are relative to the store. In the public names, a `marker` is an epoch record, and a
-//! `root` a checkpoint record. A *generation* is one leader's epoch.
+//! [`Codec`] writes nothing itself, so the caller must keep the order of a checkpoint: the pages and the
+//! map are durable before the checkpoint record ([`Root`]) is written. Otherwise a crash leaves a record
+//! that points to missing blocks (S4).
+//!
+//! Block numbers are relative to the store. In the public names, a `marker` is the epoch record of a
+//! [generation](crate::store#generations), and a `root` is a checkpoint record.
 
 use core::ops::Range;
 

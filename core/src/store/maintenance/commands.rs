@@ -1,8 +1,8 @@
 //! The queue of maintenance commands for `Maintained`, and their responses.
 //!
 //! Commands need no call slot, so they also reach a store that cannot start. Findings are sent one at a
-//! time, and the client acknowledges each. A `Seat` here identifies a client's connection, a `lane` its
-//! request slot, and a `ticket` the request.
+//! time, and the client acknowledges each, so that a repair does not begin to discard data unnoticed (M5).
+//! A `Seat` here identifies a client's connection, a `lane` its request slot, and a `ticket` the request.
 
 use crate::format::ids::Rid;
 use crate::server::stream::{FrameBuffer, Seat};
@@ -124,7 +124,9 @@ impl Commands {
                 command.state = State::Listening;
                 return FrameKind::Confirmation;
             }
+            // A retry after a reconnect joins its command instead of running it again.
             Some(command) => command.seat = Some(seat),
+            // A late acknowledgement for a command that is gone must not start a new one.
             None if is_requested_resend => {}
             None => {
                 if let Some(oldest) = self
@@ -134,6 +136,8 @@ impl Commands {
                 {
                     self.all.remove(oldest);
                 }
+                // A resume mark shows that an earlier attempt sent findings. The client may have missed
+                // some.
                 let note = (kind == Maintenance::Repair && mark.is_some()).then_some(Finding::Interrupted);
                 let _ = self.all.push(Command {
                     kind,
@@ -156,6 +160,8 @@ impl Commands {
         self.drop_unreachable();
     }
 
+    /// Forgets the commands without a connection, except resets: running a retried reset again would erase
+    /// what was written since the first.
     fn drop_unreachable(&mut self) {
         self.all
             .retain(|command| command.seat.is_some() || command.kind == Maintenance::FactoryReset);

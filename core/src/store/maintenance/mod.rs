@@ -2,6 +2,10 @@
 //!
 //! [`Maintained`] wraps the [`Store`], intercepts maintenance requests, and pauses the scheduler while
 //! one runs. Firmware that does not use the wrapper links none of this code.
+//!
+//! A reset, and a repair that has discarded a page, are marked as unfinished in the checkpoint record.
+//! After a power cut, the next leader finds that mark, and completes the work before it serves a request
+//! (M2, M6). `disk::reset` and `serve::inspection` have the steps.
 
 mod commands;
 
@@ -98,6 +102,7 @@ impl<M: StoreMemory> Maintained<M> {
             return;
         };
         let resumes = engine.disk.checkpoint.is_under_repair();
+        // An intent means that the old data may be partly erased, so the reset must be finished (M2).
         if engine.disk.has_reset_intent() || next == Some(Maintenance::FactoryReset) {
             self.task = Task::Drain;
         } else if let Some(kind) = resumes.then_some(Maintenance::Repair).or(next) {
@@ -154,6 +159,8 @@ impl<M: StoreMemory> Maintained<M> {
             engine.stay_paused(now),
             self.quiet_at.if_ever().filter(|&at| at > now),
         ]);
+        // A write still in flight, this leader's or a fenced predecessor's, could land after the erasure
+        // and bring old data back.
         if engine.disk.may_reset() && self.outstanding == 0 && now >= self.quiet_at {
             self.task = Task::Reset(engine.disk.begin_reset(engine.counters, site.blocks));
             self.store.stop();
@@ -192,6 +199,7 @@ impl<M: StoreMemory> Maintained<M> {
 impl<M: StoreMemory> Backend for Maintained<M> {
     fn start(&mut self, site: &Site) {
         self.stop();
+        // Without a fence, a deposed leader may write at any time, so no reset could wait for it (M1).
         self.site = (!self.store.has_seat()).then_some(*site);
         self.store.start(site);
     }
@@ -361,6 +369,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
         match (&mut self.task, self.store.engine()) {
             (Task::Reset(reset), _) => return reset.poll_disk(buffer.as_chunks_mut().0),
+            // Issue nothing more, so that the transfers in flight run out (M1).
             (Task::Drain, Some(engine)) if engine.disk.may_reset() => return None,
             (Task::Inspect(inspection), Some(engine)) => {
                 if let transfer @ Some(_) =

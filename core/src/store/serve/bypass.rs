@@ -59,6 +59,8 @@ impl Engine<'_> {
     fn try_overtake(&mut self, call: u32, running: Option<u32>) {
         let Some(request) = self.request(call) else { return };
         if let Some(failure) = self.stuck_failure() {
+            // The log may hold acknowledged writes that the tree lacks, so a read of the newest revision
+            // could be stale.
             return if only_reads(&request, |range| range.revision > 0) {
                 self.overtake(call, None);
             } else {
@@ -76,6 +78,7 @@ impl Engine<'_> {
                 .is_some_and(|first| {
                     matches!(first, Parsed::Txn(_)) || revoked(&first).is_some_and(|revoked| revoked != lease)
                 });
+            // While a record is partly appended, the keep-alive would land in its middle.
             if is_independent
                 && !matches!(self.work.job, Job::Log(..))
                 && self.disk.log.free_blocks(self.disk.context) > 0
@@ -85,6 +88,7 @@ impl Engine<'_> {
         } else if (is_short || only_reads(&request, |_| true))
             && self.counters.swept <= self.counters.revision
         {
+            // The history hides the running request's changes, unless a full store has dropped it.
             self.overtake(call, None);
         }
     }
@@ -124,6 +128,8 @@ impl Engine<'_> {
     /// Renews the lease, and logs the keep-alive. The caller has checked that the log has space.
     fn record_keep_alive(&mut self, call: u32, lease: LeaseId) -> Result<(), Stall> {
         let clock = self.record_clock();
+        // The row changes first, because that can stall, and a log record cannot be withdrawn. No
+        // checkpoint starts between the two. The record keeps a successor from expiring the lease early.
         Data::new(&mut self.disk, self.counters, self.work.times).keep_alive(lease, clock)?;
         let (index, revision) = match &self.work.job {
             // `applied` must not skip the unfinished record. It catches up when that completes.

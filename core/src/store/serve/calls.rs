@@ -41,6 +41,15 @@ pub(super) enum Queue {
 
 const QUEUES: usize = Queue::Paused as usize + 1;
 
+/// The state of the store that a response reflects. No client may see it before it is durable, and a
+/// leadership check has passed: a failover could otherwise undo what the client was told (S5).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Dependency {
+    pub(super) revision: u64,
+    /// The log blocks below this one must be durable.
+    pub(super) log_end: u64,
+}
+
 /// The leader's memory for one request and its response.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
@@ -71,8 +80,7 @@ pub struct CallSlot {
     pub(super) is_read_ahead: bool,
     /// The client is resuming a response, and already has the outcome.
     pub(super) resumes: bool,
-    /// The revision that the response reflects, and the log position that must be durable first (S5).
-    pub(super) depends_on: (u64, u64),
+    pub(super) depends_on: Dependency,
     pub(super) failure: Option<Failure>,
     pub(super) response: ResponseCursor,
     pub(super) short: [u8; SMALL_REQUEST_BYTES],
@@ -102,7 +110,10 @@ impl CallSlot {
         filter_bit: FilterBit::ANY,
         is_read_ahead: false,
         resumes: false,
-        depends_on: (0, 0),
+        depends_on: Dependency {
+            revision: 0,
+            log_end: 0,
+        },
         failure: None,
         response: ResponseCursor::NEW,
         short: [0; _],
@@ -350,7 +361,8 @@ impl Calls<'_> {
         self.move_to(call, Queue::Ready);
     }
 
-    /// Cancels a call. One that is executing or awaiting confirmation continues without its client.
+    /// Cancels a call. One that is executing continues without its client, because a logged record must be
+    /// applied in full. So does one that awaits confirmation, because watches wait for its revision.
     pub(super) fn cancel(&mut self, call: u32) {
         let is_running = self.state.first(Queue::Due) == Some(call);
         if is_running || matches!(self.slot(call).queue, Queue::Unconfirmed | Queue::Confirming) {

@@ -16,6 +16,7 @@ const SHORT_LOG_IDLE_TIME: Duration = Duration::from_secs(120);
 
 impl Engine<'_> {
     pub(super) fn checkpoint_if_due(&mut self) -> bool {
+        // The checkpoint frees only the log before the current record, which recovery may have to finish.
         let log_from = self.log_from();
         let is_appending = matches!(self.work.job, Job::Log(..));
         let is_due = !matches!(self.work.mode, Mode::Stuck(_))

@@ -32,7 +32,8 @@ impl Engine<'_> {
         times.now = now;
     }
 
-    /// Pins the clock to its last recorded value.
+    /// Pins the clock to its last recorded value. Setting it back can only delay an expiry, which is safe,
+    /// whereas an early one would release a lock that its holder still relies on.
     pub(super) const fn pause_clock(&mut self) {
         let times = &mut self.work.times;
         (times.since, times.clock_then) = (times.now, self.counters.clock);

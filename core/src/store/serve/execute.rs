@@ -1,9 +1,13 @@
 //! Executes one request at a time: decides it, appends it to the write-ahead log, and applies it to the
 //! cached B+tree. The scheduler calls this, also to replay the log during recovery.
 //!
-//! Execution does not wait for the log write. Only the response does, which allows group commit.
+//! Only the decision can reject a request, and it changes no key. Once logged, a record must be applied,
+//! because recovery would apply it too.
+//!
+//! Execution does not wait for the log write. Only the response does, which allows group commit. A crash
+//! before that write loses the cached changes too, and no client has seen them.
 
-use super::calls::{INTERNAL_CALL, Queue};
+use super::calls::{Dependency, INTERNAL_CALL, Queue};
 use super::{Closing, Engine, Mode};
 use crate::platform::time::Duration;
 use crate::store::data::{Applier, Data, Decider, StepError, Verdict, prefetch_leaf};
@@ -129,6 +133,8 @@ impl Engine<'_> {
         match decided {
             None => {}
             Some(Ok(Verdict::Record)) => {
+                // The record holds the outcome and the clock, so replay decides nothing again. It also
+                // names the request, so a retry after a failover gets the saved result (S6).
                 let header = RecordHeader {
                     request_bytes: bytes.len() as u32,
                     index: self.counters.applied + 1,
@@ -178,6 +184,8 @@ impl Engine<'_> {
             .disk
             .log
             .append(self.disk.context, (record.header, request), done);
+        // No row changes before the whole record is in the log. A checkpoint may start at any step, and
+        // waits only for the log blocks that exist by then (S4).
         if is_appended {
             self.work.job = Job::Apply(*record, Applier::default());
         }
@@ -231,6 +239,7 @@ impl Engine<'_> {
     fn applied(&mut self, call: Option<u32>) {
         self.work.job = Job::None;
         let Some(call) = call else { return };
+        // Keep-alives that overtook this record took the following indexes, and are already applied.
         self.counters.applied = self.counters.applied.max(self.work.bypass_index);
         self.finish(call, None);
         if self.work.stuck.is_some() {
@@ -262,6 +271,7 @@ impl Engine<'_> {
             Some(call) => self
                 .calls
                 .detach_and_fail(call, Failure::Stuck { block, revision }),
+            // The retry reads the record from the log again. Repeating its first steps is harmless.
             None => self.work.job = Job::None,
         }
         self.mark_stuck(block);
@@ -273,10 +283,15 @@ impl Engine<'_> {
         self.conclude(call, failure);
     }
 
-    /// Queues the response until the log so far is durable, and a leadership check has passed (S5).
+    /// Queues the response until the log so far is durable, and a leadership check has passed (S5). Reads
+    /// and failures wait too, because they may reflect earlier records that a crash could still undo.
     pub(super) fn conclude(&mut self, call: u32, failure: Option<Failure>) {
         let slot = self.calls.slot(call);
-        (slot.failure, slot.depends_on) = (failure, (self.counters.revision, self.disk.log.state.end));
+        slot.failure = failure;
+        slot.depends_on = Dependency {
+            revision: self.counters.revision,
+            log_end: self.disk.log.state.end,
+        };
         self.work.gc.pin(slot.response.oldest_needed());
         if slot.client_no == NONE && call != INTERNAL_CALL {
             // The client may have left, and the last mount scan may have missed this saved result.

@@ -79,6 +79,7 @@ impl Engine<'_> {
 
     fn recompute_pin(&mut self) {
         let needed = self.calls.in_use().map(|call| call.response.oldest_needed());
+        // Revisions above `confirmed` have not reached any watch yet, so their history always counts.
         self.work.gc.needed_from = needed.fold(self.work.confirmed + 1, u64::min);
     }
 
@@ -151,6 +152,8 @@ impl Engine<'_> {
     fn trim_history(&mut self, kept_bytes: u64) -> Result<bool, Stall> {
         let due_below = self.due_for_size(kept_bytes).max(self.counters.compacted + 1);
         let revision = self.counters.revision;
+        // The put takes priority over slow readers, which then fail as compacted. Only the newest revision
+        // is spared if a response needs it.
         if self.gc_below(due_below.min(revision))? {
             return Ok(true);
         }
@@ -159,7 +162,8 @@ impl Engine<'_> {
     }
 
     /// One step if applying a record takes the tree over capacity: drops history, or else packs (S10).
-    /// Returns whether more may be gained.
+    /// Returns whether more may be gained. A logged record can no longer be rejected, so this ignores every
+    /// pin.
     pub(super) fn reclaim_if_overfull(&mut self) -> Result<bool, Stall> {
         let Job::Apply(record, applier) = &self.work.job else {
             return Ok(false);

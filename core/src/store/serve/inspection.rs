@@ -4,6 +4,11 @@
 //! rows of *orphans* (pages below a lost inner page), applies the log, and restores consistency between
 //! tables. It changes the cached B+tree like any request, and ordinary checkpoints write it. So it needs
 //! constant memory, and rules S1 to S10 cover its writes.
+//!
+//! Two orders matter. The client is told of the reachable corrupt leaves before any is unlinked, so it
+//! learns what the repair loses (M5). And from the first unlink on, every checkpoint is marked as under
+//! repair, so after a power cut the next leader finishes the repair instead of serving an incomplete tree
+//! (M6).
 
 use super::pause::{LiveRows, LostTables};
 use super::{Engine, Mode, ROUNDS_PER_POLL};
@@ -238,6 +243,8 @@ impl Inspection {
             // Adopted rows may fill their new leaves only by half, and the store may have been full.
             (Stage::Adopt(..), _) if engine.pack_if_overfull()? => self.stage,
             (Stage::Adopt(link, row), _) if engine.disk.tree.adopt(link, row)? => Stage::Adopt(link, row + 1),
+            // The orphan is freed only after its last row is reinserted. After a power cut in between it is
+            // still allocated, so the resumed repair finds it again.
             (Stage::Adopt(link, _), _) => Stage::Free(link.place),
             (Stage::Lost(page_no), _) => {
                 self.lost = LostTables::ALL;
@@ -266,6 +273,8 @@ impl Inspection {
             (Stage::RepairRows, _) => self.repair_rows(engine, is_mounted)?,
             (Stage::Checkpoint { .. }, _) if !engine.disk.is_quiescent() => return Err(Stall::Wait),
             (Stage::Checkpoint { has_begun: false }, _) => {
+                // One checkpoint record commits the repaired tree and clears the mark. A power cut before
+                // it resumes the repair (M6).
                 engine.disk.set_under_repair(false);
                 engine.disk.tree.space.reset_meter(None, engine.counters.revision);
                 engine
@@ -392,6 +401,7 @@ impl Inspection {
         let tree = &mut engine.disk.tree;
         let is_leaf = self.traversal.is_at_leaf(tree);
         tree.prune(&self.traversal, link)?;
+        // In the same step, so that no checkpoint can hold the pruned tree without the mark (M6).
         engine.disk.set_under_repair(true);
         if self.traversal.level.is_none() && self.has_orphans {
             // Orphans count as used, so the page count cannot rule out that this root was a leaf.
@@ -414,6 +424,7 @@ impl Inspection {
             Purpose::Check if self.has_findings && !self.repairs => Stage::Done { succeeded: false },
             Purpose::Check if !self.reported.is_empty() => Stage::Traverse(Purpose::Prune, Visit::Find),
             Purpose::Check | Purpose::Prune if self.has_orphans => self.begin_window(0),
+            // The log is applied only now, because a record that needs a corrupt page halts the store (M4).
             Purpose::Check | Purpose::Prune => Stage::Apply,
             Purpose::Reach(first) => {
                 // Exclude free and zone pages now, because adopting rows may allocate them.
@@ -475,6 +486,7 @@ impl Inspection {
             Mended::LostLeaseTime(lease) => Some(Report::Plain(Finding::LeaseTime(lease))),
             Mended::LostPrivate(slot) => Some(Report::Plain(Finding::Private(slot))),
             Mended::Done(history_bytes) => {
+                // Lost rows produce no watch events, so all history goes, and every watcher must re-read.
                 engine.counters.history_bytes = history_bytes;
                 engine
                     .counters

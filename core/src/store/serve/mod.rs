@@ -1,4 +1,4 @@
-//! The store's scheduler. It runs one generation (one leader's epoch) from recovery to shutdown, and
+//! The store's scheduler. It runs one [generation](crate::store#generations) from recovery to shutdown, and
 //! interleaves requests with background work. `Store` calls it, and [`Engine::poll`] has the policy.
 //!
 //! - `calls`, `requests`, `key_buffers`: request slots, queues and buffers.
@@ -187,7 +187,8 @@ impl RunState {
         }
     }
 
-    /// `None` if the generation has failed.
+    /// `None` if the generation has failed, so that it issues no further write and sends no further
+    /// response.
     pub(super) fn engine<'a>(
         &'a mut self,
         mut areas: Areas<'a>,
@@ -426,6 +427,7 @@ impl Engine<'_> {
         if !matches!(self.work.job, Job::None) {
             self.work.is_busy |= self.checkpoint_if_due();
         } else if durable == end && self.disk.checkpoint.is_settled() {
+            // The stop may cut this checkpoint short. The log then still has every acknowledged write.
             self.work.closing = Closing::Checkpoint;
             if self.disk.can_free_log(end) || (self.has_clock() && self.work.expiry.has_leases()) {
                 self.record_clock();
@@ -459,9 +461,12 @@ impl Engine<'_> {
             RecoveryProgress::ReplayBegins => {}
             RecoveryProgress::Stuck(at) => self.mark_stuck(self.disk.context.headers.block(at)),
             RecoveryProgress::Done => {
+                // No client could renew a lease during the failover, so that time must not count.
                 self.pause_clock();
                 self.work.gc.await_clients(self.work.times.now);
                 if self.disk.context.seat.is_some() {
+                    // An unfenced predecessor's delayed write may have erased a live node's client record.
+                    // Do not release that node's locks at once.
                     self.work.expiry.defer_mount_scan(self.work.times.now);
                 }
                 (self.work.mode, self.calls.state.pool.is_open) = (Mode::Serving, true);
@@ -481,7 +486,8 @@ impl Engine<'_> {
         });
     }
 
-    /// Where a replay would have to start: the log block of the first record that is not fully applied.
+    /// Where a replay would have to start: the log block of the first record that is not fully applied. A
+    /// checkpoint may hold part of the current record, so it must keep that record in the log.
     pub(super) fn log_from(&self) -> u64 {
         match &self.work.job {
             Job::Log(record, _) | Job::Apply(record, _) => record.begins,
@@ -548,6 +554,7 @@ impl Engine<'_> {
         match event {
             DiskEvent::StillLeader => {
                 self.confirm();
+                // No successor has reused these blocks, so their bad reads were real corruption (S7).
                 while let Some(page_no) = self.disk.next_corrupt() {
                     self.work.forget_corrupt_at.get_or_insert(now + CORRUPT_PAGE_TIME);
                     self.report_corrupt(page_no);

@@ -18,6 +18,8 @@ impl Engine<'_> {
         if self.work.mode == Mode::Serving {
             self.record_clock();
         }
+        // A repair may remove rows that the decision has already read. Nothing is logged yet, so it can
+        // start over. A logged record cannot, because recovery would apply it as it is.
         if let (Job::Decide(_), Some(call)) = (&self.work.job, self.calls.state.first(Queue::Due)) {
             self.calls.slot(call).response.reset(None);
             (self.work.job, self.work.job_since, self.work.bypass_at) = (Job::None, None, None);
@@ -60,6 +62,8 @@ impl Engine<'_> {
 
     /// Wakes watches and expiry scans, once the repaired tree's checkpoint has settled.
     pub(super) fn resume_after_repair(&mut self) {
+        // Settling took a durable checkpoint record and a leadership check, which is all that a response
+        // waits for (S5).
         (self.work.confirmed, self.work.dispatched) = (self.counters.revision, self.counters.revision);
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
         self.work.expiry.request_mount_scan();

@@ -25,6 +25,10 @@ const PAUSE_PER_WATCH: Duration = Duration(8);
 
 impl Engine<'_> {
     /// Starts a leadership check for the responses whose log records are durable.
+    ///
+    /// The order matters (S5). A successor writes its epoch record before it reads the log, so one that
+    /// this check misses will find those records. If the check overlapped the log write, a successor could
+    /// read the log between the two, and lose a write that is then acknowledged.
     pub(super) fn begin_check(&mut self) {
         if !self.disk.may_begin_check() {
             return;
@@ -32,7 +36,7 @@ impl Engine<'_> {
         let rules = self.disk.context.rules;
         let durable = self.disk.log.state.durable;
         while let Some(call) = self.calls.state.first(Queue::Unconfirmed)
-            && rules.look_confirms(durable, self.calls.slot(call).depends_on.1)
+            && rules.look_confirms(durable, self.calls.slot(call).depends_on.log_end)
         {
             self.calls.move_to(call, Queue::Confirming);
         }
@@ -47,8 +51,15 @@ impl Engine<'_> {
             let others_wait = self.calls.state.first(Queue::Unconfirmed).is_some();
             self.work.unconfirmed_since = others_wait.then_some(self.work.times.now);
             let slot = self.calls.slot(call);
-            has_advanced |= slot.depends_on.0 > self.work.confirmed;
-            self.work.confirmed = self.work.confirmed.max(slot.depends_on.0);
+            debug_assert!(
+                self.disk
+                    .context
+                    .rules
+                    .look_confirms(self.disk.log.state.durable, slot.depends_on.log_end),
+                "a response reflects only durable log records (S5)"
+            );
+            has_advanced |= slot.depends_on.revision > self.work.confirmed;
+            self.work.confirmed = self.work.confirmed.max(slot.depends_on.revision);
             match slot.client_no {
                 NONE => self.calls.close(call),
                 _ => self.calls.move_to(call, Queue::Ready),
@@ -169,6 +180,7 @@ impl Engine<'_> {
         let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
             .with_key_buffer(self.calls.key_buffers.of_call(call));
+        // A watch stops at `confirmed`. The tree may hold later revisions, which a failover could undo.
         let read = (0..STEPS_PER_FRAME)
             .map(|_| response.step(&mut data, (&request, self.work.confirmed), out))
             .find(|read| !matches!(read, Ok(Progress::More)))

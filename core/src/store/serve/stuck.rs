@@ -1,5 +1,6 @@
 //! The retry policy for a *stuck* store: one that cannot recover or apply its log, because of a corrupt
-//! block or a lack of free pages.
+//! block or a lack of free pages. Skipping the record could lose an acknowledged write, so it accepts no
+//! more.
 //!
 //! The fault may be transient, so the scheduler retries with backoff. If the device returns read errors,
 //! the leader eventually steps down, because another host may be able to read the block.
@@ -78,6 +79,7 @@ impl Engine<'_> {
             since,
             pause,
             retry_at: Some(now + pause),
+            // Only after read errors: another host would probably find the same wrong bytes or full store.
             steps_down: self.disk.reads.has_failed && now >= since + timeout,
         });
     }

@@ -1,5 +1,8 @@
 //! Plans the layout for offline and online growth. B+tree pages stay where they are, and the allocation
 //! maps and log rings move to the end of the enlarged page area.
+//!
+//! Online, an earlier leader's writes may still land in the old maps and rings. Those blocks are therefore
+//! *retired* instead of becoming pages (G2). Offline, no such write exists, and they are reused.
 
 use super::{CORRUPT_EXTENT_BLOCKS, Layout};
 use crate::store::limits::{PAGES_LIMIT, SERVES_LARGE};
