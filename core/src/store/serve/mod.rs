@@ -439,7 +439,10 @@ impl Engine<'_> {
     fn report_corrupt(&mut self, page_no: u32) {
         self.disk.note_corrupt(page_no);
         // Persist the note now: once a log record needs this page, the store is stuck and cannot checkpoint.
-        self.checkpoint_if_due();
+        // After the final checkpoint, a growth's commit may already use the next sequence number (G4).
+        if self.work.closing != Closing::Checkpoint {
+            self.checkpoint_if_due();
+        }
         self.emit(Notice::Damaged(self.disk.context.page_block(page_no)));
     }
 

@@ -7,8 +7,11 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::server::stream::Backend;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
+use ostrakon_store_tests::device::PendingIo;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::world::World;
+
+use crate::corruption::has_kind;
 
 const BLOCKS: u64 = 420;
 
@@ -139,6 +142,71 @@ fn crash_at_any_growth_step_neither_loses_nor_repeats_requests() {
 }
 
 /// Seat 1 is paused with a write of this kind pending, which lands after two growths of seat 2.
+/// Runs until the leader issues such a transfer, and holds it back.
+fn intercept(world: &mut World, is_wanted: impl Fn(&PendingIo) -> bool) -> PendingIo {
+    step_until(world, |world| {
+        let index = world.in_flight().iter().position(&is_wanted)?;
+        Some(world.in_flight().remove(index))
+    })
+}
+
+/// A corrupt page normally starts a checkpoint, which would take the sequence number of the growth's commit.
+#[test]
+fn corrupt_page_that_is_found_during_the_commit_spoils_no_checkpoint() {
+    const FILLER: u8 = 7;
+    const READS_OF_CORRUPT_PAGE: usize = 16;
+    let mut world = world(1, false, Rules::ALL);
+    for key in [b"a", b"b", b"c", b"d"] {
+        world.execute(0, &Request::of(&[Op::put(key, &[FILLER; 3_700])]));
+    }
+    for number in 0..40 {
+        world.execute(0, &Request::of(&[Op::put(&[b'z', number], &[0; 300])]));
+    }
+    world.stop_cleanly();
+    let holds_only_values = |block: &[u8]| block.iter().filter(|&&byte| byte == FILLER).count() > 3_600;
+    let mut blocks = world.device.blocks.iter_mut();
+    let found = blocks.find(|(_, block)| has_kind(block, Kind::StorePage) && holds_only_values(block));
+    let (&leaf, block) = found.unwrap();
+    block[2_000] ^= 1;
+    world.elect();
+    dimensions(&mut world);
+
+    let reads_leaf = |io: &PendingIo| io.transfer.first == leaf;
+    let is_leadership_check = |io: &PendingIo| !io.is_write() && (2..6).contains(&io.transfer.first);
+    world.begin(1, &Request::of(&[Op::get(b"a"), Op::get(b"b"), Op::get(b"c")]));
+    for _ in 1..READS_OF_CORRUPT_PAGE {
+        let read = intercept(&mut world, reads_leaf);
+        world.complete(read);
+    }
+    let last_read = intercept(&mut world, reads_leaf);
+    begin_growth(&mut world, 700).unwrap();
+    let announcement_check = intercept(&mut world, is_leadership_check);
+    // A comparison that waits for a page delays the commit, so that another check can begin before it.
+    let comparison = Request::Txn {
+        compares: &[Compare {
+            keys: Keys::One(&[b'z', 20]),
+            relation: Relation::Equal,
+            field: Field::Version(1),
+        }],
+        then: &[],
+        otherwise: &[],
+    };
+    world.begin(0, &comparison);
+    let other_leaf = intercept(&mut world, |_| true);
+    world.complete(last_read);
+    world.complete(announcement_check);
+    let corruption_check = intercept(&mut world, is_leadership_check);
+    world.complete(other_leaf);
+    let new_map = intercept(&mut world, PendingIo::is_write);
+    world.complete(corruption_check);
+    world.complete(new_map);
+
+    assert_eq!(dimensions(&mut world).layout.blocks(), 700);
+    world.fail_over();
+    let call = world.execute(0, &Request::of(&[Op::put(b"e", b"v")]));
+    assert_eq!(call.result, Some(Ok(())));
+}
+
 fn resume_after_two_growths(kind: Kind, rules: Rules) {
     let mut world = world(2, true, rules);
     grow(&mut world, 560);
