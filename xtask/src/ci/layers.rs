@@ -84,7 +84,7 @@ const HIERARCHIES: [Hierarchy; 5] = [
             &["client", "disk"],
             &["data"],
             &["serve"],
-            &["growth", "maintenance"],
+            &["growth", "maintenance", "startup"],
         ],
     },
 ];

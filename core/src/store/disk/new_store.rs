@@ -51,6 +51,7 @@ impl NewStore {
     ///
     /// # Errors
     /// The first error of `write`. The volume then has no store.
+    #[doc(alias = "format")]
     pub fn lay_out<E>(
         &self,
         block: &mut Block,
