@@ -90,7 +90,7 @@ use ostrakon_core::bounds;
 pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
-pub const OSTRAKON_VERSION_MINOR: u32 = 8;
+pub const OSTRAKON_VERSION_MINOR: u32 = 9;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
 pub const OSTRAKON_VERSION_PATCH: u32 = 0;
