@@ -91,13 +91,25 @@ func (b bench) read(client int, from string, options ...clientv3.OpOption) *clie
 	return response
 }
 
+// revisions returns the revision of each key that an earlier run has left, and 0 for the others.
+func (b bench) revisions() []int64 {
+	found := map[string]int64{}
+	for _, pair := range must(b.pool[0].Get(b, *prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())).Kvs {
+		found[string(pair.Key)] = pair.ModRevision
+	}
+	revisions := make([]int64, *keys)
+	for number := range revisions {
+		revisions[number] = found[key(number)]
+	}
+	return revisions
+}
+
 // updater changes objects as Kubernetes does. No two clients share one.
-func (b bench) updater(client int) func() {
+func (b bench) updater(client int, seen []int64) func() {
 	share := *keys / *clients
-	seen := make([]int64, share)
 	return func() {
-		own := rand.Intn(share)
-		name := key(client*share + own)
+		own := client*share + rand.Intn(share)
+		name := key(own)
 		isUnchanged := clientv3.Compare(clientv3.ModRevision(name), "=", seen[own])
 		txn := b.connection(client).Txn(b).If(isUnchanged)
 		response, err := txn.Then(clientv3.OpPut(name, b.value)).Else(clientv3.OpGet(name)).Commit()
@@ -301,7 +313,8 @@ func (b bench) run() {
 				time.Sleep(time.Millisecond)
 			}
 		}
-		repeat(*clients, 0, b.updater)
+		revisions := b.revisions()
+		repeat(*clients, 0, func(client int) func() { return b.updater(client, revisions) })
 	case "watch":
 		watchers := make([]clientv3.WatchChan, *clients)
 		together(*clients, func(client int) { watchers[client] = b.watch(client) })
@@ -320,6 +333,8 @@ func (b bench) run() {
 
 func main() {
 	flag.Parse()
+	// Before Go 1.20, each run would otherwise choose the same keys as the one before.
+	rand.Seed(time.Now().UnixNano())
 	limited, cancel := context.WithTimeout(context.Background(), *duration+patience)
 	defer cancel()
 	b := bench{limited, make([]*clientv3.Client, *connections), strings.Repeat("v", *valueBytes)}
