@@ -110,7 +110,9 @@ impl Daemon {
     }
 
     /// Reads the configuration file named by the first argument. `None` if that argument is a device.
-    pub(super) fn find_file(self, words: &[OsString]) -> Result<Option<ServiceFile>, Failure> {
+    /// Unless the daemon is `known`, the argument is read as by `run`, and an error suggests any daemon's keys.
+    pub(super) fn find_file(known: Option<Self>, words: &[OsString]) -> Result<Option<ServiceFile>, Failure> {
+        let daemon = known.unwrap_or(Self::Run);
         let [name, given @ ..] = words else {
             return Ok(None);
         };
@@ -118,16 +120,16 @@ impl Daemon {
             // For compatibility, `mount` and `etcd` prefer a volume in the working directory to a
             // configuration of the same name.
             let is_device = || Volume::open(Path::new(name), Access::Read).is_ok();
-            return if self != Self::Run && path != *name && is_device() {
+            return if daemon != Self::Run && path != *name && is_device() {
                 Ok(None)
             } else {
-                ServiceFile::load_for(self, path)
+                ServiceFile::load_for(known, path)
                     .map(Some)
                     .map_err(|why| Cause::Options.because(why))
             };
         }
         let mut options = given.iter().filter_map(|word| etcd::option_name(word));
-        let (needs_file, cause) = match self {
+        let (needs_file, cause) = match daemon {
             Self::Run => (
                 !options.any(|option| option.starts_with("fence") || option == "seat"),
                 Cause::Options,

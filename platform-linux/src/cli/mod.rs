@@ -258,7 +258,7 @@ fn expand(mut arguments: Vec<OsString>) -> Result<(Vec<OsString>, ServiceFile), 
             .find(|daemon| *command == *daemon.to_string())
         {
             let words: &[OsString] = &daemon::subject_first(words);
-            let (words, file) = daemon.expand(words, daemon.find_file(words)?)?;
+            let (words, file) = daemon.expand(words, Daemon::find_file(Some(daemon), words)?)?;
             return Ok(([&arguments[..2], &words].concat(), file));
         } else if command == "seat" {
             host_name::resolve(words)?;

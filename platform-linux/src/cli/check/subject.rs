@@ -42,7 +42,7 @@ impl Subject {
             [&subject_first(options), &typed[1..], program].concat()
         });
         let by_arguments = implied_by(&arguments);
-        let file = by_arguments.unwrap_or(Daemon::Run).find_file(&arguments)?;
+        let file = Daemon::find_file(by_arguments, &arguments)?;
         let path = conf
             .as_ref()
             .map(|conf| conf.path.clone())

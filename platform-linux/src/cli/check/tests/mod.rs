@@ -265,3 +265,11 @@ fn startup_continues_after_warnings() {
     host.sh("rm sys/class/block/sda");
     assert_eq!(told(), "[]", "a trial on an image file");
 }
+
+#[test]
+fn unknown_key_gets_suggestion_from_any_daemon() {
+    let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+    std::fs::write(&file, "listen-clent-urls = 'http://127.0.0.1:2379'").unwrap();
+    let why = subject::Subject::of(&[file.path().into()]).err().unwrap().why;
+    assert!(why.ends_with("Did you mean listen-client-urls?"), "{why}");
+}

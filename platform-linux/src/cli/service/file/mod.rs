@@ -55,9 +55,9 @@ impl ServiceFile {
         path_of(argument).map(|path| Self::load(path, parse)).transpose()
     }
 
-    /// Loads the configuration that `daemon` is about to run.
-    pub(in crate::cli) fn load_for(daemon: Daemon, path: PathBuf) -> Result<Self, String> {
-        Self::load(path, |path, bytes| parser::parse_for(Some(daemon), path, bytes))
+    /// Loads a configuration for `daemon`, or for any daemon.
+    pub(in crate::cli) fn load_for(daemon: Option<Daemon>, path: PathBuf) -> Result<Self, String> {
+        Self::load(path, |path, bytes| parser::parse_for(daemon, path, bytes))
     }
 
     /// The error message for an argument that can only be a configuration name, but has no file.
@@ -128,8 +128,9 @@ impl ServiceFile {
         let Some(file) = file.filter(|file| file.device().is_ok()) else {
             return Err(error);
         };
+        let period = if error.ends_with('?') { "" } else { "." };
         log_error(format_args!(
-            "{error}. Fix this before ostrakon starts again on this host"
+            "{error}{period} Fix this before ostrakon starts again on this host"
         ));
         Ok(Self { hash: None, ..file })
     }

@@ -203,19 +203,20 @@ impl Parser<'_> {
             |known: &str| strsim::normalized_damerau_levenshtein(meant, known.trim_matches(['[', ']']));
         let nearest = (keys.iter().map(|known| (similarity(known), known)))
             .max_by(|one, other| one.0.total_cmp(&other.0));
+        // A top-level key below a table is misplaced, and a similar key of that table means something else.
+        let is_misplaced =
+            etcd::is_gateway_option(key) || plain_options().iter().any(|option| key == key_of(option));
         let advice = match nearest {
-            Some((similarity, known)) if similarity >= SIMILARITY_MIN => format!(". Did you mean {known}?"),
+            Some((similarity, known)) if similarity >= SIMILARITY_MIN && !is_misplaced => {
+                format!(". Did you mean {known}?")
+            }
             _ if keys.len() <= LISTED_KEYS_MAX => format!(
                 " here (top-level keys must come before all tables); expected one of: {}",
                 keys.join(", ")
             ),
             _ => match self.daemon {
-                Some(daemon) => {
-                    format!("; expected an option of `ostrakon {daemon} --help`, without its dashes")
-                }
-                None => {
-                    "; expected an option of `ostrakon mount`, `run` or `etcd`, without its dashes".to_owned()
-                }
+                Some(daemon) => format!("; expected an option from `{daemon} --help`, without its dashes"),
+                None => "; expected an option of `mount`, `run` or `etcd`, without its dashes".to_owned(),
             },
         };
         self.error(at, format!("unknown key {key:?}{advice}"))

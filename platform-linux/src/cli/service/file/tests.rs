@@ -67,6 +67,10 @@ fn error_names_file_line_and_remedy() {
             "[check]\n\nnode = 1",
             "pg.toml:3: unknown key \"node\" here (top-level keys must come before all tables); expected one of: exec, interval",
         ),
+        (
+            "[check]\nio-timeout = 1",
+            "pg.toml:2: unknown key \"io-timeout\" here (top-level keys must come before all tables)",
+        ),
         ("[check]\ninterval = 5", "pg.toml:2: expected a time, such as"),
         ("[program]\nexec = \"a b\"", "pg.toml:2: expected a list"),
         (
@@ -106,7 +110,7 @@ fn unknown_key_gets_only_suggestions_that_the_daemon_takes() {
     assert!(error(Daemon::Etcd).ends_with("Did you mean listen-client-urls?"));
     assert_eq!(
         error(Daemon::Mount),
-        "a.toml:1: unknown key \"listen-clent-urls\"; expected an option of `ostrakon mount --help`, without its dashes"
+        "a.toml:1: unknown key \"listen-clent-urls\"; expected an option from `mount --help`, without its dashes"
     );
 }
 
