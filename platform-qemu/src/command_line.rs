@@ -133,7 +133,7 @@ impl Settings {
         if settings.watchdog.is_some() && !is_watchdog_valid {
             return Err(BadArgument {
                 word: "watchdog-ms",
-                expected: "fence=lease too, and a lease-ms at least as long",
+                expected: "a timeout of at most lease-ms, together with fence=lease",
             });
         }
         Ok(settings)

@@ -108,7 +108,7 @@ pub unsafe extern "C" fn ostrakon_event_text(
 /// This table and the next two are indexed by `count - 1`.
 const STATUS_TEXTS: [&CStr; OSTRAKON_NEWS_SPARES_LACK as usize] = [
     c"the disk has recovered",
-    c"the disk is shared with the leader",
+    c"the leader's writes became visible",
     c"unreachable, so handing over",
     c"a standby is ready to take over",
     c"no standby can take over",
