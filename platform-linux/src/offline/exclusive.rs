@@ -26,6 +26,8 @@ pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> R
     device.write_at(at, buffer.bytes(), true)
 }
 
+/// Writes blocks in order, and stops at the first error. So a crash leaves a prefix of them, and at most one
+/// torn block.
 pub(super) fn write_all(
     volume: &Volume,
     blocks: impl IntoIterator<Item = (BlockNo, impl AsRef<[u8]>)>,
@@ -74,7 +76,8 @@ pub(super) fn await_crashed_voters(
     }
 }
 
-/// Encodes both superblock copies, in the order in which they must be written.
+/// Encodes both superblock copies, in the order in which they must be written. The copy with the newest valid
+/// state comes last, so that a torn first write cannot destroy it (R8).
 pub(super) fn superblock_copies(volume: &Volume, state: &SuperBlock) -> [(BlockNo, Vec<u8>); 2] {
     let first = volume.view().first_to_write();
     [first, 1 - first].map(|copy| {

@@ -91,6 +91,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     // While the quorum region is unchanged, a lower ballot sees the highest one and cannot renew its lease.
     let quiet_ms = entries.values().map(|entry| entry.quiet_ms).max().unwrap_or(0);
     wait(Duration::from_micros(quiet_time(quiet_ms, CLOCK_ERROR_PPM).0));
+    // Any write during the wait may mean that a lease was renewed, so the wait would prove nothing.
     let is_same = Region::read(&volume).blocks == region.blocks;
     volume.reread()?;
     if !is_same || *volume.view() != view {

@@ -300,6 +300,7 @@ pub(crate) fn open_replica(
         create_if_missing(path)?;
     }
     let device = open_locked(path)?;
+    // Classified under the lock, so that no tool on this host can change the device after the check.
     let content = Content::of(path, Some(identity.volume))?;
     if let Some(why) = content.refusal(path, identity, seat) {
         return Err(MirrorError::Refused(why));

@@ -1,6 +1,8 @@
-//! The files in which a replica saves the writes that a promotion gave up (C21).
+//! Exports a replica's keys to a file, before a resync overwrites writes that a forced promotion of the other
+//! replica has abandoned (C21). The operator can recover those writes from the file.
 //!
-//! They lie beside its undo file. Each is complete once it has its name, and nothing here deletes one.
+//! The files lie beside the replica's undo file. Each is complete once it has its final name, and nothing
+//! here deletes a complete one.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, BufWriter};
@@ -104,6 +106,8 @@ impl Exports {
             Err(error) => return Err(error.into()),
         };
         let written = writer.finish(lost_blocks);
+        // Sync, rename, then sync the name. A file with the final name counts as complete above, so a crash
+        // must not leave a partial one. And once this returns, the resync may destroy the original.
         written
             .and_then(|out| out.into_inner()?.sync_all())
             .map_err(failed)?;

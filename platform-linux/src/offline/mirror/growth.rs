@@ -33,6 +33,8 @@ pub(crate) fn publish_limits(witness: &Path, id: VolumeId, layout: Layout) -> Re
     };
     for (at, block) in Codec::LABELS.map(|at| codec.label(at, false)) {
         let at = BlockNo(state.geometry.reserved.0 + at);
+        // Each copy is durable before the next is written, so a power cut tears at most one. A copy that is
+        // already current is skipped, so a repeated call writes nothing.
         if !read(device, at, 1).is_ok_and(|found| found == block) {
             write(device, at, &block)?;
             flush(device)?;

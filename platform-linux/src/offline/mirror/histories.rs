@@ -1,4 +1,8 @@
-//! Reads what a replica contains, its *history* (C10), and what both hosts have published on the witness.
+//! Reads what a replica contains, its [history](ostrakon_mirror::history::History), and what both hosts have
+//! published on the witness. Nothing here writes.
+//!
+//! Commands and clients use this to tell which replica is up to date, whether the two have diverged (split
+//! brain), and whether the other voter still runs.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -82,6 +86,8 @@ impl Volume {
         let [first, second] =
             history_blocks(label.seq).map(|at| read(self.device(), at, 1).unwrap_or_default());
         let mut histories = codec(identity).read_replica_histories(&label, [&first, &second], new_id());
+        // The recorded position dates from the last label write, so the store's log has the current one
+        // (C10). But the log of an out-of-date replica may hold blocks of an unfinished resync.
         if let Some(own) = &mut histories.own
             && label.head.standing != Standing::Behind
         {
@@ -118,6 +124,8 @@ impl Volume {
     ) -> Heartbeat {
         let until = Instant::now() + time;
         loop {
+            // The clock is read before the witness. So `Absent` rests on a read that began after the full
+            // time, even if this process was paused in between (C17).
             let is_last = Instant::now() >= until;
             match self.witness_view() {
                 Some(view) if view.has_acted_since(before, seat) => return Heartbeat::Seen,

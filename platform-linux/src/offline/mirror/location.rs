@@ -166,6 +166,8 @@ impl Location {
         let path = self.record_path(volume);
         let directory = path.parent().unwrap_or(&path);
         fs::create_dir_all(directory)?;
+        // Replaced by a rename, so that a crash leaves the old record or the new one. A partial record would
+        // be ignored, which disables the check.
         let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
         temporary.write_all(&serde_json::to_vec(&record)?)?;
         temporary.as_file().sync_all()?;

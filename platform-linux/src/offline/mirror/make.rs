@@ -46,7 +46,8 @@ pub(super) fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)>
     firsts.map(move |first| (BlockNo(first), CHUNK_BLOCKS.min(blocks.end - first)))
 }
 
-/// Copies a store. Chunks that are already equal are skipped, so unused space costs no writes.
+/// Copies a store, without a flush. Chunks that are already equal are skipped, so unused space costs no
+/// writes.
 pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry) -> Result<()> {
     chunks(blocks::store(geometry)).try_for_each(|(first, count)| {
         let bytes = read(from, first, count).map_err(|error| device_error(from, first, error))?;
@@ -84,6 +85,7 @@ pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<(
 /// Makes a device a plain volume by writing superblocks over its labels. The store and the election
 /// blocks must already be there.
 pub(super) fn write_superblocks(device: &DeviceFile, state: &SuperBlock) -> Result<()> {
+    // Otherwise a power cut could leave valid superblocks in front of a partly copied store.
     flush(device)?;
     for at in SUPER_COPIES {
         let mut block = [0; BLOCK_BYTES];
@@ -115,6 +117,8 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
 /// Turns a plain volume into the first replica, in place. Also returns the id for its witness.
 fn convert_in_place(volume: Volume) -> Result<(Volume, WitnessId)> {
     let state = idle_superblock(volume.state(), &layout_of(&volume)?);
+    // A crash before the labels leaves a plain volume whose seats belong to no real host. Voters refuse it,
+    // and a rerun converts it.
     assign_seats(&volume)?;
     label_first_replica(volume.into_device(), state)
 }
@@ -130,6 +134,8 @@ fn label_first_replica(device: DeviceFile, state: SuperBlock) -> Result<(Volume,
     let volume = state.volume;
     let mirror = entropy::bytes();
     let witness = new_id();
+    // A replica's superblocks lie beside the usual ones, so a plain volume keeps its own until the labels
+    // overwrite them.
     write_election(&device, state)?;
     let label = CopyLabel {
         // There is no other replica yet that could be promoted (C19).
@@ -187,7 +193,10 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
     let source = Source::open(replica)?;
     let end = witness_blocks(&geometry);
     preallocate(device, end)?;
+    // A complete witness holds no store. An unfinished one may still hold part of the former volume's.
     let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
+    // The label without an id comes first, and the one with the id last. A crash in between leaves a device
+    // that no voter uses, and that `mirror convert` or `mirror witness` can complete.
     write_labels(device, identity, Label::Witness(None))?;
     let size = device
         .size()
@@ -243,6 +252,8 @@ pub(crate) fn create(
         force: creation.force,
     };
     let geometry = Geometry::plan(u64::MAX, CLIENTS_DEFAULT).map(Geometry::with_seats);
+    // The witness's space is reserved first, so that a witness that is too small fails the command before the
+    // replica is overwritten.
     let formatted = geometry
         .map_or(Ok(()), |geometry| preallocate(&device, witness_blocks(&geometry)))
         .and_then(|()| {
@@ -274,8 +285,10 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
         _ => None,
     };
     let (replica, id, device) = match (on_witness, Content::of(replica, own)?) {
+        // The conversion is complete, except perhaps for truncating the witness.
         (Content::Witness(of, Some(_)), Content::Replica(own, label)) if of == own => {
-            // The manual's next step deletes the other replica.
+            // After a conversion, the manual tells the operator to delete the other replica. Here that may be
+            // the only up-to-date one, so the command must not report success.
             if label.head.standing == Standing::Behind {
                 return Err(MirrorError::Refused(format!(
                     "{} is an out-of-date replica; expected an ordinary volume. Keep the other host's replica",
@@ -285,12 +298,14 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
             let state = *Volume::open(replica, Access::Read)?.state();
             return shrink(&open_exclusive(witness)?, &state).map(|()| state);
         }
-        // An earlier run may have stopped before the volume became the witness. Its replica can be
-        // overwritten if no voter has used it.
+        // The volume is on the future witness, and its store moves to the replica.
         (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, replica)?,
+        // An earlier run stopped before the volume became the witness. The volume may have served since, so
+        // it is copied again. A replica without a seat was never used by a voter, so nothing is lost.
         (Content::Volume(id), Content::Replica(of, label)) if of.volume == id && label.seat.is_none() => {
             move_store(witness, replica)?
         }
+        // An earlier run labeled the replica, and stopped before the witness was complete.
         (Content::Missing | Content::Blank | Content::Witness(_, None), Content::Replica(of, label))
             if label.seat.is_none() =>
         {
@@ -300,6 +315,8 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
                 open_witness(witness, replica, Some(of.volume), force)?,
             )
         }
+        // The volume becomes the replica in place. The witness is checked and allocated first, so that a
+        // refusal leaves the volume unchanged.
         (_, Content::Volume(id)) if own.is_none() => {
             let volume = Volume::on(open_locked(replica)?)?;
             layout_of(&volume)?;
@@ -320,6 +337,8 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
             )));
         }
     };
+    // If the store was moved, this erases the original. The replica is durable and labeled by now, so at
+    // every moment one device has all the data.
     write_witness(&device, &replica, id)?;
     shrink(&device, replica.state()).map(|()| *replica.state())
 }
@@ -356,7 +375,7 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
 /// Creates a new witness for a replica, whose voter may be running.
 pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Result<()> {
     let Content::Replica(identity, _) = Content::of(replica, None)? else {
-        return Err(not_a_replica(replica)?);
+        return Err(not_a_replica(replica));
     };
     let volume = Volume::on(DeviceFile::open(replica, Access::Read).map_err(OfflineError::Open)?)?;
     witness::probe(witness)?;
@@ -377,6 +396,8 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     {
         return Err(MirrorError::Refused(format!("{} {why}", witness.display())));
     }
+    // The id is new, because the claims on the old witness are lost. A host claims only on the witness
+    // that its header names (C4), so it cannot take the empty slots as proof that its peer has not claimed.
     write_witness(
         &open_witness(witness, replica, Some(identity.volume), force)?,
         &volume,
@@ -384,10 +405,14 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     )
 }
 
-pub(super) fn not_a_replica(path: &Path) -> Result<MirrorError> {
-    Ok(MirrorError::Refused(format!(
-        "{} is {}; expected this host's replica. Pass its path to --copy",
-        path.display(),
-        Content::of(path, None)?.description()
-    )))
+/// The error for a path that should be a replica. If the path cannot be read, it is that error instead.
+pub(super) fn not_a_replica(path: &Path) -> MirrorError {
+    match Content::of(path, None) {
+        Ok(content) => MirrorError::Refused(format!(
+            "{} is {}; expected this host's replica. Pass its path to --copy",
+            path.display(),
+            content.description()
+        )),
+        Err(error) => error,
+    }
 }

@@ -1,7 +1,8 @@
 //! Offline tools for a replicated volume: two replicas, and a witness that breaks ties.
 //!
 //! Each device has a *label* with its role and replication state where a plain volume has its superblock.
-//! A *card* is a host's status record on the witness.
+//! A *card* is a host's status record on the witness. The rules C1 to C21 are in
+//! `docs/internals/two-copies.md`.
 //!
 //! - `content`: identifies, locks and allocates a device.
 //! - `export`: saves the writes that a promotion gave up.
@@ -148,9 +149,12 @@ fn device_error(device: &DeviceFile, at: BlockNo, error: IoError) -> MirrorError
     io_error(device, at.0, error).into()
 }
 
-/// Writes both labels, after all earlier writes are durable.
+/// Writes both copies of the label, which commits a change of the device's role or replication state.
 fn write_labels(device: &DeviceFile, identity: Identity, label: Label) -> Result<()> {
+    // The label vouches for the writes before it. Without this flush, a power cut could keep the label
+    // and lose those writes.
     flush(device)?;
+    // One copy at a time, so that a power cut can tear only one of them.
     for at in LABELS {
         write(device, at, &codec(identity).label(at, &label))?;
         flush(device)?;

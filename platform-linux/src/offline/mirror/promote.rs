@@ -1,9 +1,9 @@
-//! Implements `ostrakon mirror promote`: makes a possibly stale replica the only up-to-date one, and
-//! abandons the other's history (C17).
+//! Implements `ostrakon mirror promote`, the forced failover: it makes a possibly stale replica the only
+//! up-to-date one, and abandons the other's history (C17).
 //!
-//! So that no number is issued twice, the store's counters jump ahead in units called *leaps*: a billion
-//! revisions, and 2^20 checkpoints and *generations* (one leader's epoch in the store). *Epoch* here is
-//! the mirror's counter, by which replicas are ranked.
+//! Clients may have seen revisions that only the other replica has. So that no number is issued twice, the
+//! store's counters jump ahead in units called *leaps*: a billion revisions, and 2^20 checkpoints and
+//! [generations](ostrakon_core::store). *Epoch* here is the mirror's counter, by which replicas are ranked.
 
 use std::path::Path;
 
@@ -182,6 +182,7 @@ pub(crate) fn promote(
     if needs_no_promotion(&locked) {
         return confirm(witness, locked);
     }
+    // A voter that still runs would keep acknowledging writes, in the history that this command abandons.
     require_silent_peer(witness, &locked)?;
     promote_locked(witness, locked, Some(clock::unix_ms()), write).map(Outcome::Promoted)
 }
@@ -200,6 +201,7 @@ fn open_promotable(witness: &Path, replica: &Path, accepts_loss: bool) -> Result
     refusal(&locked, accepts_loss).map_or(Ok(locked), |why| Err(MirrorError::Refused(why)))
 }
 
+/// Lets a replica that is already standalone start without its witness or its peer (C19). No counter jumps.
 fn confirm(witness: &Path, mut locked: LockedReplica) -> Result<Outcome> {
     if locked.label.seat.is_some() {
         // The operator has chosen this replica, which an unknown earlier promotion may have given up.
@@ -259,12 +261,16 @@ fn promote_locked(
             .map(|rank| rank.epoch)
             .fold(old.epoch.max(epoch_of_term), u64::max),
     };
-    // If this is interrupted, the replica can neither lead nor let its peer go standalone.
+    // Out of date before the first change to the store. After a crash, the half-promoted replica then cannot
+    // lead (C2). Its pair id matches no leader's, so it cannot consent to its peer going standalone either
+    // (C5).
     locked.label.is_confirmed = false;
     locked.write_head(Head {
         pair: Some(UNDER_PROMOTION),
         ..old.with(Standing::Behind)
     })?;
+    // An unfinished resync has mixed both replicas' blocks, and the counters can only be advanced in a
+    // consistent store (C12).
     if let Some(saved) = saved_blocks(locked.volume.device(), locked.identity, &locked.label) {
         locked = locked.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
     }
@@ -293,6 +299,8 @@ fn promote_locked(
         own: Some(own),
         rival: None,
     };
+    // The commit point. The store's new checkpoint is durable, so the replica never leads with its old
+    // counters. A crash between the two leaves it out of date, and a rerun does not leap again.
     locked.label.is_confirmed = true;
     locked.write_head(Head {
         standing: Standing::Alone,
@@ -301,6 +309,8 @@ fn promote_locked(
         // A replica without a seat has never served, so it has no history to protect.
         witness: locked.label.seat.map(|_| PROMOTED).or(old.witness),
     })?;
+    // The witness comes last. Otherwise a crash could make the other replica yield to a promotion that never
+    // took effect, and neither could lead.
     locked.supersede_peer(witness)?;
     locked.write_card(witness)?;
     Ok(Promotion {

@@ -52,11 +52,11 @@ pub(super) struct LockedReplica {
 impl LockedReplica {
     pub(super) fn open(witness: &Path, replica: &Path) -> Result<Self> {
         let Content::Replica(..) = Content::of(replica, None)? else {
-            return Err(not_a_replica(replica)?);
+            return Err(not_a_replica(replica));
         };
         let volume = Volume::on(open_locked(replica)?)?;
         let (Some((identity, _)), Some(label)) = (volume.mirror(), volume.replica_label()) else {
-            return Err(not_a_replica(replica)?);
+            return Err(not_a_replica(replica));
         };
         let witness = witness::open(witness, witness::TIMEOUT).ok();
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
@@ -109,7 +109,10 @@ impl LockedReplica {
     pub(super) fn claim(&mut self, witness: &Path) -> Result<()> {
         let head = self.label.head;
         let is_in_sync = head.standing == Standing::Paired && !self.is_stale() && !self.has_diverged();
-        let (true, Some(seat), Some(id)) = (is_in_sync, self.label.seat, head.witness) else {
+        if !is_in_sync {
+            return Ok(());
+        }
+        let (Some(seat), Some(id)) = (self.label.seat, head.witness) else {
             return Ok(());
         };
         let device = open_exclusive(witness)?;
@@ -123,6 +126,8 @@ impl LockedReplica {
                 .read_slot(theirs, &bytes)
                 .is_some_and(|found| Rules::ALL.passes(reading, &head, found)))
         };
+        // C4: each host makes its own slot durable before it rereads the other's. So of two concurrent
+        // claims, at least one sees the other, and at most one replica becomes standalone.
         if passes(Reading::Before)? {
             write(
                 &device,
@@ -207,12 +212,16 @@ impl LockedReplica {
     /// Restores the state from before an interrupted resync.
     pub(super) fn roll_back(mut self, saved: &SavedBlocks) -> Result<Self> {
         roll_back(&self.volume, saved)?;
+        // The label drops the undo file only once the restored blocks are durable, and the file is deleted
+        // only after that (C12). So a crash leaves either a consistent replica, or the means to repeat the
+        // rollback.
         (self.label.is_consistent, self.label.undo) = (true, None);
         self.write_head(self.label.head)?;
         if let Some(seat) = self.label.seat {
-            // The voter tries again when it starts.
+            // If this fails, the voter deletes the file when it starts.
             let _ = UndoFile::of(self.volume.device().path(), codec(self.identity), seat).remove();
         }
+        // Reopened, because the old `Volume` still reads through the undo file.
         self.volume = Volume::on(self.volume.into_device())?;
         Ok(self)
     }
@@ -221,7 +230,8 @@ impl LockedReplica {
         (self.histories.own.as_ref()).map_or_else(|| self.volume.log_position(), |own| own.position)
     }
 
-    /// Gives the next label a new standalone branch (C10).
+    /// Starts a new standalone branch of the history, which the next label write makes durable. Its id is
+    /// random, so that no two replicas, or restored snapshots of one, extend the same branch (C10).
     pub(super) fn begin_branch(&mut self) {
         let before: Option<&History> = self.histories.own.as_ref();
         let head = self.label.head;
@@ -241,9 +251,12 @@ impl LockedReplica {
         self.write_label()
     }
 
+    /// Durably writes the label, with the histories that belong to it.
     pub(super) fn write_label(&mut self) -> Result<()> {
         self.label.seq += 1;
         self.label.names_histories = self.histories.own.is_some();
+        // Even and odd sequence numbers have separate history blocks. So a crash before the new label leaves
+        // the old one with its own histories intact.
         if self.label.names_histories {
             for at in history_blocks(self.label.seq) {
                 write(
@@ -258,8 +271,10 @@ impl LockedReplica {
 
     /// Publishes this replica's history and rank, so that an older replica finds itself out of date (C10).
     pub(super) fn write_card(&self, witness: &Path) -> Result<()> {
-        let (true, Some(seat), Some(rank)) = (self.has_witness, self.label.seat, self.label.head.rank())
-        else {
+        if !self.has_witness {
+            return Ok(());
+        }
+        let (Some(seat), Some(rank)) = (self.label.seat, self.label.head.rank()) else {
             return Ok(());
         };
         let card = Card {
@@ -275,6 +290,8 @@ impl LockedReplica {
             ..SeatHistories::default()
         };
         let device = open_exclusive(witness)?;
+        // The card declares the histories valid, so they must be durable first. Otherwise a crash could
+        // make it vouch for older ones.
         write(
             &device,
             seat_history_block(seat),
@@ -309,6 +326,7 @@ fn erase(mut device: DeviceFile) -> Result<()> {
 /// volume moves to the witness device, and the replica is erased. Returns whether the witness was found.
 pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result<bool> {
     let mut locked = LockedReplica::open(witness, replica)?;
+    // Any other replica may lack acknowledged writes, which the plain volume would lose permanently.
     locked.require_standalone()?;
     let found = witness::probe(witness)
         .ok()
@@ -328,7 +346,8 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
             witness.display()
         )));
     }
-    // Rewriting the header invalidates the write-intent bitmap, which would miss the writes below.
+    // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
+    // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(locked.label.head)?;
     let source = Source::open(&locked.volume)?;
     let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
@@ -347,6 +366,8 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
         copy_store(own, device, &state.geometry)?;
     }
     write_election(target.unwrap_or(own), state)?;
+    // The commit point: the target is now a plain volume. The other device is erased only afterwards, so a
+    // crash never leaves the data without a usable device.
     write_superblocks(target.unwrap_or(own), &state)?;
     drop(source);
     match witness {

@@ -1,8 +1,10 @@
-//! Reads and assigns the two *seats* of a volume without fencing. Only a seat's holder may lead (F1).
+//! Reads and assigns the two *seats* of a volume without fencing. Only a seat's holder may lead.
 //!
-//! Each seat owns two of the store's four sets of per-leader blocks. A set's epoch record (`Marker`) has
-//! two copies, and holds the seat's host and a generation number (one leader's epoch). Two more blocks
-//! per seat, the *name* and the *door*, decide its first claim: see `claim`.
+//! Without a fence, a deposed leader may still write. So each seat owns two of the store's four sets of
+//! per-leader blocks, and the hosts never write the same set (F1 in `docs/internals/store-without-fence.md`).
+//! A set's epoch record ([`Marker`]) has two copies, and holds the seat's host and a
+//! [generation](ostrakon_core::store) number. Two more blocks per seat, the *name* and the *door*, decide its
+//! first claim: see `claim`.
 
 mod claim;
 #[cfg(test)]
@@ -196,6 +198,8 @@ impl<'a> Seats<'a> {
             write,
         };
         let has_won = Claim::run(&mut claimant)?;
+        // Only the winner writes the epoch records. If it crashes first, the door is closed and no host is
+        // recorded, so the seat needs a handover (F1).
         if has_won {
             self.write_holder(seat, Some(holder), write)?;
         }
@@ -211,6 +215,8 @@ impl<'a> Seats<'a> {
     ) -> Result<()> {
         let [_, door] = Codec::claim_blocks(seat);
         let host = Some(holder);
+        // The door is closed first. Otherwise another host could still win the first claim of an unused seat,
+        // and overwrite the records below (F1).
         self.write(door, Marker { number: 0, host }, write)?;
         self.write_holder(seat, host, write)
     }
@@ -222,6 +228,7 @@ impl<'a> Seats<'a> {
         write: &mut Write<'_>,
     ) -> Result<()> {
         for (seat, host) in SeatNumber::ALL.map(|seat| (seat, holder(seat))) {
+            // The door comes last, so that a freed seat cannot be claimed while its records still change.
             self.write_holder(seat, host, write)?;
             for at in Codec::claim_blocks(seat) {
                 self.write(at, Marker { number: 0, host }, write)?;
@@ -235,6 +242,8 @@ impl<'a> Seats<'a> {
         for block_set in block_sets(seat) {
             let old = &self.epoch_records[block_set as usize];
             let mut blocks = Codec::seat_marker_blocks(block_set);
+            // The generation number is kept, because a deposed leader on the other seat detects its successor
+            // by it (F1).
             let record = match host {
                 Some(holder) => Rules::ALL.handed_over(old, holder),
                 None => Rules::ALL
@@ -242,6 +251,7 @@ impl<'a> Seats<'a> {
                     .map(|number| Marker { number, host }),
             };
             let record = record.ok_or(StoreError::NeedsRepair(self.source.volume_block(blocks[0])))?;
+            // An invalid copy is written first, so that a torn write always leaves a valid one (F3).
             if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
                 blocks.reverse();
             }

@@ -1,8 +1,9 @@
 //! Adds a store to an existing volume, without overwriting an application's data.
 //!
-//! A power cut may tear one block, which a retry must tell from such data. The blocks are written in a
-//! fixed order, so it is the first that differs from the new store. The very first block has no
-//! predecessor as evidence. It is written between the two copies of a superblock update instead.
+//! A power cut may tear one block, which then looks like such data, and would make a rerun refuse the volume.
+//! But the blocks are written in a fixed order, so the torn one is the first that differs from the new store,
+//! and the blocks before it prove that a run had begun. The very first block has no such proof. So it is
+//! written between the two copies of a superblock update, and differing copies are the proof.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SuperBlock;
@@ -46,6 +47,7 @@ pub(super) fn ensure_free(volume: &Volume, store: &NewStore, write: &mut Write<'
     }
 }
 
+/// Writes the new store's blocks, each durably.
 pub(super) fn lay_out(volume: &Volume, store: &NewStore, write: &mut Write<'_>) -> Result<()> {
     let old = *volume.state();
     let state = SuperBlock {
@@ -58,6 +60,8 @@ pub(super) fn lay_out(volume: &Volume, store: &NewStore, write: &mut Write<'_>) 
     } else {
         Vec::from(superblock_copies(volume, &state))
     };
+    // One superblock copy precedes the store's first block, and the other follows it. From then on, `copies`
+    // is empty.
     let mut copies = copies.into_iter();
     write_all(volume, copies.next(), write)?;
     Ok(store.lay_out(&mut [0; _], |at, block| {

@@ -1,8 +1,9 @@
 //! Applies the write-ahead log on disk in steps, if `rewrite` has too few free pages to commit it at once.
 //!
-//! The replay runs in memory as usual, but each of its checkpoints is also written to disk, as the next
-//! checkpoint of the leader epoch that owns the log (S4). The log is never changed, and its records are
-//! safe to repeat, so a leader can recover from any step. A `Root` is a checkpoint record.
+//! The replay runs in memory as usual, but each of its checkpoints is also written to disk, which frees the
+//! pages that it replaces. It becomes the next checkpoint of the [generation](ostrakon_core::store) that owns
+//! the log. The log is never changed, and its records are safe to repeat, so a crash at any step loses no
+//! logged change.
 
 use std::ops::Range;
 
@@ -95,6 +96,7 @@ impl CheckpointWriter<'_> {
         let new_pages = source.overlay.extract_if(|at, _| pages.contains(at));
         let mut blocks: Vec<Placed> = new_pages.map(|(at, block)| (at, *block)).collect();
         blocks.sort_by_key(|(at, _)| *at);
+        // Until the new record is durable, a crash falls back to the previous checkpoint, which needs its pages.
         assert!(
             blocks
                 .iter()
@@ -107,9 +109,13 @@ impl CheckpointWriter<'_> {
             self.name.seq, found.name.seq,
             "the births of the pages fit their root"
         );
+        // The in-memory replay has its own copy of the log, which never reaches the disk. So the record must
+        // point to the original log, all of which a recovery replays again.
         let mut checkpoint = *found;
         (checkpoint.name, checkpoint.log_from, checkpoint.log_until) =
             (self.name, self.log.start, self.log.end);
+        // The tree lacks the dropped rows, and the others are not yet consistent with that. The mark keeps a
+        // leader from serving it after a crash.
         if self.is_under_repair {
             checkpoint.damaged = Root::UNDER_REPAIR;
         }
@@ -119,6 +125,7 @@ impl CheckpointWriter<'_> {
             page_nos.into_iter(),
             &mut vec![0; codec.layout().map_bytes()],
         ));
+        // The record comes last, because recovery trusts the pages and the map that it names (S4).
         blocks.extend(codec.root(&checkpoint));
         (self.write)(source, blocks)
     }

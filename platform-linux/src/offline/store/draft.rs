@@ -1,8 +1,10 @@
 //! A *draft* is an in-memory version of the store's B+tree, with the write-ahead log applied and corrupt
 //! data removed. It refers to unchanged leaves on disk. Exports read it, and `rewrite` commits it.
 //!
-//! It is built from a [`Survey`], the scan that lists the corrupt blocks. Of core's types, `Root` is a
-//! checkpoint record, `Sheet` is a page's content, and `Link` points to the page with the number `place`.
+//! It is built from a [`Survey`], the scan that lists the corrupt blocks. Nothing here writes to the disk,
+//! so a command can report what a repair would lose before it changes anything.
+//!
+//! A [`Sheet`] is a page's content, and a [`Link`] points to the page with the number `place`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -105,7 +107,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Builds the draft, with an empty log. It starts a new *generation* (one leader's epoch), unless it
+    /// Builds the draft, with an empty log. It starts a new [generation](ostrakon_core::store), unless it
     /// resumes an interrupted layout change. Writes nothing to disk.
     pub(crate) fn build(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         let draft = Self::replayed(source, survey);
@@ -176,9 +178,13 @@ impl Draft {
                     .lacks_changes
                     .then_some(Loss::ChangesAfter(counters.revision)),
             );
+            // Clients may have seen the lost revisions, and may hold them as fencing tokens. They must never
+            // be issued again.
             Logs::read(source)?.skip_lost(counters);
         }
         if survey.loses_data() {
+            // Lost rows produce no watch events. Compacting the history makes every watch fail instead, so
+            // that its client rereads the keys.
             self.discard_history(source, &survey.flaws)?;
         }
         (
@@ -362,6 +368,7 @@ impl Draft {
             page_nos.into_iter(),
             &mut vec![0; codec.layout().map_bytes()],
         ));
+        // The record comes last, because recovery trusts the pages and the map that it names (S4).
         blocks.extend(codec.root(&checkpoint));
         Ok(Checkpoint {
             record: checkpoint,

@@ -1,7 +1,9 @@
 //! A *flaw* is a corrupt block that the offline scan, `Survey`, has found in the store.
 //!
-//! Its kind decides whether data is lost, and what the operator reads. The *label* holds the store's
-//! layout, and a *generation* is one leader's epoch.
+//! Its kind decides whether data is lost, and what the operator reads. `kv repair` and a forced promotion
+//! discard lost data. Upgrade, growth and rekey must not, so they stop if their scan finds such a flaw.
+//!
+//! The *label* holds the store's layout. For *generation*, see [`ostrakon_core::store`].
 
 use std::fmt;
 
@@ -47,6 +49,8 @@ pub(crate) struct Flaw {
 }
 
 impl FlawKind {
+    /// Whether the block's content is gone. The other kinds have a second copy or can be rebuilt, except for
+    /// `Reported`, which only a full survey can classify.
     pub(crate) const fn loses_data(&self) -> bool {
         matches!(self, Self::Checkpoint | Self::Log | Self::Rows(..))
     }

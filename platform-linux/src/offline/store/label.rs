@@ -40,26 +40,43 @@ pub(super) fn has_store_blocks(device: &Device<'_>) -> bool {
     })
 }
 
-/// Returns the store's codec, the label's block if one was found, and whether that label is *closed*: an
-/// interrupted layout change has locked out leaders.
-pub(super) fn search(device: &Device<'_>) -> Result<Option<(Codec, Option<u64>, bool)>> {
+/// A store's layout, and where it came from.
+pub(super) struct FoundLayout {
+    pub(super) codec: Codec,
+    /// The block of the label copy. `None` if the layout was inferred.
+    pub(super) label: Option<u64>,
+    /// An interrupted layout change has locked out leaders.
+    pub(super) is_closed: bool,
+}
+
+/// Looks for a backup label, and then for a layout that fits the blocks on disk.
+pub(super) fn search(device: &Device<'_>) -> Result<Option<FoundLayout>> {
     let state = device.volume.state();
     let is_of_later_release = StoreHead::read(device.volume).is_some_and(|head| {
         let mut labels = head.blocks.iter().take(2);
         labels.any(|(_, block)| matches!(block, Ok(Some(HeadBlock::Unknown))))
     });
+    // Such a label is intact, but not understood. A repair with a guessed layout could destroy that store.
     if is_of_later_release {
         return Ok(None);
     }
     for at in HeadBlock::COUNT..PAGES_FROM_MAX.min(state.geometry.reserved_blocks) {
         if let Some((codec, label)) = Codec::of_label(state, checksum, &device.read(at)?, at) {
-            return Ok(Some((codec, Some(at), label.is_closed)));
+            return Ok(Some(FoundLayout {
+                codec,
+                label: Some(at),
+                is_closed: label.is_closed,
+            }));
         }
     }
     for codec in candidates(device) {
         let source = Source::with(device.clone(), codec);
         if rescue::fits_layout(&source)? {
-            return Ok(Some((with_format(&source)?, None, false)));
+            return Ok(Some(FoundLayout {
+                codec: with_format(&source)?,
+                label: None,
+                is_closed: false,
+            }));
         }
     }
     Ok(None)

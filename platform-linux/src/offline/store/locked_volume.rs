@@ -164,9 +164,8 @@ impl LockedVolume {
         }
     }
 
-    /// Writes the draft as a new generation: the epoch records first, then the pages, the allocation map
-    /// and the checkpoint record, which is the commit point. Corrupt checkpoint slots are erased only
-    /// after that, and the labels are rewritten last.
+    /// Writes the draft as a new [generation](ostrakon_core::store). A crash before the checkpoint record
+    /// leaves the old checkpoint and its log in force, because the new pages go only to free blocks.
     fn commit(
         &self,
         source: &Source<'_>,
@@ -174,7 +173,12 @@ impl LockedVolume {
         draft: &Draft,
         write: &mut Write<'_>,
     ) -> Result<()> {
+        debug_assert_eq!(
+            draft.checkpoint.log_from, draft.checkpoint.log_until,
+            "a commit writes no log blocks, so the draft must have applied them all"
+        );
         let codec = source.codec;
+        // Built in memory first, so that a lack of free pages fails before any write.
         let checkpoint_writes = draft.build_checkpoint(source, survey)?.blocks;
         let corrupt_headers = survey
             .flaws
@@ -216,6 +220,13 @@ impl LockedVolume {
         } else {
             Vec::new()
         };
+        // Each block is durable before the next:
+        // 1. The epoch records reserve the generation number. After a crash the next leader takes a higher
+        //    one, so it cannot mistake this attempt's blocks for its own (S1).
+        // 2. The pages and the allocation map, then the checkpoint record that points to them. That record
+        //    is the commit point (S4).
+        // 3. The corrupt slots. Until the commit, they may be the only sign of a lost checkpoint (S9).
+        // 4. The labels, which reopen a store that an interrupted layout change has closed.
         self.write(
             source,
             epoch_records
@@ -236,6 +247,7 @@ impl LockedVolume {
     /// If a write fails in step 2 or 3, it tries to restore the old layout.
     pub(super) fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
         let survey = survey_for_rewrite(source)?;
+        // A full filesystem must fail the command now, and not while the store is closed.
         allocate(
             self.volume.device().path(),
             source.volume_block(new.layout().blocks()).0,
@@ -244,6 +256,8 @@ impl LockedVolume {
         let draft = Draft::build(source, &survey)?;
         let (mut survey, mut draft) =
             self.ensure_space(source, Scope::WithoutLeaves, (survey, draft), write)?;
+        // The new layout may use the first pages for other blocks. So move the tree out of them, and mark
+        // them as used, which keeps the new checkpoint from allocating them.
         draft.relocate_leaves(source, &new)?;
         survey
             .parents
@@ -256,7 +270,8 @@ impl LockedVolume {
             return Ok(());
         }
         survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
-        // All copies of the old label are valid now.
+        // The commit has made all copies of the old label valid, so a write that tears one leaves another.
+        // The closed labels hold the new layout, from which a rerun continues after a crash.
         let closed = || new.label_blocks().map(|at| new.label(at, true));
         let Err(cause) = self.write(source, closed().chain(reopen_writes(&new, &survey)), write) else {
             return Ok(());
@@ -302,6 +317,8 @@ impl LockedVolume {
     /// Extends an image file if needed, and records the new size in the superblock.
     pub(super) fn extend(&mut self, geometry: Geometry, write: &mut Write<'_>) -> Result<()> {
         let old = *self.volume.state();
+        // The file comes first. Otherwise a crash would leave a superblock that claims more blocks than
+        // exist, and the volume would be refused as truncated.
         extend_image(self.volume.device(), geometry.total_blocks()).map_err(StoreError::Allocation)?;
         // An interrupted run may have updated one copy. If one stands alone, the other may be unwritable.
         if geometry != old.geometry || (self.volume.view().copies != Copies::Equal && !old.alone) {

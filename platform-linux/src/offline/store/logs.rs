@@ -1,7 +1,9 @@
 //! Indexes every valid write-ahead log block on disk, whether or not a checkpoint refers to it.
 //!
-//! Each *generation* (one leader's epoch) numbers its log blocks, and writes them to a ring. Repair uses
-//! the index to detect and reconstruct a lost checkpoint record (`Root`), and to avoid reusing revisions.
+//! Each [generation](ostrakon_core::store) numbers its log blocks, and writes them to a ring. A leader's
+//! recovery starts from the newest checkpoint record ([`Root`]). If that record or a part of its log is lost,
+//! the other log blocks still show how far the store had come. Repair uses them to detect and reconstruct the
+//! lost record, and to avoid reusing revisions that clients have seen.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -90,6 +90,8 @@ struct Traversal {
 /// branches that lead to no row, and the rows that no branch leads to. Returns the prefixes under
 /// which keys may be lost.
 pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
+    // The branches are restored first. Otherwise the intact keys below a lost one would count as unreachable,
+    // and be removed below.
     let mut copies = Scan::of(&COPIES);
     while let Some((copy, _)) = copies.next(rows)? {
         rows.set(&copy[COPIES.len()..], Some(&[]))?;

@@ -2,7 +2,7 @@
 //!
 //! A command first *surveys* the store for corrupt blocks (*flaws*). It then builds a *draft* in memory:
 //! the tree with the log applied and the corruption removed. An export reads the draft, while repair,
-//! upgrade and growth write it as a new checkpoint.
+//! upgrade and growth write it as a new checkpoint. The rules S1 to S10 are in `docs/internals/store.md`.
 //!
 //! - `head`: the label (layout and limits), epoch records and checkpoint records.
 //! - `source`: block reads, through an in-memory overlay.

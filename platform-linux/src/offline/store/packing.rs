@@ -62,6 +62,8 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
         (has_gained, failures) = (true, 0);
         survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     }
+    // A map of only the tree's pages releases the zones. They protect against the delayed writes of earlier
+    // leaders (S1), and none can land during an offline rewrite.
     let mut map: Vec<u8> = vec![0; codec.layout().map_bytes()];
     source.write_overlay(codec.map(survey.checkpoint.name, survey.used_pages.into_iter(), &mut map));
     Ok(has_gained)
@@ -115,6 +117,8 @@ fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite:
             }
         }
     }
+    // The next sequence number selects the other checkpoint slot, so the current record survives a crash
+    // (S4).
     draft.checkpoint.name.seq += 1;
     draft.build_checkpoint(source, &stored)
 }

@@ -1,6 +1,7 @@
 //! Checks before `ostrakon upgrade` that the store will still accept puts.
 //!
-//! Format 4 charges long keys more against the quota.
+//! Format 4 charges long keys more against the quota. So a store that has free space now could be full
+//! after the upgrade, and the command refuses before it changes anything.
 
 use std::path::Path;
 

@@ -1,7 +1,8 @@
-//! Replays the write-ahead log offline, by running the leader's own recovery code.
+//! Replays the write-ahead log offline, by running the leader's own recovery code. So the tools and a leader
+//! cannot disagree on what a log record does.
 //!
-//! Its writes go to the in-memory overlay of [`Source`]. A `Root` is a checkpoint record, and an
-//! *allocation zone* is a set of free pages reserved for one leader.
+//! Its writes go to the in-memory overlay of [`Source`]. Only [`Target::Device`] passes them on to the disk,
+//! one complete checkpoint at a time. An *allocation zone* is a set of free pages reserved for one leader.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Term;
@@ -124,6 +125,8 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
         let read = (action == Action::Read).then(|| source.read(first)).transpose()?;
         source
             .write_overlay(matches!(action, Action::Write | Action::WriteDurably).then_some((first, buffer)));
+        // A checkpoint's record follows its pages and its map (S4), so the overlay now holds all of it. The
+        // record's second copy must not count as another checkpoint.
         if action == Action::WriteDurably
             && let Some(checkpoint) = source.codec.read_root(&buffer, first)
             && newest.replace(checkpoint) != Some(checkpoint)

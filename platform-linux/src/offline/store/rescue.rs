@@ -1,8 +1,9 @@
-//! Reconstructs a lost checkpoint record (`Root`). `Survey` scans each candidate, and picks the best.
+//! Reconstructs a lost checkpoint record ([`Root`]). `Survey` scans each candidate, and picks the best.
 //!
-//! The tree's pages are found from the checkpoint's allocation map, or else by each page's checkpoint
-//! tag (`Link::birth`). The log of its *generation* (one leader's epoch) supplies later changes.
-//! Replaying a record that the tree already contains is safe.
+//! Falling back to an older record is not enough, because its pages and its log may have been reused since.
+//! The newer tree's pages are found from the checkpoint's allocation map, or else by each page's checkpoint
+//! tag (`Link::birth`). The log of its [generation](ostrakon_core::store) supplies later changes. Replaying a
+//! record that the tree already contains is safe.
 
 use std::collections::{HashMap, HashSet};
 
@@ -224,6 +225,8 @@ impl<'a> Rescue<'a> {
         let counters = &mut checkpoint.counters;
         counters.revision = counters.revision.max(pages.revision).max(1);
         counters.is_guarded = pages.is_guarded || counters.is_guarded && pages.levels.len() < pages.count;
+        // A log that begins after the tree's next revision has a gap. Replaying it would apply later changes
+        // without the earlier ones.
         let reaches = |tail: &LogTail| {
             tail.is_entire_log && is_own_tree || tail.first.revision <= counters.revision + 1
         };

@@ -1,4 +1,8 @@
 //! A revision from the wall clock, for a store that must exceed a history of which it knows nothing.
+//!
+//! Clients use revisions as fencing tokens, so revisions must not go back after an import or a forced
+//! promotion. The clock's revision rises faster than that of any measured store, to stay ahead of the lost
+//! history.
 
 /// The start of 2025, in UTC.
 pub(crate) const EPOCH_MS: u64 = 1_735_689_600_000;

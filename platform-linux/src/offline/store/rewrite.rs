@@ -1,9 +1,12 @@
 //! Repairs, upgrades, rekeys and grows a store while no node is mounted.
 //!
 //! Each command builds a [`Draft`] of the tree in memory, and commits it copy-on-write as a new
-//! *generation* (one leader's epoch). A checkpoint takes effect when its record (`Root`) is written, and
-//! a nearly full store may need several. A layout change also *closes* the label, the block that holds
-//! the layout. No leader uses a closed store, and the next commit reopens it.
+//! [generation](ostrakon_core::store). A checkpoint takes effect only when its record is written, so a crash
+//! leaves the previous one, and the command can be run again. A nearly full store may need several
+//! checkpoints.
+//!
+//! A layout change also *closes* the label, the block that holds the layout. No leader uses a closed store,
+//! and the next commit reopens it. [`LockedVolume`] has the write order.
 
 use std::path::Path;
 
@@ -46,6 +49,8 @@ pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Wr
     let mut locked = LockedVolume::open(path, voters)?;
     locked.revoke_tokens(tokens_slot, write)?;
     let state = with_new_key(locked.volume.state());
+    // No lock excludes a voter on another host, but it writes its vote before it can lead. So the election
+    // blocks are compared before the write, and again afterwards, when the new key is read back.
     let is_idle = |locked: &LockedVolume| Region::read(&locked.volume).blocks == locked.region.blocks;
     if is_idle(&locked) {
         write_all(&locked.volume, superblock_copies(&locked.volume, &state), write)?;
@@ -101,6 +106,7 @@ pub(crate) fn repair(
         repair_rows(&source, &[], &mut repaired)?;
         garbage = repaired.garbage;
     }
+    // A tree that leaves the next leaders too few free pages is rewritten even if it is intact.
     let needs_packing = is_overfull(source.codec.layout(), survey.checkpoint.used);
     // A commit also clears a leader's note of a corrupt page that has turned out to be intact.
     if needs_repair || survey.checkpoint.damaged != 0 || needs_packing || !garbage.is_empty() {
@@ -187,6 +193,7 @@ pub(in crate::offline) fn upgrade_replica(volume: Volume, write: &mut Write<'_>)
 /// Converts the store of a volume to the newest format that these leaders can serve. Returns whether
 /// there was anything to do.
 pub(crate) fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut Write<'_>) -> Result<bool> {
+    // A read-only check comes first, so that a store which needs no upgrade need not be idle.
     match Source::open(&Volume::open(path, Access::Read)?) {
         Err(StoreError::NoStore) => return Ok(false),
         Ok(source) if plan_upgrade(&source, leaders)?.is_none() => {
@@ -232,9 +239,12 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
         (growth.options, growth.leaders),
         Mode::Offline,
     )?;
+    // The volume grows before the store, whose layout must fit into it. A crash in between leaves the old
+    // store in a larger volume, and a rerun continues from there.
     locked.extend(geometry, write)?;
     let new = Codec::of_layout(locked.volume.state(), checksum, layout).ok_or(ChangeError::Changed)?;
     let mut source = Source::open(&locked.volume)?;
+    // An interrupted run may have left the new layout in labels that are still closed.
     if new.layout() != old.layout() || is_unfinished(&source)? {
         locked.convert(&mut source, new, write)?;
     }

@@ -142,6 +142,7 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         !is_garbage
     });
     draft.checkpoint.counters.history_bytes = history_bytes;
+    // 0 means unknown, so the next leader recounts the usage.
     draft.checkpoint.charged_bytes = 0;
     draft.losses.extend(losses);
     apply(source, draft, edits)

@@ -1,4 +1,7 @@
 //! Reads all keys that a device still has, for `kv export --salvage` and for an abandoned replica's export.
+//!
+//! It repairs the store in memory only, and never writes to the device. So it also works on a failing disk,
+//! and the original stays available for another attempt.
 
 use std::io::{self, Write};
 

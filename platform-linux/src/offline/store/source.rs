@@ -14,7 +14,8 @@ use ostrakon_core::store::rules::{RootName, TURNS};
 use ostrakon_core::store::tools::{Codec, Link, Placed, Sheet};
 use ostrakon_core::store::{Block, Layout};
 
-use super::{Result, StoreError, StoreHead, label};
+use super::label::{self, FoundLayout};
+use super::{Result, StoreError, StoreHead};
 use crate::disk::AlignedBuffer;
 use crate::offline::{Volume, change, checksum};
 
@@ -53,12 +54,22 @@ impl<'a> Source<'a> {
         let mut copies = Vec::new();
         for at in Codec::LABELS {
             let found = Codec::of_label(volume.state(), checksum, &device.read(at)?, at);
-            copies.extend(found.map(|(codec, label)| (codec, Some(at), label.is_closed)));
+            copies.extend(found.map(|(codec, label)| FoundLayout {
+                codec,
+                label: Some(at),
+                is_closed: label.is_closed,
+            }));
         }
-        let is_half_closed = copies.windows(2).any(|both| both[0].2 != both[1].2);
+        let is_half_closed = copies
+            .windows(2)
+            .any(|both| both[0].is_closed != both[1].is_closed);
         // Prefer an open copy: a leader of the first release uses one in format 1 even if the other is
         // closed.
-        let (codec, label, is_closed) = match copies.into_iter().min_by_key(|copy| copy.2) {
+        let FoundLayout {
+            codec,
+            label,
+            is_closed,
+        } = match copies.into_iter().min_by_key(|copy| copy.is_closed) {
             Some(copy) => copy,
             None => label::search(&device)?.ok_or(if is_absent {
                 StoreError::NoStore
@@ -66,6 +77,7 @@ impl<'a> Source<'a> {
                 StoreError::NoLabel
             })?,
         };
+        // After an online growth, the newest checkpoint record has the layout, and the label may lag (G3).
         let codec = codec.following_roots(|at| device.read(at))?;
         volume.require_store(codec.layout())?;
         Ok(Self {
@@ -132,7 +144,8 @@ impl<'a> Source<'a> {
             .read_page(&self.read(self.codec.page_block(page_no))?, page_no))
     }
 
-    /// The highest generation (one leader's epoch) in any epoch record or allocation map.
+    /// The highest [generation](ostrakon_core::store) in any epoch record or allocation map. The maps count
+    /// too, because an epoch record may be corrupt, and its number must not be reused (S1).
     pub(super) fn highest_generation(&self) -> Result<u64> {
         let mut highest = self.maps()?.first().map_or(0, |name| name.generation.number);
         for at in Codec::MARKERS {

@@ -1,8 +1,8 @@
 //! A *survey* is a read-only consistency scan of the store, and the first step of verification and repair.
 //!
-//! Starting at the newest checkpoint record (`Root`), it checks the header blocks, the allocation map,
-//! the log and the B+tree, and lists the corrupt blocks (*flaws*). A *generation* is one leader's epoch.
-//! A store is *closed* to leaders during a layout change.
+//! Starting at the newest checkpoint record ([`Root`]), it checks the header blocks, the allocation map, the
+//! log and the B+tree, and lists the corrupt blocks (*flaws*). A store is *closed* to leaders during a layout
+//! change. For *generation*, see [`ostrakon_core::store`].
 
 use std::collections::{HashMap, HashSet};
 
@@ -55,6 +55,17 @@ pub(crate) struct Survey {
     /// One past the last readable log block.
     pub(super) log_end: u64,
     pub(crate) flaws: Vec<Flaw>,
+}
+
+/// What a repair from one candidate checkpoint would lose. Lower is better, and earlier fields weigh more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    is_mostly_lost: bool,
+    /// A checkpoint record is lost, and with it perhaps an entire generation's writes.
+    may_lack_generation: bool,
+    /// The corrupt key ranges. A checkpoint that never completed has many.
+    lost_ranges: usize,
+    lacks_changes: bool,
 }
 
 impl Survey {
@@ -136,21 +147,18 @@ impl Survey {
         best.ok_or(StoreError::Unrecoverable(first_slot))
     }
 
-    /// Ranks candidates, lower being better. Corrupt leaves weigh most, because an incomplete checkpoint
-    /// has many. But losing an entire generation's writes weighs more, unless most of the tree is gone.
-    fn cost(&self, lacks_checkpoint: bool) -> (bool, bool, usize, bool) {
-        let ranges = self
+    fn cost(&self, lacks_checkpoint: bool) -> Cost {
+        let lost_ranges = self
             .flaws
             .iter()
             .filter(|flaw| matches!(flaw.kind, FlawKind::Rows(..)))
             .count();
-        let is_mostly_lost = ranges > self.leaves.len();
-        (
-            is_mostly_lost,
-            lacks_checkpoint && self.lacks_changes,
-            ranges,
-            self.lacks_changes,
-        )
+        Cost {
+            is_mostly_lost: lost_ranges > self.leaves.len(),
+            may_lack_generation: lacks_checkpoint && self.lacks_changes,
+            lost_ranges,
+            lacks_changes: self.lacks_changes,
+        }
     }
 
     pub(super) fn loses_data(&self) -> bool {
@@ -419,6 +427,7 @@ impl<'a> Pass<'a> {
         if self.scope == Scope::Quick && self.found.pages() >= QUICK_PAGES {
             return Ok(());
         }
+        // A link out of range, or to a page already visited, is corrupt. This also ends any cycle.
         let is_possible =
             self.source.codec.places().contains(&link.place) && self.found.used_pages.insert(link.place);
         (self.progress)(self.found.pages() as u64, self.found.checkpoint.used.into());

@@ -1,5 +1,5 @@
 //! Log events for the key-value store on a leader: recovery, corruption, and why it cannot serve.
-//! In `store_ready`, `generation` is this leader's epoch of the store.
+//! For the field `generation` of `store_ready`, see [`ostrakon_core::store`].
 
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Failure, Notice};

@@ -35,13 +35,20 @@ fn upgrade_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
     if is_converted(&locked, &witness::open(witness, witness::TIMEOUT)?)? {
         return Ok(false);
     }
+    // Only this replica is converted, so it must be standalone first (C4). If it stayed paired, the other
+    // host could still lead with the old format, and overwrite the upgrade in a resync.
     locked.claim(witness)?;
     locked.require_standalone()?;
+    // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
+    // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(locked.label.head)?;
+    // From this, the other host learns that its replica is out of date (C10).
     locked.write_card(witness)?;
     let witness = Volume::on(open_exclusive(witness)?)?;
     let replica = rewrite::upgrade_replica(locked.volume, write)?;
     let source = Source::open(&replica)?;
+    // Last, so that clients never read limits that the store does not have yet. After a crash before this,
+    // `is_converted` finds the old label on the witness, and a rerun completes the upgrade.
     write_all(
         &witness,
         shared_labels(&source).map(|(at, block)| (source.volume_block(at), block)),
