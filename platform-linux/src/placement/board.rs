@@ -94,7 +94,7 @@ impl Board {
                 self.handle_message(now, from, Message::Report(*report));
             }
             Ok(ExtendedMessage::Standby(command)) => {
-                self.extras.orders.insert(command.host, command);
+                self.extras.standby_commands.insert(command.host, command);
                 self.publish();
             }
             Err(_) => {
@@ -170,22 +170,22 @@ impl Board {
         target.take_if(|&mut id| id == *leader || !may_run(id) || directives.maintenance);
         let BulletinExtras {
             profiles,
-            orders,
+            standby_commands,
             mere_voters,
         } = &mut self.extras;
         profiles.retain(|id, _| hosts.contains_key(id));
-        orders.retain(|id, command| {
-            profiles
-                .get(id)
-                .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == command.number))
+        standby_commands.retain(|id, command| {
+            profiles.get(id).is_some_and(
+                |host| !matches!(host.last_executed, Some((number, _)) if number == command.number),
+            )
         });
         for &id in hosts.keys() {
             self.write_times.unmark_plain_voter(id);
         }
         *mere_voters = self.write_times.plain_voters();
         let bulletin = self.bulletin.clone();
-        let annex = self.extras.clone();
-        let mut snapshot = ServiceSnapshot { bulletin, annex };
+        let extras = self.extras.clone();
+        let mut snapshot = ServiceSnapshot { bulletin, extras };
         // The bulletin's own choice ignores health. Hosts of every release obey an explicit target.
         if let (None, Some(default)) = (self.bulletin.target, self.bulletin.heir()) {
             self.bulletin.target = ClusterView::new(0, None, Some(&snapshot))
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn handover_prefers_healthy_host() {
-        for (faulty, heir) in [(&[][..], 2), (&[2], 3), (&[2, 3], 2)] {
+        for (faulty, target) in [(&[][..], 2), (&[2], 3), (&[2, 3], 2)] {
             let mut board = board();
             for &id in faulty {
                 let profile = board.extras.profiles.entry(id).or_default();
@@ -333,7 +333,7 @@ mod tests {
             }
             board.bulletin.hosts.entry(1).or_default().obstacle = Some(Obstacle::Standby);
             board.publish();
-            assert_eq!(board.bulletin.heir(), Some(heir), "{faulty:?}");
+            assert_eq!(board.bulletin.heir(), Some(target), "{faulty:?}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! The *bulletin*: the cluster-wide service status, which the leader (the *server*) builds from each
 //! host's report, and which every host polls. This file has its JSON types, and the rules that derive
-//! from it the switchover target (the *heir*) and each host's election priority.
+//! from it the switchover target and each host's election priority.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -193,7 +193,7 @@ pub(super) fn eagerness(
     match (&own.obstacle, bulletin.and_then(Bulletin::heir)) {
         // A host without a link could not run the service, so it must not win.
         (Some(Obstacle::NoLink(_)), _) => Eagerness::Unwilling,
-        (None, Some(heir)) if heir == id => Eagerness::Invited,
+        (None, Some(target)) if target == id => Eagerness::Invited,
         (None, None) if best_rank.is_none_or(|best| own.rank <= best) => Eagerness::Usual,
         _ => Eagerness::Reluctant,
     }

@@ -2,7 +2,7 @@
 //!
 //! It reports this host's state to the leader, and polls the *bulletin*, the service status of all hosts.
 //! From that it decides whether to run the service (the `Course`), whether to resign in favour of another
-//! host (the *heir*), and how soon to become a candidate.
+//! host (the switchover target), and how soon to become a candidate.
 
 use std::io;
 

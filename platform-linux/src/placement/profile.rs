@@ -41,10 +41,10 @@ impl ProfileReporter {
         let new = hosts.iter().filter(|(id, _)| !self.named.contains(id));
         notices.extend(new.filter_map(|(&id, host)| Some(Notice::Host(Rid::new(id)?, host.node.clone()))));
         self.named = hosts.keys().copied().collect();
-        let executed = self.profile.obeyed.as_ref().map(|&(number, _)| number);
+        let executed = self.profile.last_executed.as_ref().map(|&(number, _)| number);
         if let Some(&command) = snapshot
-            .annex
-            .orders
+            .extras
+            .standby_commands
             .get(&own)
             .filter(|command| Some(command.number) != executed)
         {
@@ -63,7 +63,7 @@ impl ProfileReporter {
     /// Acknowledges a standby command that has finished.
     pub(super) fn collect_result(&mut self) {
         if let Some(executed) = self.standby_job.take() {
-            self.profile.obeyed = Some(executed);
+            self.profile.last_executed = Some(executed);
         }
     }
 
@@ -76,7 +76,7 @@ impl ProfileReporter {
         } else {
             None
         };
-        profile.examines = voter.examines;
+        profile.self_check_pending = voter.self_check_pending;
         profile.cannot_run = voter.cannot_lead || fault.is_some();
         profile.unfit = fault.or(voter.unfit.as_deref()).map(truncate_reason);
     }

@@ -20,8 +20,8 @@ pub(crate) struct Profile {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) plug: String,
     /// Whether the host's self-check under the current leader is still pending.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) examines: bool,
+    #[serde(rename = "examines", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) self_check_pending: bool,
     /// The first reason why the host could not take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<String>,
@@ -32,8 +32,8 @@ pub(crate) struct Profile {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) impaired: Option<String>,
     /// The number and result of the last `StandbyCommand` that the host has executed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) obeyed: Option<(u64, Result<(), String>)>,
+    #[serde(rename = "obeyed", skip_serializing_if = "Option::is_none")]
+    pub(crate) last_executed: Option<(u64, Result<(), String>)>,
 }
 
 /// Puts a host on standby, so that it does not run the service, or ends that.
@@ -61,7 +61,8 @@ pub(super) enum ExtendedMessage {
 pub(crate) struct BulletinExtras {
     pub(crate) profiles: BTreeMap<MountId, Profile>,
     /// The standby commands that their hosts have not acknowledged yet.
-    pub(crate) orders: BTreeMap<MountId, StandbyCommand>,
+    #[serde(rename = "orders")]
+    pub(crate) standby_commands: BTreeMap<MountId, StandbyCommand>,
     /// The number of voters that run no service.
     #[serde(rename = "witnesses")]
     pub(crate) mere_voters: usize,
@@ -73,14 +74,14 @@ pub(crate) struct ServiceSnapshot {
     #[serde(flatten)]
     pub(crate) bulletin: Bulletin,
     #[serde(flatten)]
-    pub(crate) annex: BulletinExtras,
+    pub(crate) extras: BulletinExtras,
 }
 
 impl ServiceSnapshot {
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
         Some(Self {
             bulletin: serde_json::from_slice(text).ok()?,
-            annex: serde_json::from_slice(text).unwrap_or_default(),
+            extras: serde_json::from_slice(text).unwrap_or_default(),
         })
     }
 }
@@ -92,22 +93,32 @@ mod tests {
 
     /// Host a leads.
     fn pair() -> ServiceSnapshot {
-        let mut edition = ServiceSnapshot::default();
+        let mut snapshot = ServiceSnapshot::default();
         for (id, node) in (0..).zip(["a", "b"]) {
-            edition.bulletin.hosts.entry(id).or_default().node = node.to_owned();
-            edition.annex.profiles.insert(id, Profile::default());
+            snapshot.bulletin.hosts.entry(id).or_default().node = node.to_owned();
+            snapshot.extras.profiles.insert(id, Profile::default());
         }
-        edition
+        snapshot
+    }
+
+    #[test]
+    fn fields_keep_their_released_json_names() {
+        let text = r#"{"profiles":{"1":{"examines":true,"obeyed":[7,{"Ok":null}]}},
+                       "orders":{"1":{"number":8,"host":1,"on":true}}}"#;
+        let extras: BulletinExtras = serde_json::from_str(text).unwrap();
+        assert!(extras.profiles[&1].self_check_pending);
+        assert_eq!(extras.profiles[&1].last_executed, Some((7, Ok(()))));
+        assert_eq!(extras.standby_commands[&1].number, 8);
     }
 
     #[test]
     fn snapshot_is_compatible_with_older_releases() {
-        let edition = pair();
+        let snapshot = pair();
         assert_eq!(
-            ServiceSnapshot::parse(&serde_json::to_vec(&edition).unwrap()).unwrap(),
-            edition
+            ServiceSnapshot::parse(&serde_json::to_vec(&snapshot).unwrap()).unwrap(),
+            snapshot
         );
-        let old = ServiceSnapshot::parse(&serde_json::to_vec(&edition.bulletin).unwrap()).unwrap();
+        let old = ServiceSnapshot::parse(&serde_json::to_vec(&snapshot.bulletin).unwrap()).unwrap();
         assert_eq!(ClusterView::new(1, None, Some(&old)).successors(), ["b"]);
         let (report, profile) = Default::default();
         let text = serde_json::to_vec(&ExtendedMessage::Report { report, profile }).unwrap();

@@ -37,7 +37,7 @@ pub(super) fn set(
     let host = find_host(&snapshot.bulletin, node).ok().map(|(id, _)| id);
     match host {
         _ if node == own => {}
-        Some(host) if snapshot.annex.profiles.contains_key(&host) => {
+        Some(host) if snapshot.extras.profiles.contains_key(&host) => {
             send(cluster, (host, node), on, timeout)?;
         }
         // The host or the leader is too old to relay commands. It may be a local node, named with --node.
@@ -63,14 +63,14 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
     };
     let result = cluster.follow_status(Some(command), timeout, |snapshot| {
         match snapshot
-            .annex
+            .extras
             .profiles
             .get(&host)
-            .and_then(|host| host.obeyed.clone())
+            .and_then(|host| host.last_executed.clone())
         {
             Some((number, result)) if number == command.number => Progress::Done(result),
             // The host may have handed over to a leader of an old release, which relays no confirmations.
-            None if snapshot.annex.profiles.is_empty() && has_noticed(snapshot, node, on) => {
+            None if snapshot.extras.profiles.is_empty() && has_noticed(snapshot, node, on) => {
                 Progress::Done(Ok(()))
             }
             _ => Progress::Wait,

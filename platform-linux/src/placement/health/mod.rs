@@ -385,7 +385,7 @@ impl HealthMonitor {
         leader: Option<MountId>,
         is_standby: bool,
     ) -> Option<Notice> {
-        (self.own.examines, self.own.cannot_lead, self.own.unfit) = (false, false, None);
+        (self.own.self_check_pending, self.own.cannot_lead, self.own.unfit) = (false, false, None);
         let Some(leader) = leader else {
             if mount.writes_until(now).is_some() {
                 self.write_fault = None;
@@ -398,11 +398,11 @@ impl HealthMonitor {
             self.write_fault = fault.map(|reason| truncate_reason(&reason.text));
         }
         if !is_standby {
-            self.own.examines = self.self_check.write_fault().is_none();
+            self.own.self_check_pending = self.self_check.write_fault().is_none();
             return None;
         }
         let lacks_report = self.mirror.is_some() && self.own.copies.is_none();
-        self.own.examines = reasons.is_none()
+        self.own.self_check_pending = reasons.is_none()
             || lacks_report
             || now < self.ready_at
             || mount.shares_disk().is_none()

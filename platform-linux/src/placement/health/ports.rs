@@ -199,7 +199,9 @@ impl PortProbes {
                     is_awaited: false,
                 });
                 // A standby that has reconnected waits for a new probe.
-                if !std::mem::replace(&mut probe.is_awaited, voter.examines) && voter.examines {
+                if !std::mem::replace(&mut probe.is_awaited, voter.self_check_pending)
+                    && voter.self_check_pending
+                {
                     (probe.connecting, probe.due) = (None, now);
                 }
                 probe.poll(now, port);

@@ -69,8 +69,8 @@ pub(crate) struct Voter {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cannot_lead: bool,
     /// Whether this voter's self-check is still pending.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) examines: bool,
+    #[serde(rename = "examines", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) self_check_pending: bool,
     /// Space usage, if this voter serves the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) store: Option<Fill>,
@@ -170,7 +170,7 @@ impl Voter {
             impaired: BTreeMap::new(),
             unfit: None,
             cannot_lead: false,
-            examines: false,
+            self_check_pending: false,
             store: None,
             copies: None,
             grows: true,

@@ -100,7 +100,8 @@ impl<'a> HostView<'a> {
 
     /// Whether the host's self-check under this leader is still running.
     pub(crate) fn is_checking(self) -> bool {
-        self.voter.is_some_and(|it| it.examines) || self.profile.is_some_and(|it| it.examines)
+        self.voter.is_some_and(|it| it.self_check_pending)
+            || self.profile.is_some_and(|it| it.self_check_pending)
     }
 
     /// The most severe blocker among the host's own reports.

@@ -52,7 +52,7 @@ impl<'a> ClusterView<'a> {
                 leads: Some(id) == leader,
                 voter: roster.and_then(|roster| roster.voters.get(&id)),
                 report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
-                profile: snapshot.and_then(|it| it.annex.profiles.get(&id)),
+                profile: snapshot.and_then(|it| it.extras.profiles.get(&id)),
             })
             .collect();
         hosts.sort_by_key(|host| {
@@ -135,7 +135,7 @@ impl<'a> ClusterView<'a> {
     fn remaining_votes(&self) -> usize {
         // This count says nothing about the voters' health, so it only replaces a missing roster.
         let unlisted = match self.snapshot {
-            Some(snapshot) if self.roster.is_none() => snapshot.annex.mere_voters,
+            Some(snapshot) if self.roster.is_none() => snapshot.extras.mere_voters,
             _ => 0,
         };
         let listed = self.followers().filter(|host| host.can_vote()).count();

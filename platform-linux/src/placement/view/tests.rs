@@ -53,22 +53,23 @@ impl Reports {
             }
             let unfit = matches!(fault, Fault::Setup | Fault::Fence).then(|| "unfit".to_owned());
             let cannot_run = fault == Fault::Setup;
-            let examines = fault == Fault::Checking;
+            let self_check_pending = fault == Fault::Checking;
             // As in 0.5.0, a service's self-check is only in the bulletin.
             if role == Role::Service {
                 reports.report(id).node.clone_from(&voter.node);
-                reports.edition.annex.profiles.insert(
+                reports.edition.extras.profiles.insert(
                     id,
                     Profile {
-                        examines,
+                        self_check_pending,
                         unfit,
                         cannot_run,
                         ..Profile::default()
                     },
                 );
             } else {
-                (voter.unfit, voter.cannot_lead, voter.examines) = (unfit, cannot_run, examines);
-                reports.edition.annex.mere_voters += 1;
+                (voter.unfit, voter.cannot_lead, voter.self_check_pending) =
+                    (unfit, cannot_run, self_check_pending);
+                reports.edition.extras.mere_voters += 1;
             }
             reports.roster.voters.insert(id, voter);
         }

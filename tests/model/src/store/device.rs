@@ -296,7 +296,7 @@ impl PartialEq for Device {
 }
 
 impl Device {
-    /// An empty store, as `NewStore` lays it out. `host` gives the name in the marker of a turn.
+    /// An empty store, as `NewStore` lays it out. `host` gives the host in the epoch record of a block set.
     pub(super) fn new(host: impl Fn(u8) -> Option<Host>) -> Self {
         let blocks = [[Block::Invalid; 2]; BLOCKS];
         let mut root = Root::default();

@@ -23,7 +23,7 @@ pub(super) enum HandoverState {
     Done,
 }
 
-/// The host that the marker of this turn names in a new store.
+/// The host that the epoch record of block set `turn` names in a new store.
 pub(super) fn first_host(config: &Config, turn: u8) -> Option<Host> {
     match config.seats?.spare {
         _ if u64::from(turn) >= SEAT_TURNS => Some(Host::B),
@@ -33,8 +33,8 @@ pub(super) fn first_host(config: &Config, turn: u8) -> Option<Host> {
 }
 
 impl State {
-    /// Stores a leader after a read. If it has taken a turn, it has waited for the earlier writes
-    /// of its host to that turn (F2). So those that have not landed never will.
+    /// Stores a leader after a read. If it has claimed a block set, it has waited for the earlier writes
+    /// of its host to that set (F2). So those that have not landed never will.
     pub(super) fn set_reader(&mut self, config: &Config, index: usize, leader: Leader) {
         if let (Some(_), Stage::Marker { turn, .. }) = (leader.host, leader.stage)
             && !config.rules.may_take_turn(false)
@@ -154,7 +154,7 @@ pub(super) fn check_progress(config: &Config, state: &State) -> Result<(), Viola
     let serves = |host: Host, mut device: Device| {
         let leader = run_alone(config, &mut device, Leader::on(host));
         leader.stage == Stage::Serving
-            && leader.look_succeeds(config, &device)
+            && leader.passes_leadership_check(config, &device)
             && leader.history.begins_with(state.acknowledged)
     };
     let mut device = state.device.clone();
@@ -184,7 +184,7 @@ fn run_alone(config: &Config, device: &mut Device, mut leader: Leader) -> Leader
                 device.write(write);
             }
             leader.checkpoint = Checkpoint::Root;
-        } else if leader.checkpoint == Checkpoint::Durable && leader.look_succeeds(config, device) {
+        } else if leader.checkpoint == Checkpoint::Durable && leader.passes_leadership_check(config, device) {
             leader.settle(config, true);
         } else if !leader.may_read(config) || leader.read(config, device).is_err() {
             break;

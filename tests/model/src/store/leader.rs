@@ -15,13 +15,13 @@ const BATCH: u8 = 2;
 pub(super) enum Stage {
     #[default]
     Opening,
-    /// Writes `copies` of the marker of this turn, and `then` the rest.
+    /// Writes `copies` of the epoch record of block set `turn`, and `then` the rest.
     Marker {
         turn: u8,
         copies: Copies,
         then: Option<Copies>,
     },
-    /// Reads the roots from this turn on.
+    /// Reads the checkpoint records, from this block set on.
     Roots(u8),
     Map,
     /// Reads this block of the old log next.
@@ -37,7 +37,7 @@ pub(super) enum Stage {
     LookBeforeCopy,
     CompleteRoot,
     LookBeforeRoot,
-    /// The handover reads the marker of this turn.
+    /// The handover reads the epoch record of this block set.
     HandOver(u8),
     HandedOver,
     Stopped,
@@ -135,14 +135,14 @@ impl Leader {
         config.rules.turn(self.number.into())
     }
 
-    /// The turn and the slot of `root`.
+    /// The block set and the slot of `root`.
     fn root_slot(&self, config: &Config) -> (u64, u64) {
         let rules = config.rules;
         let name = self.root.name;
         (rules.turn(name.generation.into()), rules.slot(name.count.into()))
     }
 
-    pub(super) fn look_succeeds(&self, config: &Config, device: &Device) -> bool {
+    pub(super) fn passes_leadership_check(&self, config: &Config, device: &Device) -> bool {
         if self.host.is_some() {
             return config
                 .rules
@@ -236,16 +236,16 @@ impl Leader {
             log_copies(config, device, self.old_log(config, count))
                 .any(|(name, ..)| config.rules.continues_log(expected, name.of_log()))
         };
-        device.maps(self.layout(config)).filter(is_successor).any(|heir| {
+        device.maps(self.layout(config)).filter(is_successor).any(|next| {
             let copied = (self.root.log_from..)
                 .take(config.ring.into())
                 .take_while(is_in_log)
                 .count() as u8;
-            let at = At::log(config.rules.turn(heir.generation.into()), copied % config.ring)
+            let at = At::log(config.rules.turn(next.generation.into()), copied % config.ring)
                 .in_area(self.layout(config));
             let shows = |block: &Block| {
                 matches!(block, Block::Log { name, has_root: true, .. }
-                    if config.rules.has_served(heir.writer(), copied.into(), name.of_log()))
+                    if config.rules.has_served(next.writer(), copied.into(), name.of_log()))
             };
             device.copies(at).iter().any(shows) && !device.roots(0..TURNS as u8).any(is_rival)
         })

@@ -45,7 +45,7 @@ impl Leader {
             Stage::LookBeforeRoot
                 if config
                     .rules
-                    .may_begin_first_root(self.look_succeeds(config, device)) =>
+                    .may_begin_first_root(self.passes_leadership_check(config, device)) =>
             {
                 self.begin_checkpoint(config, 0);
                 Stage::FirstRoot
@@ -111,7 +111,11 @@ impl Leader {
             fallback: self.fallback.take().map(u64::from),
         };
         self.root_copies = 0;
-        match (config.rules).after_roots(self.number.into(), found, self.look_succeeds(config, device)) {
+        match (config.rules).after_roots(
+            self.number.into(),
+            found,
+            self.passes_leadership_check(config, device),
+        ) {
             AfterRoots::CopyLog => {
                 self.tree = self.root.tree;
                 Stage::Map

@@ -253,7 +253,7 @@ impl World<'_> {
 
     fn reads(&mut self, index: usize, leader: &Leader) {
         let reports = || {
-            let is_confirmed = leader.look_succeeds(self.config, &self.state.device);
+            let is_confirmed = leader.passes_leadership_check(self.config, &self.state.device);
             self.state.lost_writes == 0 && (is_confirmed || !self.config.rules.hold(Rule::DoubtDamage))
         };
         if leader.misses_page(&self.state.device) && reports() {
@@ -283,7 +283,7 @@ impl World<'_> {
     fn checks_leadership(&mut self, index: usize, leader: &Leader) {
         let config = self.config;
         let rules = self.config.rules;
-        if !leader.look_succeeds(config, &self.state.device) {
+        if !leader.passes_leadership_check(config, &self.state.device) {
             return;
         }
         if leader.checkpoint == Checkpoint::Durable {

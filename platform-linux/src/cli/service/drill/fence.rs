@@ -155,7 +155,7 @@ fn entry(volume: &Volume, snapshot: &ServiceSnapshot, id: MountId) -> Option<Log
         .find(|record| record.rid.value() == id)?;
     let mut entry = host_at(
         record.addr?,
-        fence_param(&snapshot.annex.profiles.get(&id)?.plug).ok()?,
+        fence_param(&snapshot.extras.profiles.get(&id)?.plug).ok()?,
     );
     entry.ballot.rid = record.rid;
     Some(entry)

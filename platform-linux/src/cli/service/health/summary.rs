@@ -137,7 +137,7 @@ impl Health<'_> {
                 _ => self.leader_summary(),
             };
         };
-        let target = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
+        let target = bulletin.heir().and_then(|id| bulletin.hosts.get(&id));
         let manual_mount = bulletin.mounted_by_hand();
         let age = Duration::from_secs(clock::unix_ms().saturating_sub(host.since_ms) / 1000);
         let mut text = match (&host.activity, &host.obstacle) {
@@ -156,7 +156,7 @@ impl Health<'_> {
             ),
         };
         text.extend((host.activity != Activity::Idle).then(|| successors(&view)));
-        text.extend(target.map(|heir| format!("; moving to {}", heir.node)));
+        text.extend(target.map(|host| format!("; moving to {}", host.node)));
         text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
         text.extend(manual_mount.map(|host| format!("; {}", Blocker::ManualMount(&host.node))));
         printable(text)
