@@ -96,7 +96,7 @@ impl CheckpointWriter<'_> {
         let new_pages = source.overlay.extract_if(|at, _| pages.contains(at));
         let mut blocks: Vec<Placed> = new_pages.map(|(at, block)| (at, *block)).collect();
         blocks.sort_by_key(|(at, _)| *at);
-        // Until the new record is durable, a crash falls back to the previous checkpoint, which needs its pages.
+        // Until the new record is durable, a crash falls back to the previous checkpoint and its pages.
         assert!(
             blocks
                 .iter()
