@@ -60,8 +60,9 @@
 //! read and write waits for one, so a deposed leader neither serves stale data nor acknowledges a write
 //! that its successor has missed.
 //!
-//! Comments cite the safety rules by number. They are stated in `docs/internals`: S1 to S10 in `store.md`,
-//! F1 to F8 in `store-without-fence.md`, G1 to G5 in `growth.md`, and M1 to M6 in `maintenance.md`.
+//! Comments cite the safety rules by number. S1 to S10 are in `docs/internals/store.md`, F1 to F8 in
+//! `docs/internals/store-without-fence.md`, G1 to G5 in `docs/internals/growth.md`, and M1 to M6 in
+//! `docs/internals/maintenance.md`.
 
 mod client;
 mod counters;
