@@ -1,6 +1,9 @@
 //! Has the platform save the writes that a promotion gave up, before a resync overwrites them (C21).
 //!
-//! Nothing about it is stored: the two histories show again after a restart that an export is due.
+//! When an operator promotes one replica, the other may hold acknowledged writes that exist nowhere else.
+//! Its host accepts no resync until its keys are in a file.
+//!
+//! Nothing about the export is stored: after a crash, the two histories show again that it is due.
 
 use ostrakon_core::{Duration, Instant};
 
@@ -40,7 +43,8 @@ impl Export {
         }
     }
 
-    /// Whether the replica must stay as it is.
+    /// Whether the replica must stay as it is. A running export still reads it, even if it is no longer
+    /// due.
     pub(crate) const fn blocks_resync(&self) -> bool {
         self.due.is_some() || self.running.is_some()
     }

@@ -3,6 +3,8 @@
 //! `Mirror` creates a follower when it accepts a session from the leader. The follower executes the
 //! leader's writes, flushes and comparison reads on the local replica. After the resync it records
 //! *paired* (in sync as of this epoch) in the replica header, `Head` (C8).
+//!
+//! The leader acts on each reply, so the follower sends none before the header that it rests on is durable.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -104,6 +106,8 @@ impl Follower {
             replica.read(now, io, local_ticket, first..end, ReadPolicy::SkipKnownBad);
         };
         let reply_kind = match (self.session_request, self.stage, operation) {
+            // C6: only an accepted invitation allows I/O. Before its header is durable, a crash would leave
+            // overwritten blocks on a replica that may still lead.
             (SessionRequest::RequestConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
             (.., Operation::Confirm) => {
                 self.reply(io, Reply::Done(leader_ticket, OperationResult::Nothing));
@@ -142,6 +146,8 @@ impl Follower {
                 replica.set_sync_point(now, io, local_ticket, point, Regions::new());
                 ReplyKind::Nothing
             }
+            // C16: this replica may hold an abandoned history, which a promoted leader of an older release
+            // would copy.
             (_, Stage::OutOfDate, Operation::Fetch { first, count })
                 if is_valid_range(first, count) && withholds_blocks =>
             {
@@ -173,6 +179,7 @@ impl Follower {
         };
         let blocks = |count| result.unwrap_or_else(|_| Blocks::unreadable(count));
         let reply_data = match reply_kind {
+            // A failed write or flush never gets here: it closes the replica, which ends the session.
             ReplyKind::Nothing => OperationResult::Nothing,
             ReplyKind::Hashes { count, seed } => OperationResult::Hashes(blocks(count).hashes(seed)),
             ReplyKind::Digests { count, seed } => {
@@ -193,6 +200,8 @@ impl Follower {
             return;
         };
         match self.stage {
+            // The out-of-date header is durable. If the reply came first, a crash could bring back a paired
+            // header, and this replica could lead while the other is standalone.
             Stage::Opening => {
                 self.stage = Stage::OutOfDate;
                 let reply = match self.session_request {
@@ -216,6 +225,8 @@ impl Follower {
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(leader_witness, is_proven));
                 if !is_paired {
+                    // `Occasion::Pair` flushes first. Otherwise a power failure could leave a paired
+                    // replica without the blocks that the resync copied (C8).
                     replica.write_header_and_history(io, paired, self.history.take(), Occasion::Pair);
                 } else if paired != header {
                     replica.write_header(io, paired, Occasion::Other);

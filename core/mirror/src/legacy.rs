@@ -74,14 +74,15 @@ pub(crate) fn is_split_brain(
 
 /// How a replica with a history relates to a connected one without.
 pub(crate) fn relation_to_peer(header: &Head, own: &History, peer: &Peer<'_>) -> Relation {
-    match (peer.head.pair == Some(own.tip), peer.head.standing) {
+    let is_in_peers_pairing = peer.head.pair == Some(own.tip);
+    match peer.head.standing {
         // The peer has continued standalone from the pairing that is still this replica's tip.
-        (true, Standing::Alone) => Relation::Superseded,
-        (true, _) => Relation::Covers,
+        Standing::Alone if is_in_peers_pairing => Relation::Superseded,
+        _ if is_in_peers_pairing => Relation::Covers,
         // Without a history, nothing proves that a higher rank contains this replica's writes.
-        (false, Standing::Alone) if peer.head.rank() >= header.rank() => Relation::Diverged,
-        (false, _) if peer.newest > Some(own.rank) => Relation::Diverged,
-        (false, _) => Relation::Covers,
+        Standing::Alone if peer.head.rank() >= header.rank() => Relation::Diverged,
+        _ if peer.newest > Some(own.rank) => Relation::Diverged,
+        _ => Relation::Covers,
     }
 }
 

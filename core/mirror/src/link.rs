@@ -68,7 +68,8 @@ impl Link {
         self.connection.as_ref().is_some_and(|it| it.supports_history)
     }
 
-    /// Whether the peer will know this header and history when it gets the next message.
+    /// Whether the peer will know this header and history when it gets the next message. It checks an
+    /// invitation against them before it lets a resync overwrite its replica (C10).
     pub(crate) fn has_announced(&self, header: Head, history: Option<&History>) -> bool {
         (self.connection.as_ref().and_then(|it| it.last_sent))
             .is_some_and(|(status, tip, _)| (status.header, tip) == (Some(header), history.map(|it| it.tip)))

@@ -265,9 +265,12 @@ impl Node {
             _ if !self.io.rules().may_lead(&header) || self.given_up_at.is_some() => Some(Obstacle::Behind),
             _ if self.is_contested(&header) => Some(Obstacle::Unconfirmed),
             Standing::Alone => {
+                // C19: the other replica may have been promoted while this host was down.
                 let is_confirmed = self.replica.is_confirmed || !self.io.rules().hold(Rule::ConfirmStart);
                 (!is_confirmed || !self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed)
             }
+            // The replica is paired, so it must first exclude its peer: by consent (C5), or else by a claim
+            // (C4).
             _ if self.could_consent(&header) => None,
             _ if self.witness.peer_claimed_epoch == Some(header.epoch) => Some(Obstacle::Outclaimed),
             _ if header.witness.is_none() => Some(Obstacle::NeedsPeer),

@@ -1,6 +1,8 @@
 //! Divides the store's blocks into *regions*, each with one bit in the write-intent bitmap (C11).
 //!
-//! The replica marks a region before writing to it, and the leader plans resyncs and scrubs by region.
+//! The replica marks a region before writing to it, so that a resync need only compare the marked ones. The
+//! leader also plans its scrubs by region. If a block ever moved to another region, stored marks would name
+//! the wrong blocks, and a resync would skip a write.
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;

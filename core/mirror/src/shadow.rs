@@ -35,6 +35,7 @@ const AREA_REFRESH_INTERVAL: Duration = Duration::from_secs(120);
 /// that neither deposes the other, or takes over its clients (C20).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Sharing {
+    /// It exchanges all blocks, which is the normal state.
     Open,
     /// Its standalone replica has served. It checks the other's history before it believes a successor.
     Guarded,

@@ -1,7 +1,9 @@
-//! What a replica concludes from the other histories that it can see. The running mirror, the offline
-//! tools and the model checker share these decisions.
+//! What a replica concludes from the other [histories](crate::history) that it can see: that it may lead,
+//! that it is out of date, or that there is split brain. The running mirror, the offline tools and the
+//! model checker share these decisions.
 //!
-//! Only the source's own history lets a resync begin. The witness can merely keep a replica from leading.
+//! Only the source's own history lets a resync begin, because the witness may describe a disk that has
+//! since been replaced. The witness can merely keep a replica from leading.
 
 use ostrakon_core::Duration;
 use ostrakon_core::format::ids::Term;

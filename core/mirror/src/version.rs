@@ -1,8 +1,9 @@
 //! Decides which of two intact versions of a block is newer, so that the leader can repair a lost write
 //! (C13).
 //!
-//! It uses the counters in the store's blocks. A *generation* is one leader's epoch, and `seq` numbers the
-//! checkpoints.
+//! A disk that drops a write keeps the older block, whose checksum is still valid. Only the counters in the
+//! store's blocks tell the two apart: the [generation](ostrakon_core::store), and then the number of the
+//! checkpoint (`seq`) or log block.
 
 use core::cmp::Ordering;
 
@@ -94,6 +95,7 @@ impl Checkpoints {
     pub(crate) fn newer(self, ours: Option<Version>, theirs: Option<Version>) -> Option<Newer> {
         let ours = ours?;
         let theirs = theirs?;
+        // The counters of different kinds of block are not comparable.
         if core::mem::discriminant(&ours) != core::mem::discriminant(&theirs) {
             return None;
         }

@@ -1,4 +1,8 @@
-//! The disk format of histories (C10). Releases before 0.8.0 never read these blocks.
+//! The disk format of [histories](crate::history), which decide whether a resync may overwrite a replica
+//! (C10).
+//!
+//! Releases before 0.8.0 never read or update these blocks. So a history is valid only while a flag in the
+//! label or status record says so, which those releases clear when they write.
 
 use alloc::vec::Vec;
 

@@ -257,6 +257,7 @@ pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Lab
         };
         Some((identity, Codec { identity, checksum }.read_label(at, bytes)?))
     });
+    // A crash between the writes of the two copies leaves them different. The higher sequence number wins.
     found.min_by_key(|(_, label)| match label {
         Label::Copy(replica) => u64::MAX - replica.seq,
         Label::Witness(_) => 0,
@@ -443,7 +444,8 @@ impl Codec {
         self.write(Kind::Slot, at, &[slot.witness.get(), slot.epoch])
     }
 
-    /// The blocks to write for a new witness, except the election blocks. The labels come last.
+    /// The blocks to write for a new witness, except the election blocks. The labels come last, so that a
+    /// crash leaves no witness that looks complete but lacks its claim slots.
     pub fn new_witness(
         &self,
         geometry: Geometry,

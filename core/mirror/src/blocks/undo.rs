@@ -13,7 +13,7 @@ use super::{Codec, Kind, MAGIC, UndoId, VOLUME_FROM};
 pub const UNDO_HEADER: BlockNo = BlockNo(0);
 
 /// XORs the file's id into a block, or out again. A saved block's checksum thus validates only for this
-/// undo file.
+/// undo file, and a rollback cannot restore an entry that an earlier resync has left.
 fn toggle_tag(id: UndoId, mut block: Block) -> Block {
     for (byte, tag) in block[VOLUME_FROM..].iter_mut().zip(id.get().to_le_bytes()) {
         *byte ^= tag;

@@ -205,6 +205,8 @@ impl History {
 
     /// Records that a promotion abandons `other`. If that is open, its [`BRANCH_LEASE`] must have expired.
     pub fn abandon(&mut self, other: &Self) {
+        // A leader that was extending the branch may have written beyond the position that it published,
+        // until its lease ended. Any other branch is given up only as far as it was seen.
         let tip_end = if other.is_open {
             ENTIRE
         } else {
@@ -239,7 +241,9 @@ impl History {
             return reaches(self.position.logged, committed);
         }
         (self.ancestors.iter().rev().filter(|it| it.id == other.tip)).any(|it| match it.kind {
+            // If this history left the branch earlier, `other` has writes that may have been acknowledged.
             BranchKind::Standalone | BranchKind::Paired => reaches(it.end, committed),
+            // The operator gave up the branch only this far, and has not agreed to lose any later record.
             BranchKind::Abandoned => reaches(it.end, logged),
         })
     }

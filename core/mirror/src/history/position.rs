@@ -57,7 +57,7 @@ impl Position {
     }
 }
 
-/// Follows the position through a replica's log blocks and checkpoint records.
+/// Follows the position through a replica's log blocks and [checkpoint records](Root).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogTracker {
     /// `None` until the store's label was seen.
@@ -173,6 +173,9 @@ impl LogTracker {
     fn observe_log_block(&mut self, name: LogName, durable: u64, last: Option<RecordSummary>) {
         let previous = self.last_header.filter(|it| it.0.generation == name.generation);
         self.position = self.position.merged(Position {
+            // The newest records may be a group commit that a crash interrupts, and that is never
+            // acknowledged. So a record counts as committed only if this block shows that the one with its
+            // header was durable.
             committed: previous.filter(|it| it.0.number < durable).map_or(0, |it| it.1),
             logged: last.map_or(0, |record| record.index),
             revision: last.map_or(0, |record| record.revision),

@@ -1,4 +1,10 @@
-//! Keeps a standalone leader's requests in a branch that a promotion can abandon exactly (C17).
+//! Keeps a standalone leader's requests in a [branch](crate::history) that a promotion can abandon exactly
+//! (C17).
+//!
+//! An operator may promote the other replica once this leader's heartbeats on the witness have stopped.
+//! That gives up the branch which the witness shows, and allows a resync to overwrite it. So the leader
+//! extends that branch only for a *lease* after its last heartbeat. Later writes go to a new branch, which
+//! the promotion does not cover, so the hosts report split brain instead of overwriting them.
 
 use ostrakon_core::Instant;
 
@@ -22,6 +28,7 @@ impl Leader {
     /// Whether tasks may run. If the lease of their branch has expired, a write begins a new one. A leader
     /// that has only read can still return without split brain.
     pub(super) fn poll_branch(&mut self, now: Instant, node: &mut Node) -> bool {
+        // C20: a promotion has replaced this leader, so it must acknowledge nothing more.
         if node.given_up_at.is_some() {
             return false;
         }

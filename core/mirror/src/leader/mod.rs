@@ -5,11 +5,13 @@
 //! (C6), and finally records both replicas as *paired* (C8). If the session ends, it starts over.
 //!
 //! - `branch`: when a standalone leader needs a new branch of its history (C17).
+//! - `standalone`: chooses between a claim and consent.
 //! - `sync`: what is compared, and when (C11).
 //! - `task`: one request or comparison, including block repair (C9).
 //! - `tasks`: serializes overlapping tasks (C7).
 
 mod branch;
+mod standalone;
 mod sync;
 mod task;
 mod tasks;
@@ -29,7 +31,7 @@ use crate::replica::Completion;
 use crate::report::Stall;
 use crate::rules::{Head, Invitation, Lineage, Occasion, PairId, Standing};
 use crate::stall::Progress;
-use crate::witness::{Claim, ClaimOutcome};
+use crate::witness::Claim;
 
 /// The store counts as busy for this long after a request.
 const STORE_IDLE_TIME: Duration = Duration::from_millis(20);
@@ -39,9 +41,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The delay before a claim, which lets a successor claim first. If both hosts claim, both may lose.
 const CLAIM_DELAY: Duration = Duration::from_millis(100);
-
-/// A leader that cannot go standalone resigns after this time.
-const STANDALONE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The peer's time to accept a session, in multiples of `write_time_max`.
 const INVITATION_WRITES: u64 = 3;
@@ -302,12 +301,12 @@ impl Leader {
                 session.stage = SessionStage::Consented;
             }
             (reply @ (Reply::MarkedOutOfDate | Reply::Accepted(_)), SessionStage::Inviting(invitation)) => {
+                // The peer is durably out of date (C6), so it cannot lead from a half-copied replica.
                 let summary = match &reply {
                     Reply::Accepted(summary) => Some(summary),
                     _ => None,
                 };
                 let sync = Synchronizer::begin(now, &mut node.io, &node.replica, summary);
-
                 (session.stage, session.sync) = (SessionStage::Resyncing(invitation), Some(sync));
             }
             (Reply::Done(ticket, result), _) => self.tasks.handle_peer_completion(ticket, result)?,
@@ -338,6 +337,8 @@ impl Leader {
             node.replica.forget_versions();
             self.has_taken_role = true;
         }
+        // C2: no request runs until the replica is durably standalone. Until then, the peer may have taken
+        // over, and may have newer data.
         self.is_serving |= node.replica.settled_header().is_some() && node.replica.is_standalone();
         // Retire finished comparisons first, so that `poll_sync` can replace them in the same call.
         self.poll_tasks(now, node);
@@ -408,6 +409,8 @@ impl Leader {
         let age = now.since(session.since);
         let witness = node.witness.id();
         match session.stage {
+            // C5: the peer is durably out of date, so it can no longer lead. A crash before the new header
+            // is durable leaves this replica paired, and it can ask again.
             SessionStage::Consented => {
                 node.replica.begin_branch(&mut node.io, header, Occasion::Other);
                 self.close(now, &mut node.io);
@@ -450,6 +453,8 @@ impl Leader {
                     session.stage = SessionStage::Pairing(invitation);
                 }
             }
+            // C8: the paired header is durable here. If the peer paired first, a crash could leave it
+            // paired beside a standalone replica. It could then win a claim, and both would be standalone.
             SessionStage::Pairing(invitation) => {
                 let command = match node.replica.history() {
                     Some(history) => Command::PairWithHistory(header.witness, history.clone()),
@@ -479,6 +484,8 @@ impl Leader {
                 .is_some_and(|header| header.standing != Standing::Alone)
                 && (!peer.is_slow || node.replica.is_slow())
         });
+        // Invitations normally wait for `has_recovered`. A store that needs the peer's blocks to recover
+        // would wait forever.
         let cannot_open = !self.has_written && now.since(self.since) > STORE_OPEN_TIMEOUT;
         // A resync must cover all that either replica may hold (C15).
         let is_same_size = node.peer_extent() == node.replica.extent();
@@ -507,52 +514,5 @@ impl Leader {
             };
             self.open(now, &mut node.io, session_request);
         }
-    }
-
-    /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
-    fn try_standalone(&mut self, now: Instant, node: &mut Node, header: Head) -> Result<(), MustResign> {
-        let blocked_since = *self.blocked_since.get_or_insert(now);
-        let pair = if let Some(pair) = header.pair
-            && now >= self.request_consent_at
-            && node.link.is_responsive(now)
-            && node.could_consent(&header)
-        {
-            Some(pair)
-        } else {
-            None
-        };
-        match (
-            self.claim.as_ref().map(|claim| (claim.outcome, claim.since)),
-            pair,
-        ) {
-            (Some((Some(ClaimOutcome::Won), _)), _) => {
-                self.claim = None;
-                node.replica.begin_branch(&mut node.io, header, Occasion::Other);
-            }
-            (Some((Some(outcome), _)), _) => {
-                node.witness.peer_claimed_epoch = (outcome == ClaimOutcome::Lost).then_some(header.epoch);
-                (self.claim, self.claim_at) = (None, now + ATTEMPT_TIMEOUT);
-            }
-            // A claim is in flight. It is abandoned only if it is slow and the peer could consent.
-            (Some((None, since)), pair) if pair.is_none() || now.since(since) < ATTEMPT_TIMEOUT => {}
-            (None, _) if now.since(blocked_since) > STANDALONE_TIMEOUT + node.io.settings.cut_off_delay => {
-                return Err(MustResign);
-            }
-            (_, Some(pair)) => {
-                let ballot = (self.ballot.term.0, self.ballot.rid.value());
-                (self.claim, node.link.consent_request) = (None, Some((pair, ballot)));
-                self.open(now, &mut node.io, SessionRequest::RequestConsent { pair, ballot });
-            }
-            (_, None) if node.defers_to_peer(now) => return Err(MustResign),
-            (_, None) => {
-                self.claim = match node.witness.id() {
-                    Some(witness) if now >= self.claim_at && node.could_claim(&header) => {
-                        Some(Claim::begin(now, &mut node.io, header, witness))
-                    }
-                    _ => None,
-                };
-            }
-        }
-        Ok(())
     }
 }

@@ -108,6 +108,8 @@ impl Synchronizer {
         let all = io.regions.all();
         let shared =
             theirs.and_then(|theirs| Some((theirs, rules.shared_point(ours.points, theirs.points)?)));
+        // C11: marks only tell what has changed since a sync point. Without a shared one, any region may
+        // differ.
         let is_due = |region: &Region| {
             shared.is_none_or(|(theirs, [own, other])| {
                 rules.must_compare(
@@ -183,7 +185,8 @@ impl Synchronizer {
             tasks.add(now, io, chunk, TaskKind::Compare);
         }
         if now >= self.point_at && self.can_set_point(tasks) {
-            // Regions not yet compared stay marked, so that an interrupted resync can resume from this point.
+            // Regions not yet compared stay marked. Otherwise a resync that resumes from this point would
+            // skip them, and pair two replicas that differ (C11).
             let pending = self
                 .in_progress(io.regions, tasks)
                 .into_iter()
@@ -230,6 +233,7 @@ impl Synchronizer {
         }
     }
 
+    /// One point at a time: each names its predecessor as the one that both replicas have recorded.
     fn can_set_point(&self, tasks: &Tasks) -> bool {
         self.peer_has_bitmap && !tasks.has_sync_point()
     }

@@ -1,7 +1,8 @@
 //! The leader's queue of disk requests and replica comparisons, in arrival order.
 //!
 //! It acts as a range lock: a task waits for earlier ones on the same blocks, unless both only read (C7).
-//! It also detects a peer that stalls the store.
+//! Otherwise two writes could land in a different order on each replica, or a comparison could copy an old
+//! block over a concurrent write. The queue also detects a peer that stalls the store.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -106,6 +107,8 @@ impl Tasks {
                     earlier.blocks.start < task.blocks.end && task.blocks.start < earlier.blocks.end;
                 rules.must_wait(overlaps, earlier.only_reads() && task.only_reads())
             };
+            // Earlier tasks count even if they still wait, so that no task overtakes one on the same
+            // blocks.
             (!self.0.range(..ticket).any(blocks)).then_some(ticket)
         };
         for ticket in waiting.filter_map(may_begin).collect::<Vec<_>>() {

@@ -1,5 +1,13 @@
-//! Acts on what the link and the witness show of the other replica: marks this one out of date (C10),
-//! records split brain (C14), confirms a start (C19), or keeps two elections apart (C20).
+//! Keeps a stale or diverged replica from serving, by what the link and the witness show of the other one.
+//!
+//! A replica's own header cannot tell that its disk was restored from a snapshot, or that an operator has
+//! promoted the other replica. Comparing their [histories](crate::history) can. This module then:
+//!
+//! - marks the replica out of date, if the other history covers its own (C10);
+//! - records split brain, if neither covers the other (C14);
+//! - lets a standalone replica start, once there is evidence that it was not replaced (C19);
+//! - keeps the elections of diverged hosts apart, so that a ballot does not choose which data survives
+//!   (C20).
 
 use ostrakon_core::{Duration, Instant};
 
@@ -25,6 +33,8 @@ enum LateWrites {
 }
 
 impl Mirror {
+    /// Marks the replica out of date if another history covers it, unless that could lose writes which the
+    /// operator has not given up.
     pub(super) fn demote_stale_replica(&mut self, now: Instant) {
         self.node.update_highest_rank();
         self.note_given_up(now);
@@ -94,7 +104,9 @@ impl Mirror {
         }
     }
 
-    /// C19. A demotion that the same evidence causes leaves the header unsettled.
+    /// C19: a standalone replica may have been replaced while its host was down, so it leads only once the
+    /// witness or the peer would have shown that. A demotion that the same evidence causes leaves the
+    /// header unsettled.
     pub(super) fn confirm_start(&mut self) {
         let node = &mut self.node;
         if let Some(header) = node.replica.settled_header() {
@@ -140,6 +152,7 @@ impl Mirror {
     }
 
     fn mark_out_of_date(&mut self, now: Instant, out_of_date: Head) {
+        // The role ends first, so that no request completes on a replica that is known to be stale.
         self.end_role(now);
         self.node
             .replica

@@ -1,6 +1,8 @@
 //! Online growth: the platform extends both replicas before the store may use the new blocks (C15).
 //!
-//! An *extent* is the size of an entire replica, in blocks.
+//! An *extent* is the size of an entire replica, in blocks. Each host first extends its replica, and then
+//! records the extent in its label. A crash between the two leaves only unused space. In the opposite
+//! order, the store could write to blocks that one replica does not have.
 
 use super::Mirror;
 

@@ -360,6 +360,7 @@ impl Mirror {
         match &mut self.role {
             Role::Leader(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
             Role::Follower(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
+            // C1: a write of a role that has ended must not start later.
             Role::Idle => node.replica.cancel_queued_writes(),
         }
         self.poll_components(now);
@@ -386,7 +387,7 @@ impl Mirror {
         if header.is_none() && self.node.replica.header().is_some() {
             return;
         }
-        // Wait for the export too, unless it fails (C21).
+        // A resync would destroy what the export saves (C21). Wait for it, or refuse below if it fails.
         let is_unsaved = self.node.export.blocks_resync();
         if is_unsaved && !self.node.export.has_failed() {
             return;
@@ -409,6 +410,8 @@ impl Mirror {
                 }
             }
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
+                // C10: the leader's history must contain this replica's writes, or have abandoned them.
+                // Otherwise the resync would destroy acknowledged data.
                 let is_covered = (self.node.peer())
                     .is_some_and(|source| source.may_overwrite(rules, &header, self.node.replica.history()));
                 if is_covered && !is_unsaved {
@@ -421,6 +424,8 @@ impl Mirror {
         let Some(next) = next else {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
+        // C1: a leader here stops first, so that its writes cannot mix with the peer's. The follower
+        // replies only once the new header is durable.
         self.end_role(now);
         let [own, leader] = [header, self.node.peer_header()].map(Option::unwrap_or_default);
         self.node.witness.inherited.begin_session(&own, &next, &leader);
@@ -439,6 +444,7 @@ impl Mirror {
     /// Passes new store requests to the leader role, or fails them. A ballot's first request starts that
     /// role, and losing the ballot ends it.
     fn dispatch_requests(&mut self, now: Instant, ballot: Option<Ballot>) {
+        // The store of another ballot must not inherit this role's requests or its claim (C1).
         if matches!(&self.role, Role::Leader(leader) if Some(leader.ballot) != ballot) {
             self.end_role(now);
         }

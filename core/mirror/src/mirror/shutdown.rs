@@ -36,6 +36,8 @@ impl Mirror {
             Shutdown::Announced { .. } => return true,
         };
         let is_source = self.leader().is_some() || self.node.replica.is_standalone();
+        // Stopping the source of an unfinished resync would leave no replica that can lead. So it waits
+        // while the resync runs, or may be about to start.
         let until = match self.report(now).replicas {
             _ if !is_source || self.node.is_peer_shutting_down() => now,
             Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,

@@ -1,4 +1,8 @@
-//! Keeps the replica's history (C10) in step with its label and its log.
+//! Keeps the replica's [history](crate::history) in step with its label and its log. The history decides
+//! whether a resync may overwrite the replica (C10), so it must describe what is really on the disk.
+//!
+//! Its branches are stored with each label. The stored position lags behind the store's writes, so opening
+//! a replica scans the log for its end, and later writes advance the position in memory.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -40,7 +44,8 @@ impl Replica {
         }
     }
 
-    /// Schedules a standalone header with a new branch.
+    /// Schedules a standalone header with a new branch. One label write commits both, so no crash leaves a
+    /// replica that has just gone standalone in the branch which it shares with its peer.
     pub(crate) fn begin_branch(&mut self, io: &mut Io, header: Head, reason: Occasion) {
         let before = self.history();
         let at = self.log.position;
@@ -120,6 +125,8 @@ impl Replica {
                 (self.log, self.scanned) = (log, None);
                 self.log.position = log.position.or_recorded(recorded);
                 self.update_position();
+                // An earlier process may have crashed with unflushed writes, or between the label's two
+                // copies. So flush and rewrite both before the replica is used (C1).
                 self.write_header(io, label.head, Occasion::Role);
             }
         }

@@ -1,7 +1,9 @@
-//! The in-memory state of the write-intent bitmap (C11). `Replica` does its I/O.
+//! The in-memory state of the write-intent bitmap, which lets a resync skip unchanged regions (C11).
+//! `Replica` does its I/O, and marks a region durably before it writes there.
 //!
 //! A *sync point* is a position in the write stream that each replica records after a flush. If both know
-//! the same point, they differ only in regions that one of them has marked since then.
+//! the same point, they differ only in regions that one of them has marked since then. A needless mark only
+//! costs a comparison, but a missing one leaves the replicas different.
 
 use core::ops::Range;
 
@@ -50,6 +52,7 @@ impl IntentBitmap {
         Self {
             id: Some(id),
             durable: bitmap.marks.clone(),
+            // The disk has one set of marks for both points, so any of them may be recent.
             recent: bitmap.marks.clone(),
             next: bitmap,
             ..Self::default()
@@ -76,6 +79,7 @@ impl IntentBitmap {
         for region in regions {
             self.is_dirty |= self.next.marks.insert(region);
             self.recent.insert(region);
+            // This write comes after the pending point, so its mark must survive that point.
             if let Some(pending) = &mut self.pending_point {
                 pending.marks.insert(region);
             }
@@ -126,6 +130,8 @@ impl IntentBitmap {
             return None;
         }
         let id = self.id?;
+        // A mark that this write clears stops counting now, because the write may land at any moment. Data
+        // that relied on the mark would be unmarked after a crash.
         self.durable.retain(|region| self.next.marks.contains(region));
         self.writing = Some((self.next.marks.clone(), self.committed.take()));
         self.is_dirty = false;

@@ -38,11 +38,18 @@ fn blocks_read() -> [BlockNo; BLOCKS_READ_MAX] {
 enum Step {
     /// A periodic check, outside any update.
     Probe,
-    /// The first step of an update. The others follow in this order.
+    /// The first step of an update. The others follow in this order, each after the previous has completed.
+    /// Without the flush, a power failure could keep the new label, but lose the data that it describes.
     Flush,
+    /// Creates the undo file before a label names it. A crash in between leaves only an unused file.
     PrepareUndo,
+    /// Rereads the label, because writing a new one would make a wiped or replaced disk look current.
     Check,
+    /// Writes to the blocks that the current label does not use. After a crash before the next step, that
+    /// label still has its own histories.
     WriteHistories,
+    /// Writes both copies. A crash may leave one old and one new. The next open then takes the new one,
+    /// and rewrites both before anything relies on it.
     Write,
 }
 
@@ -98,11 +105,13 @@ impl Replica {
             peer: blocks::normalize_addr(self.peer),
             seat: Some(io.settings.seat),
             bitmap: self.intent.id,
-            undo: match (is_out_of_date, starts_undo) {
-                (false, _) => None,
-                (true, true) => Some(undo_id(io.random_id())),
-                (true, false) if self.undo.has_failed => None,
-                (true, false) => label.undo,
+            // The label that ends a resync drops the undo file, and so commits the resync (C12).
+            undo: if is_out_of_date && starts_undo {
+                Some(undo_id(io.random_id()))
+            } else if is_out_of_date && !self.undo.has_failed {
+                label.undo
+            } else {
+                None
             },
             // A change of state clears split brain. If it persists, a later poll records it again (C14).
             has_diverged: label.has_diverged && header.standing == label.head.standing,
@@ -250,11 +259,15 @@ impl Replica {
                     RegionMap::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
                 (self.probed_at, self.written_at) = (Some(now), Some(now));
                 self.intent.set_replica_state(self.state().unwrap_or_default());
+                // Only after the label has dropped it. In the opposite order, a crash would leave a replica
+                // that is still marked inconsistent, and cannot be rolled back (C12).
                 self.remove_unused_undo(now, io);
             }
             // The first read since the replica was opened.
             (_, None, Some(found)) => {
                 (self.label, self.peer) = (Some(found), self.peer.or(found.peer));
+                // C11: whoever writes without marking first clears the bitmap's id in the label. An empty
+                // bitmap has no sync point, so the next resync compares everything.
                 self.intent = match io.settings.codec.read_bitmap(bitmap) {
                     Some((id, bitmap)) if io.rules().trusts_bitmap(found.bitmap == Some(id)) => {
                         IntentBitmap::load(id, bitmap)
@@ -266,7 +279,8 @@ impl Replica {
                     let random = io.random_id();
                     self.histories = io.settings.codec.read_replica_histories(&found, copies, random);
                 }
-                // Any other replica goes standalone only through the witness or its peer.
+                // C19: a standalone replica may have been replaced while it was closed. Any other replica
+                // goes standalone only through the witness or its peer.
                 self.is_confirmed = found.head.standing != Standing::Alone
                     || found.is_confirmed
                     || (self.histories.own.as_ref()).is_some_and(|own| Some(own.tip) == self.confirmed_tip);

@@ -100,7 +100,7 @@ pub(crate) struct Replica {
     slow_bad_blocks: BTreeMap<u64, Instant>,
     /// The highest sequence number of a checkpoint record that the current leadership has read or written.
     pub(crate) newest_checkpoint: u64,
-    /// Likewise, the highest generation (one leader's epoch) in any block.
+    /// Likewise, the highest [generation](ostrakon_core::store) in any block.
     newest_generation: Option<u64>,
     /// The peer's address, for the next label.
     pub(crate) peer: Option<SocketAddr>,
@@ -159,7 +159,8 @@ impl Replica {
         self.is_ready.then_some(self.label?.head)
     }
 
-    /// The header, or `None` while an update is pending. Every state change waits for this.
+    /// The header, or `None` while an update is pending. Every state change waits for this, because a crash
+    /// during the update may leave either header.
     pub(crate) fn settled_header(&self) -> Option<Head> {
         if self.pending_label.is_some() {
             return None;
@@ -226,6 +227,8 @@ impl Replica {
         };
     }
 
+    /// Closes the replica, and forgets all that was known about its content. Open I/O never completes, so a
+    /// failed write is never acknowledged. The platform reopens it, and the label is then read again.
     pub(crate) fn fail(&mut self, io: &mut Io, fault: ReplicaTrouble) {
         let confirmed_tip = match (self.label, &self.histories.own) {
             (Some(label), Some(own)) if self.is_confirmed && label.head.standing == Standing::Alone => {
@@ -311,6 +314,7 @@ impl Replica {
                 self.completions
                     .extend(point.map(|ticket| (ticket, Ok(Blocks::default()))));
             }
+            // The flush has completed, so the bitmap may now record the point (C11).
             (IoPurpose::SyncPointFlush(ticket), _) => self.intent.commit_point(ticket),
             (IoPurpose::Background, _) => {}
         }

@@ -153,6 +153,8 @@ impl Replica {
             (Step::Single { at, .. }, Err(DiskError::Medium)) if !was_slow => {
                 self.read_block_by_block(now, io, read, at + 1, 0);
             }
+            // The block is bad, and took long to fail. Remember it, so that the next comparison need not
+            // wait again.
             (Step::Single { at, .. }, Err(DiskError::Medium))
             | (
                 Step::Control {

@@ -75,6 +75,8 @@ impl Replica {
         );
     }
 
+    /// Discards the undo file once the label no longer names it. That need not be durable, because nothing
+    /// uses a file that no label names.
     pub(super) fn remove_unused_undo(&mut self, now: Instant, io: &mut Io) {
         if self.undo_id().is_none() && !core::mem::replace(&mut self.undo.is_removed, true) {
             self.undo.saved.clear();
@@ -136,6 +138,8 @@ impl Replica {
             };
             return self.begin_read(now, io, reader, blocks, ReadPolicy::SkipKnownBad);
         }
+        // An earlier write, perhaps before a crash, may have saved and overwritten these blocks. `old` is
+        // then already resync data, and must not replace their entries.
         let id = io.read(Device::Undo, BlockNo(blocks.start), old.count() as u32);
         self.track(now, id, IoPurpose::Undo(UndoStep::Lookup(key, old)));
     }
@@ -161,6 +165,9 @@ impl Replica {
                 let Some(write) = self.queue.get_mut(&key) else {
                     return;
                 };
+                // The entries are durable, so the write may start. A crash before it lands is harmless: a
+                // rollback restores what is already there. In the opposite order, a crash would lose the
+                // old blocks.
                 (write.is_saved, self.undo.is_unreadable) = (true, false);
                 for block in write.blocks.clone() {
                     *self.undo.saved.entry(block / WORD_BITS).or_default() |= 1 << (block % WORD_BITS);

@@ -84,6 +84,8 @@ impl Replica {
             let unfinished = issued.chain(self.queue.values().map(|write| &write.blocks));
             marks.extend(unfinished.flat_map(|blocks| io.regions.covering(blocks)));
         }
+        // The point is recorded only after the flush. Otherwise a power failure could lose cached writes
+        // from before it, which a resync from this point would not compare (C11).
         self.intent.begin_point(ticket, point, marks);
         if io.rules().hold(Rule::FlushSyncPoint) {
             self.track(now, io.flush(Device::Copy), IoPurpose::SyncPointFlush(ticket));
@@ -106,6 +108,7 @@ impl Replica {
         let is_writing_bitmap = self
             .purposes()
             .any(|purpose| matches!(purpose, IoPurpose::Bitmap));
+        // One bitmap write at a time: of two, the older could land last, and erase marks.
         if !is_writing_bitmap && let Some((id, bitmap)) = self.intent.begin_write() {
             let block = io.settings.codec.bitmap(id, bitmap).to_vec();
             self.track(
@@ -115,6 +118,9 @@ impl Replica {
             );
         }
         for (key, write) in core::mem::take(&mut self.queue) {
+            // C11: the mark is durable before the data is written. A crash between them costs one needless
+            // comparison. In the opposite order, the replicas could differ in a region that no resync
+            // compares.
             let is_marked = self.intent.are_durable(io.regions.covering(&write.blocks));
             if io
                 .rules()

@@ -1,4 +1,7 @@
 //! A replica's header, and the invitation that replaces it.
+//!
+//! The header is the durable state from which a host decides, also after a crash, whether its replica may
+//! lead: a standalone one may, a paired one must first exclude its peer, and an out-of-date one may not.
 
 use core::num::NonZeroU64;
 

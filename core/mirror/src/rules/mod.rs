@@ -127,8 +127,8 @@ impl Lineage {
     }
 }
 
-/// A promotion advances the store's generation (a leader's epoch) and checkpoint numbers by a multiple of
-/// this, called a *leap* (C17).
+/// A promotion advances the store's [generation](ostrakon_core::store) and checkpoint numbers by a multiple
+/// of this, called a *leap*, so that they exceed those of the abandoned replica (C17).
 pub const GENERATIONS_PER_LEAP: u64 = 1 << 20;
 
 /// The abandoned replica may have held elections that no device shows.
@@ -289,12 +289,14 @@ impl Rules {
         self.disabled >> rule as u32 & 1 == 0
     }
 
-    /// C1: whether a new role may begin. It must wait for in-flight writes.
+    /// C1: whether a new role may begin. It must wait for in-flight writes, which could otherwise land on
+    /// top of its own.
     pub const fn may_take_role(self, has_writes_in_flight: bool) -> bool {
         !has_writes_in_flight || !self.hold(Rule::OwnWritesEnd)
     }
 
-    /// C1, C8: whether the replica is flushed before its header is written.
+    /// C1, C8: whether the replica is flushed before its header is written. Otherwise a power failure could
+    /// keep the header, but lose cached writes that it vouches for.
     pub const fn flushes_for(self, reason: Occasion) -> bool {
         match reason {
             Occasion::Role => self.hold(Rule::FlushFirst),
@@ -303,12 +305,15 @@ impl Rules {
         }
     }
 
-    /// C2: whether a replica with this header may lead.
+    /// C2: whether a replica with this header may lead. An out-of-date one may lack acknowledged writes.
     pub fn may_lead(self, header: &Head) -> bool {
         header.standing != Standing::Behind || !self.hold(Rule::BehindNeverLeads)
     }
 
     /// C3: whether a request may be acknowledged, once the local disk has completed it.
+    ///
+    /// A write waits for the peer, so that it survives a failover. A read waits too, because the peer may
+    /// have gone standalone and accepted newer writes.
     pub fn may_complete(self, access: Access, confirmation: Confirmation, is_standalone: bool) -> bool {
         let needs_peer = self.hold(match access {
             Access::Read => Rule::ConfirmReads,
@@ -324,7 +329,8 @@ impl Rules {
         durable && self.hold(Rule::PeerDurable)
     }
 
-    /// C4: which of the `slots` claim slots an epoch uses.
+    /// C4: which of the `slots` claim slots an epoch uses. In a single slot, a delayed write from an
+    /// earlier epoch could erase the current claim.
     pub const fn slot(self, epoch: u64, slots: u64) -> u64 {
         if self.hold(Rule::OwnSlot) {
             epoch % slots
@@ -333,7 +339,8 @@ impl Rules {
         }
     }
 
-    /// C4: whether a replica with this header may claim on this witness.
+    /// C4: whether a replica with this header may claim on this witness. Any other witness would not show a
+    /// claim that the peer has won.
     pub fn may_claim_at(self, header: &Head, witness: WitnessId) -> bool {
         if self.hold(Rule::NamedWitness) {
             header.witness == Some(witness)
@@ -348,16 +355,21 @@ impl Rules {
             Reading::Before => Rule::ReadBefore,
             Reading::After => Rule::ReadAfter,
         });
+        // The peer reuses its slots, so a later epoch may have overwritten its claim of this one.
         let is_claimed =
             found.epoch == header.epoch || found.epoch > header.epoch && self.hold(Rule::OrHigher);
         self.may_claim_at(header, found.witness) && !(is_read_enabled && is_claimed)
     }
 
+    /// C5, C6: a standalone replica may have acknowledged writes that no other replica has.
     fn refuses_sessions(self, own: &Head) -> bool {
         own.standing == Standing::Alone && self.hold(Rule::AloneRefuses)
     }
 
     /// C5: the header that a peer writes before it consents. `None` if it refuses.
+    ///
+    /// That header is out of date, so the peer cannot lead as well, even after a restart. The pair id must
+    /// match, because a leader from another pairing may lack writes that the peer has.
     pub fn consent(self, own: &Head, pair: PairId) -> Option<Head> {
         let is_same_pair = own.pair == Some(pair) || !self.hold(Rule::SamePair);
         let replica_state = if self.hold(Rule::ConsentDurable) {
@@ -371,7 +383,7 @@ impl Rules {
 
     /// C5: whether a host may consent to a leader with the ballot `theirs`. That must exceed any ballot
     /// with which the host `leads`, or has `asked` for consent. Such a request can still be in flight
-    /// after its leadership has ended.
+    /// after its leadership has ended. If both hosts consented, both replicas would be out of date.
     pub fn gives_way<B: Ord>(self, leads: Option<B>, asked: Option<B>, theirs: B) -> bool {
         let asked = if self.hold(Rule::OneConsent) { asked } else { None };
         leads.max(asked) < Some(theirs)
@@ -389,6 +401,9 @@ impl Rules {
     }
 
     /// C6: the header that a peer writes before it accepts an invitation. `None` if it refuses.
+    ///
+    /// That header is out of date, so that a crash in the resync leaves no half-copied replica that could
+    /// lead.
     pub fn accept(self, own: &Head, invitation: Invitation) -> Option<Head> {
         let header = if self.hold(Rule::BehindFirst) {
             invitation.paired(None).with(Standing::Behind)
@@ -398,18 +413,21 @@ impl Rules {
         (!self.refuses_sessions(own)).then_some(header)
     }
 
-    /// C6: whether requests are forwarded to a peer that has accepted an invitation.
+    /// C6: whether requests are forwarded to a peer that has accepted an invitation. Otherwise it would
+    /// miss writes to the blocks that the resync has already compared.
     pub const fn forwards(self, is_in_sync: bool) -> bool {
         is_in_sync || self.hold(Rule::ForwardInResync)
     }
 
-    /// C7: whether work waits for earlier work.
+    /// C7: whether work waits for earlier work. Otherwise a comparison could copy a block that it read
+    /// before a concurrent write, and so undo that write.
     pub const fn must_wait(self, share_blocks: bool, both_only_read: bool) -> bool {
         share_blocks && !both_only_read && self.hold(Rule::RangeLock)
     }
 
     /// C8: the witness to record in the peer's header. `is_proven` means that the peer has seen the
-    /// leader's status record there, or that the previous pairing had such proof.
+    /// leader's status record there, or that the previous pairing had such proof. Without proof, the hosts
+    /// may have two clones of the witness, and each could win a claim on its own.
     pub fn witness_of_peer(self, named: Option<WitnessId>, is_proven: bool) -> Option<WitnessId> {
         if is_proven || !self.hold(Rule::ProveWitness) {
             named
@@ -435,12 +453,14 @@ impl Rules {
         }
     }
 
-    /// C9: whether the leader reads its block again before it takes the peer's.
+    /// C9: whether the leader reads its block again before it takes the peer's. In a resync, one misread
+    /// would otherwise replace a current block by a stale one.
     pub const fn reads_again(self, is_in_sync: bool) -> bool {
         !is_in_sync && self.hold(Rule::ReadAgain)
     }
 
-    /// C11, C12: whether a write may go to the disk.
+    /// C11, C12: whether a write may go to the disk. After a crash, the next resync would skip an unmarked
+    /// write, and a rollback could not undo an unsaved one.
     pub const fn may_write(self, is_marked: bool, is_saved: bool) -> bool {
         (is_marked || !self.hold(Rule::MarkFirst)) && (is_saved || !self.hold(Rule::SaveFirst))
     }
@@ -464,12 +484,14 @@ impl Rules {
             })
     }
 
-    /// C11: whether a resync compares a region, by the marks since the shared point.
+    /// C11: whether a resync compares a region, by the marks since the shared point. The peer's marks count
+    /// too, because it may hold unacknowledged writes that the leader never got.
     pub const fn must_compare(self, we_marked: bool, they_marked: bool) -> bool {
         we_marked || they_marked && self.hold(Rule::BothBitmaps)
     }
 
-    /// C12: whether an invitation begins a new undo file.
+    /// C12: whether an invitation begins a new undo file. After an interrupted resync, only the existing
+    /// file leads back to a consistent state.
     pub const fn starts_undo(self, is_consistent: bool) -> bool {
         is_consistent || !self.hold(Rule::KeepUndo)
     }
@@ -488,7 +510,10 @@ impl Rules {
     /// C13: decides between two intact blocks that differ.
     pub const fn arbitrate(self, newer: Option<Newer>, is_in_sync: bool) -> Repair {
         match newer {
+            // Either block could be the lost write, so neither is destroyed.
             None if is_in_sync => Repair::Leave,
+            // In a resync, a newer block on the peer is usually a write that was never acknowledged. It
+            // wins only if the leader's disk is known to have had it.
             Some(Newer::Theirs { was_acknowledged })
                 if self.hold(Rule::NewerWins)
                     && (is_in_sync || was_acknowledged || !self.hold(Rule::OnlyAcknowledged)) =>
@@ -500,7 +525,8 @@ impl Rules {
     }
 
     /// C16: whether the leader may copy a block from the peer. `is_leap_ahead` means that the block's
-    /// generation shows a later promotion.
+    /// generation shows a later promotion. A block of an abandoned history has a valid checksum, but would
+    /// corrupt the leader's store.
     pub fn may_take(self, lineage: Lineage, is_leap_ahead: bool) -> bool {
         lineage == Lineage::Shared
             || lineage == Lineage::SamePairing && !is_leap_ahead

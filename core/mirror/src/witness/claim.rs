@@ -19,13 +19,20 @@ pub(crate) enum ClaimOutcome {
     Failed,
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    ReadPeerSlot(Reading),
+    WriteOwnSlot,
+}
+
 #[derive(Debug)]
 pub(crate) struct Claim {
     header: Head,
     witness: WitnessId,
     pub(crate) since: Instant,
-    /// The I/O in flight: one of the two reads, or `None` for the write.
-    transfer: (IoId, Option<Reading>),
+    step: Step,
+    /// The I/O of that step.
+    transfer: IoId,
     pub(crate) outcome: Option<ClaimOutcome>,
 }
 
@@ -41,10 +48,8 @@ impl Claim {
             header,
             witness,
             since: now,
-            transfer: (
-                io.read(Device::Witness, peer_slot(io, &header), 1),
-                Some(Reading::Before),
-            ),
+            step: Step::ReadPeerSlot(Reading::Before),
+            transfer: io.read(Device::Witness, peer_slot(io, &header), 1),
             outcome: None,
         }
     }
@@ -55,24 +60,30 @@ impl Claim {
     }
 
     pub(crate) fn handle(&mut self, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
-        if id != self.transfer.0 || self.outcome.is_some() {
+        if id != self.transfer || self.outcome.is_some() {
             return;
         }
         let settings = io.settings;
         let peer_block = peer_slot(io, &self.header);
-        match (self.transfer.1, outcome) {
-            (None, DiskOutcome::Done) => {
-                self.transfer = (io.read(Device::Witness, peer_block, 1), Some(Reading::After));
+        match (self.step, outcome) {
+            // The second read starts only once the write is durable. If they overlapped, each host could
+            // miss the other's claim, and both would win.
+            (Step::WriteOwnSlot, DiskOutcome::Done) => {
+                self.step = Step::ReadPeerSlot(Reading::After);
+                self.transfer = io.read(Device::Witness, peer_block, 1);
             }
-            (Some(reading), DiskOutcome::Read(bytes)) => match settings.codec.read_slot(peer_block, bytes) {
-                Some(found) if found.witness != self.witness => self.interrupt(),
-                Some(found) if !settings.rules.passes(reading, &self.header, found) => {
-                    self.outcome = Some(ClaimOutcome::Lost);
+            (Step::ReadPeerSlot(reading), DiskOutcome::Read(bytes)) => {
+                match settings.codec.read_slot(peer_block, bytes) {
+                    Some(found) if found.witness != self.witness => self.interrupt(),
+                    Some(found) if !settings.rules.passes(reading, &self.header, found) => {
+                        self.outcome = Some(ClaimOutcome::Lost);
+                    }
+                    Some(_) if reading == Reading::After => self.outcome = Some(ClaimOutcome::Won),
+                    Some(_) => self.write(io),
+                    // A corrupt slot may have held the peer's claim, so it never counts as empty.
+                    None => self.interrupt(),
                 }
-                Some(_) if reading == Reading::After => self.outcome = Some(ClaimOutcome::Won),
-                Some(_) => self.write(io),
-                None => self.interrupt(),
-            },
+            }
             _ => self.interrupt(),
         }
     }
@@ -87,6 +98,7 @@ impl Claim {
             settings.rules.slot(epoch, SLOTS),
         );
         let block = settings.codec.slot(at, Slot { witness, epoch });
-        self.transfer = (io.write(Device::Witness, at, block.to_vec(), true), None);
+        self.step = Step::WriteOwnSlot;
+        self.transfer = io.write(Device::Witness, at, block.to_vec(), true);
     }
 }

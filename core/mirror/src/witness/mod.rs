@@ -258,6 +258,8 @@ impl Witness {
                 });
             }
             Next::Done(state) => {
+                // A probe that began before the doubt may have read the witness before the promotion wrote
+                // to it.
                 self.doubted_at.take_if(|at| *at <= probe.began_at);
                 if state.is_err() {
                     self.written = None;
@@ -284,6 +286,9 @@ impl Witness {
         };
         self.view = codec.read_witness(|at: BlockNo| nth_block(bytes, (at.0 - LABELS[0].0) as usize));
         let theirs = self.view.card(other(io.settings.seat));
+        // C8: a clone has the same id, but lacks the record that the peer has written since it was made.
+        // The peer reported its stamp before this read began, so a shared witness has that record or a
+        // later one.
         self.is_shared = expected.map(|(id, stamp)| {
             id == witness && theirs.is_some_and(|record| record.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });
@@ -317,6 +322,8 @@ impl Witness {
             return Next::Done(Err(WitnessTrouble::Invalid));
         };
         let rules = io.rules();
+        // This only keeps the host from attempting a claim that it would lose. Safety does not depend on
+        // it, because a claim reads the slot itself.
         if rules.may_claim_at(header, witness) && !rules.passes(Reading::Before, header, found) {
             self.peer_claimed_epoch = Some(header.epoch);
         }

@@ -1,5 +1,11 @@
-//! Carries the proof that the witness is shared from one pairing to the next (C8). It lives in memory,
-//! because an invitation erases the witness from the peer's header.
+//! Carries the proof that the witness is shared from one pairing to the next (C8).
+//!
+//! If the hosts used two clones of the witness, each could win a claim on its own, which is split brain. So
+//! a follower's header names the witness only after it has seen the leader's writes there. If the witness
+//! is unreachable at the end of a resync, the proof of the previous pairing stands in.
+//!
+//! That proof lives in memory, because an invitation erases the witness from the follower's header. Losing
+//! it in a crash is safe: until there is new proof, the replica can lead only with its peer's consent.
 
 use crate::rules::{Head, PairId, WitnessId};
 

@@ -1,4 +1,11 @@
-//! The writes of a probe: this host's histories, and then its status record, which names them.
+//! The writes of a probe of the witness: this host's [histories](crate::history), and then its status
+//! record.
+//!
+//! The status record declares the histories valid. If it came first, a crash between the two could revive
+//! outdated histories, from before an older release used this seat.
+//!
+//! The write of the histories is also a heartbeat, which makes `mirror promote` refuse. A standalone leader
+//! may extend its published branch only for a *lease*, which each timely heartbeat renews (C17).
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, Instant};
@@ -115,6 +122,8 @@ impl Witness {
         }
         self.view.histories[seat.index() as usize] = self.publishing.take();
         if let Some(lease) = self.lease.as_mut().filter(|lease| now < lease.until) {
+            // The lease counts from the start of the write, the earliest time at which a promotion could
+            // see it.
             lease.until = since + BRANCH_LEASE;
         }
     }

@@ -1,0 +1,95 @@
+//! How a leader with a paired replica gets the right to serve without its peer.
+//!
+//! Two standalone replicas would be split brain, so the leader must first exclude the peer. Either the peer
+//! *consents* by marking itself out of date (C5), or the leader wins a [`Claim`] on the witness (C4).
+//! Either one is safe by itself. The timers here only choose which to try, and when to resign.
+
+use ostrakon_core::{Duration, Instant};
+
+use super::{ATTEMPT_TIMEOUT, Leader, MustResign};
+use crate::message::SessionRequest;
+use crate::node::Node;
+use crate::rules::{Head, Occasion};
+use crate::witness::{Claim, ClaimOutcome};
+
+/// A leader that cannot go standalone resigns after this time.
+const STANDALONE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy)]
+enum ClaimState {
+    NotStarted,
+    InFlight { since: Instant },
+    Ended(ClaimOutcome),
+}
+
+impl Leader {
+    fn claim_state(&self) -> ClaimState {
+        let Some(claim) = &self.claim else {
+            return ClaimState::NotStarted;
+        };
+        match claim.outcome {
+            Some(outcome) => ClaimState::Ended(outcome),
+            None => ClaimState::InFlight { since: claim.since },
+        }
+    }
+
+    /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
+    pub(super) fn try_standalone(
+        &mut self,
+        now: Instant,
+        node: &mut Node,
+        header: Head,
+    ) -> Result<(), MustResign> {
+        let blocked_since = *self.blocked_since.get_or_insert(now);
+        // The pairing for which to ask the peer's consent, if that could succeed now.
+        let consent_pair = if let Some(pair) = header.pair
+            && now >= self.request_consent_at
+            && node.link.is_responsive(now)
+            && node.could_consent(&header)
+        {
+            Some(pair)
+        } else {
+            None
+        };
+        match (self.claim_state(), consent_pair) {
+            // The claim stays on the witness. So the peer cannot win this epoch, even if this host crashes
+            // before its new header is durable.
+            (ClaimState::Ended(ClaimOutcome::Won), _) => {
+                self.claim = None;
+                node.replica.begin_branch(&mut node.io, header, Occasion::Other);
+            }
+            // After a lost claim, the peer may be standalone, and only its consent can show that it is not.
+            // A claim that has merely failed is tried again.
+            (ClaimState::Ended(outcome), _) => {
+                node.witness.peer_claimed_epoch = (outcome == ClaimOutcome::Lost).then_some(header.epoch);
+                (self.claim, self.claim_at) = (None, now + ATTEMPT_TIMEOUT);
+            }
+            // A claim is in flight. It is abandoned only if it is slow and the peer could consent.
+            (ClaimState::InFlight { since }, _)
+                if consent_pair.is_none() || now.since(since) < ATTEMPT_TIMEOUT => {}
+            (ClaimState::NotStarted, _)
+                if now.since(blocked_since) > STANDALONE_TIMEOUT + node.io.settings.cut_off_delay =>
+            {
+                return Err(MustResign);
+            }
+            (_, Some(pair)) => {
+                let ballot = (self.ballot.term.0, self.ballot.rid.value());
+                // The request may outlive this role, so the link remembers it. Otherwise each host could
+                // consent to the other, and leave both replicas out of date (C5).
+                (self.claim, node.link.consent_request) = (None, Some((pair, ballot)));
+                self.open(now, &mut node.io, SessionRequest::RequestConsent { pair, ballot });
+            }
+            // A host without a network could win the claim, but no client could reach it.
+            (_, None) if node.defers_to_peer(now) => return Err(MustResign),
+            (_, None) => {
+                self.claim = match node.witness.id() {
+                    Some(witness) if now >= self.claim_at && node.could_claim(&header) => {
+                        Some(Claim::begin(now, &mut node.io, header, witness))
+                    }
+                    _ => None,
+                };
+            }
+        }
+        Ok(())
+    }
+}
