@@ -1,4 +1,8 @@
-//! Reads and writes the election's 4 KiB blocks as packed frames.
+//! Reads and writes the election's 4 KiB blocks as packed [frames](super::frame), so that they fit a small
+//! chip.
+//!
+//! A power failure can tear a frame at any byte. The election tolerates that, except in a superblock, which
+//! therefore has two frames that are written one after the other.
 
 use core::ops::Range;
 
@@ -72,7 +76,8 @@ fn decode(kind: BlockKind, at: BlockNo, payload: &[u8], block: &mut [u8]) -> Res
     Ok(())
 }
 
-/// Whether a superblock names a live leader. Only that leader writes it, until it is fenced (R7).
+/// Whether a superblock names a live leader. Only that leader writes it, until it is fenced (R7:
+/// a successor silences it before serving).
 fn is_claim(at: BlockNo, block: &[u8]) -> bool {
     matches!(&SuperBlock::decode(block, at, None, checksum::compact), Ok(state) if state.live_server().is_some())
 }
@@ -161,6 +166,7 @@ impl<M: Bus> Chip<'_, M> {
         async move {
             let action = pending.request.action;
             let at = BlockNo(pending.request.first_block);
+            // The driver's writes are durable when they complete.
             if action == DiskOp::Flush {
                 return Ok(());
             }
@@ -198,7 +204,8 @@ impl<M: Bus> Chip<'_, M> {
             let length =
                 PAYLOAD_AT + pack(block, &mut bytes[PAYLOAD_AT..frame_bytes]).ok_or(DiskError::Failed)?;
             let bytes = &mut bytes[..length];
-            // The frame that readers currently use is overwritten last.
+            // The frame that readers currently use is overwritten last. If it were torn first, they would
+            // fall back to the other frame, which an earlier crash may have left corrupt or out of date.
             let spare = u8::from(matches!(
                 current,
                 Some(Range {

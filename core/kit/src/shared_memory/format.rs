@@ -1,7 +1,9 @@
-//! Recognizes a formatted area, and formats a blank one.
+//! Recognizes a formatted area of the chip, formats a blank one, and refuses one that holds other data.
 //!
-//! A format writes only constant bytes that nothing changes later: the labels and the frame markers. It
-//! therefore needs no lock. Both boards may run it at once, and a late write cannot harm a running leader.
+//! A format writes the *label* at the area's start, the marker byte of each frame, and then the label at
+//! the area's end. These bytes are constant, and nothing changes them later. A format therefore needs no
+//! lock: both boards may run it at once, and a late write cannot harm a running leader. After a power
+//! failure, the next open finds only blank bytes and these constants, and formats again.
 
 use ostrakon_core::{DiskError, Duration, Instant};
 
@@ -30,6 +32,19 @@ const fn new_operation() -> Operation {
     Operation::until(Instant(TRANSFER_TIME_MAX.0))
 }
 
+/// What the labels and the last scan show about the area.
+enum AreaState {
+    /// Both labels are intact. Or the area is in use, and one label and the outer markers prove its format.
+    /// The other label is not repaired here, because someone's data may have replaced it.
+    Formatted,
+    /// A label is missing, and no data was found: the area is blank, partly formatted or not yet scanned.
+    Unformatted,
+    /// It has no label, but data at this offset, which a format could destroy.
+    Foreign { offset: u32 },
+    /// It has data and one label, but an outer marker is wrong, so an overwrite has reached the frames.
+    OverwrittenBeyondLabel,
+}
+
 /// The state of a search for foreign data.
 #[derive(Default)]
 struct Scan {
@@ -37,11 +52,25 @@ struct Scan {
     blank: Option<u8>,
     /// The frame whose marker comes next.
     frame: u8,
+    /// The marker of the first or the last frame is wrong.
     lacks_marker: bool,
+    /// The first byte that is neither blank nor a constant of the format. An area in use has such bytes too.
     first_foreign: Option<u32>,
 }
 
 impl Scan {
+    const fn area_state(&self, intact_labels: u8) -> AreaState {
+        if intact_labels > 1 {
+            return AreaState::Formatted;
+        }
+        match self.first_foreign {
+            None => AreaState::Unformatted,
+            Some(offset) if intact_labels == 0 => AreaState::Foreign { offset },
+            Some(_) if self.lacks_marker => AreaState::OverwrittenBeyondLabel,
+            Some(_) => AreaState::Formatted,
+        }
+    }
+
     /// Checks the next bytes of the chip. Each byte of the area must be blank, or as a format writes it.
     fn check(&mut self, area: &Area, first: u32, bytes: &[u8]) -> Result<(), Error> {
         let label = area.label();
@@ -79,17 +108,19 @@ impl<M: Bus> Chip<'_, M> {
             let mut foreign_before: Option<u32> = None;
             let mut scan = Scan::default();
             for _ in 0..=SCANS_MAX {
-                // The peer may have finished its format during a scan, and begun an election.
                 // The advice for both errors is to erase or repair the chip, so two scans must agree.
                 let is_confirmed =
                     core::mem::replace(&mut foreign_before, scan.first_foreign) == scan.first_foreign;
-                match (self.count_labels().await?, scan.first_foreign, scan.lacks_marker) {
-                    (0, Some(offset), _) if is_confirmed => return Err(Error::Foreign { offset }),
-                    (1, Some(_), true) if is_confirmed => return Err(Error::LabelCorrupt),
-                    (0, ..) | (1, None, _) | (1, _, true) => {}
-                    // One label and the outer markers prove a format too. The other label is not repaired here,
-                    // because someone's data may have replaced it.
-                    _ => {
+                // The labels are read after each scan. The peer may have finished its format meanwhile, and
+                // begun an election, whose frames the scan took for foreign data.
+                let intact_labels = self.count_labels().await?;
+                match scan.area_state(intact_labels) {
+                    AreaState::Foreign { offset } if is_confirmed => return Err(Error::Foreign { offset }),
+                    AreaState::OverwrittenBeyondLabel if is_confirmed => return Err(Error::LabelCorrupt),
+                    AreaState::Unformatted
+                    | AreaState::Foreign { .. }
+                    | AreaState::OverwrittenBeyondLabel => {}
+                    AreaState::Formatted => {
                         self.is_formatted = true;
                         return Ok(());
                     }
@@ -100,6 +131,8 @@ impl<M: Bus> Chip<'_, M> {
                 // A single blank scan does not overrule one that found data.
                 if scan.first_foreign.or(foreign_before).is_none() {
                     blank_scans += 1;
+                    // The first blank scan allows only the first label, for the second scan to find. A
+                    // later one allows the whole format.
                     self.write_constants(if blank_scans == 1 { 1 } else { FRAMES + 2 })
                         .await?;
                 }
@@ -109,6 +142,9 @@ impl<M: Bus> Chip<'_, M> {
     }
 
     /// Writes the first `count` of these: the first label, each frame's marker, and the last label.
+    ///
+    /// Two labels mean that the format is complete. If the last one preceded a marker, a crash between them
+    /// would leave an area that opens, with a frame that reads as corrupt.
     fn write_constants(&mut self, count: u8) -> impl Future<Output = Result<(), Error>> {
         async move {
             let label = self.area.label();
@@ -145,6 +181,7 @@ impl<M: Bus> Chip<'_, M> {
         }
     }
 
+    /// How many of the two labels are intact.
     fn count_labels(&mut self) -> impl Future<Output = Result<u8, DiskError>> {
         async move {
             let area = self.area;

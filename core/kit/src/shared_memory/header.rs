@@ -1,4 +1,8 @@
 //! The header that commits a copy of the settings.
+//!
+//! A save writes it after the copy's data. Its sequence number tells a load which of the two copies is
+//! newer, and its hash whether the data belongs to it. A torn header fails its frame's checksum, and
+//! commits nothing.
 
 use ostrakon_core::DiskError;
 
@@ -48,6 +52,8 @@ impl Header {
             length: read_u32(payload, 8),
             hash: read_u32(payload, 12),
         };
+        // A longer record would reach beyond its copy, and a save must be able to add 1 to the sequence
+        // number.
         (header.length <= area.settings_bytes() as u32 && header.sequence < u64::MAX).then_some(header)
     }
 

@@ -2,6 +2,9 @@
 //!
 //! In order: the first label, 64 region frames, 4 superblock frames, 2 doorbell frames, 2 copies of the
 //! settings, their 2 header frames, and the last label.
+//!
+//! A *label* identifies a formatted area by its layout version and its bounds. Boards that disagreed on those
+//! would not see each other's votes, and would both lead. [`frame`](super::frame) defines a frame.
 
 use core::ops::Range;
 

@@ -207,12 +207,14 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     check.hashes[1 - source] = extend_hash(check.hashes[1 - source], other);
                     check.at += CHUNK_BYTES as u32;
                 } else if is_intact[copy] && !check.has_header[copy] {
+                    // This copy's data has the right hash, so the header may commit it.
                     let frame = HEADER_FRAME + copy as u8;
                     let bytes = header.encode(frame);
                     self.block[..bytes.len()].copy_from_slice(&bytes);
                     (found.offset, found.length) = (chip.area.frame_offset(frame), bytes.len());
                     check.has_header[copy] = true;
                 } else if is_intact[0] != is_intact[1] && !check.is_copying {
+                    // Only the corrupt copy is rewritten, so a crash in the repair leaves the intact one.
                     check.is_copying = true;
                     check.source = is_intact[1].into();
                     (check.at, check.hashes) = (0, [FNV_BASIS; _]);

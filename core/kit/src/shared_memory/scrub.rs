@@ -168,7 +168,8 @@ impl<M: Bus> MemoryDisk<'_, M> {
         }
     }
 
-    /// Only core may write a vote block (R2), so this asks it to, once per pass.
+    /// Asks core to repair corrupt vote blocks, once per pass. A write from here could erase a vote: the
+    /// election's safety depends on each voter having only one such write in flight (R2).
     fn check_vote_block(
         &mut self,
         clock: &impl Clock,

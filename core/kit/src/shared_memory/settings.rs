@@ -1,7 +1,10 @@
-//! The settings record: two copies, each committed by a header that is written after its data.
+//! Loads and saves the application's settings record, atomically across power failures.
 //!
-//! The record is transferred in chunks, and the elector runs between them, so neither a save nor the
-//! peer's load holds up the heartbeat.
+//! The chip holds two copies. Each is committed by a header with a sequence number and a hash, which is
+//! written after its data. Only the leader saves, and it overwrites the copy that a load would use last.
+//!
+//! The record is transferred in chunks, and the elector runs between them, so neither a save nor the peer's
+//! load holds up the heartbeat.
 
 use core::ops::ControlFlow;
 use core::pin::pin;
@@ -119,6 +122,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             }
             let ballot = self.leads_under(elector).ok_or(Error::NotLeader)?;
             let newest = self.read_newest(elector, &mut []).await?;
+            // The caller has not seen the newest record, so its save could undo a change that the peer
+            // made.
             if newest.header.sequence != self.disk.known_sequence {
                 return Err(Error::Stale);
             }
@@ -132,8 +137,14 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
 
     /// Makes both copies hold `record`. That is a save if it succeeds `newest`, and otherwise a repair.
     ///
-    /// The steps are: the header that `newest` lacks, the other copy, and in a save the copy of `newest`. So
-    /// a crash at any byte leaves a record that a load can return.
+    /// The steps are ordered so that a crash at any byte leaves a record that a load can return:
+    ///
+    /// - Step 0 restores the header that `newest` lacks, if any. Until then, only the other copy's header
+    ///   proves its data, and step 1 may overwrite that header.
+    /// - Step 1 writes the other copy, whose header commits a save. After a crash before that, the copy of
+    ///   `newest` still has the old record.
+    /// - Step 2, only in a save, overwrites the copy of `newest`. After a crash in it, the other copy has
+    ///   the new record.
     fn write_copies(
         &mut self,
         elector: &mut Elector,
@@ -162,6 +173,9 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
 
     /// Writes a copy's data, and then its header. Unless the record is new, it writes only what differs.
     /// Returns whether it wrote anything.
+    ///
+    /// If the header came first, a crash could leave the highest sequence number on incomplete data. A load
+    /// never falls back to an older record, so it would report corruption.
     fn write_copy(
         &mut self,
         elector: &mut Elector,
@@ -180,6 +194,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 let mut at = 0;
                 while at < settings.len() || is_verified {
                     self.run_due_turns(elector).await?;
+                    // Those turns may have ended the leadership. A successor may be saving, or may have
+                    // saved, so one more chunk could corrupt its record.
                     if self.leads_under(elector) != Some(ballot) {
                         return Err(Error::Deposed);
                     }
@@ -255,6 +271,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     let copy = first ^ step;
                     // The other header's hash can prove a copy whose own header is corrupt.
                     let header = headers[copy].or(headers[first]);
+                    // An older copy is skipped, even if it is intact: a load must never go back in time.
                     let Some(header) = header.filter(|header| header.sequence == newest.header.sequence)
                     else {
                         continue;

@@ -1,4 +1,5 @@
-//! Detects that another formatted chip was swapped in under power, which violates A2.
+//! Detects that another formatted chip was swapped in under power. The election assumes that data persists
+//! until it is overwritten (A2). On the other chip, the peer would not find this leader, and could lead too.
 //!
 //! All chips have the same volume ID, so only the superblock's history tells them apart: its sequence number
 //! never decreases, and a leader's claim stays until that leader stops or is reset.

@@ -12,7 +12,51 @@ use ostrakon_kit::{Disk, Kit};
 
 use crate::chip::{CHIP_BYTES, Chip, Node, RANGE};
 
-pub(crate) const LABELS: [usize; 2] = [256, 32_744];
+// These offsets are from docs/internals/formats.md, and not from the code that they check.
+const AREA_START: usize = 256;
+const AREA_END: usize = 32_768;
+const SETTINGS_AT: usize = AREA_START + 24_344;
+const FRAMES: usize = 72;
+
+pub(crate) const LABELS: [usize; 2] = [AREA_START, AREA_END - LABEL_BYTES];
+const LABEL_BYTES: usize = 24;
+const LABEL_VERSION_AT: usize = 8;
+const LABEL_CHECKSUM_AT: usize = 20;
+
+/// Offsets in the header of every block.
+mod header {
+    pub(super) const MAGIC: usize = 4;
+    pub(super) const VERSION: usize = 8;
+    pub(super) const KIND: usize = 10;
+    pub(super) const BLOCK: usize = 32;
+}
+
+/// Offsets in a superblock.
+mod superblock {
+    pub(super) const SEQ: usize = 64;
+    pub(super) const QUORUM_COUNT: usize = 136;
+    pub(super) const REGION: usize = 144;
+    pub(super) const DOORBELL: usize = 152;
+    pub(super) const CLIENTS: usize = 160;
+    pub(super) const RESERVED: usize = 184;
+}
+
+/// Offsets in a vote block, and in its first log entry.
+mod vote {
+    pub(super) const WRITER: usize = 64;
+    pub(super) const KIND: usize = 158;
+    pub(super) const LOG_COUNT: usize = 160;
+    const LOG: usize = 208;
+    pub(super) const ENTRY_TERM: usize = LOG;
+    pub(super) const ENTRY_RID: usize = LOG + 8;
+    pub(super) const ENTRY_ADDR_FAMILY: usize = LOG + 40;
+    pub(super) const ENTRY_FENCE_PARAM: usize = LOG + 68;
+}
+
+fn set_checksum(block: &mut [u8]) {
+    let (field, covered) = block.split_at_mut(size_of::<u32>());
+    field.copy_from_slice(&checksum::compact(covered).to_le_bytes());
+}
 
 #[track_caller]
 fn assert_refused(chip: &Chip, range: Range<u32>, error: Error) {
@@ -30,7 +74,7 @@ fn formatted(fill: u8) -> Chip {
 #[test]
 fn interrupted_format_completes_on_next_open() {
     for fill in [0, 0xff] {
-        for bytes in 0..3 * 24 + 72 {
+        for bytes in 0..3 * LABEL_BYTES + FRAMES {
             let chip = Chip::blank(fill);
             assert_eq!(
                 chip.cut_after(bytes, || chip.open(RANGE)),
@@ -47,7 +91,7 @@ fn torn_format_markers_do_not_corrupt_used_frames() {
     let chip = formatted(0);
     let empty = chip.bytes();
     Node::leader(&chip, 1).save(b"kept").unwrap();
-    for at in (RANGE.start as usize + 24..empty.len() - 24).filter(|&at| empty[at] != 0) {
+    for at in (LABELS[0] + LABEL_BYTES..LABELS[1]).filter(|&at| empty[at] != 0) {
         chip.0.borrow_mut().bytes[at] ^= 1;
     }
     let mut node = Node::leader(&chip, 2);
@@ -69,10 +113,11 @@ fn format_that_stalls_does_not_harm_the_peer() {
 
 #[test]
 fn one_foreign_byte_anywhere_in_the_area_is_rejected() {
+    // A sample of the area, and every byte in and near the labels.
     let offsets: Vec<u32> = RANGE
         .step_by(173)
-        .chain(256..290)
-        .chain(32_690..CHIP_BYTES)
+        .chain(RANGE.start..RANGE.start + 34)
+        .chain(RANGE.end - 78..RANGE.end)
         .collect();
     for offset in offsets {
         let chip = Chip::blank(if offset % 2 == 0 { 0 } else { 0xff });
@@ -112,10 +157,11 @@ fn newer_layout_is_not_mistaken_for_corruption() {
     for at in LABELS {
         let chip = formatted(0);
         Node::leader(&chip, 1);
-        chip.0.borrow_mut().bytes[at + 8] = 2;
+        chip.0.borrow_mut().bytes[at + LABEL_VERSION_AT] = 2;
         assert_eq!(chip.open(RANGE), Ok(()), "one corrupt byte is tolerated");
-        let sum = checksum::compact(&chip.bytes()[at..at + 20]);
-        chip.0.borrow_mut().bytes[at + 20..at + 24].copy_from_slice(&sum.to_le_bytes());
+        let sum = checksum::compact(&chip.bytes()[at..at + LABEL_CHECKSUM_AT]);
+        chip.0.borrow_mut().bytes[at + LABEL_CHECKSUM_AT..at + LABEL_BYTES]
+            .copy_from_slice(&sum.to_le_bytes());
         assert_refused(&chip, RANGE, Error::Version { found: 2 });
     }
 }
@@ -129,7 +175,7 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
         let chip = formatted(0);
         let mut leader = Node::leader(&chip, 1);
         leader.save(b"old").unwrap();
-        chip.0.borrow_mut().bytes[at..at + 24].fill(fill);
+        chip.0.borrow_mut().bytes[at..at + LABEL_BYTES].fill(fill);
         // A torn header must not look like a failed transfer now.
         chip.cut_after(10, || leader.save(b"torn")).unwrap_err();
         let mut successor = Node::leader(&chip, 2);
@@ -137,7 +183,7 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
         assert_eq!(successor.load(), Ok(Some(b"old".to_vec())));
         successor.save(b"new").unwrap();
         assert_eq!(Node::new(&chip, 1).load(), Ok(Some(b"new".to_vec())));
-        assert_eq!(chip.bytes()[at..at + 24], [fill; 24]);
+        assert_eq!(chip.bytes()[at..at + LABEL_BYTES], [fill; LABEL_BYTES]);
     }
 }
 
@@ -146,7 +192,7 @@ fn volume_opens_with_one_label_lost_and_bit_flip_in_doorbell_marker() {
     const DOORBELL_MARKER: usize = 24_350;
     let chip = formatted(0);
     Node::leader(&chip, 1).save(b"kept").unwrap();
-    chip.0.borrow_mut().bytes[LABELS[0]..][..24].fill(0);
+    chip.0.borrow_mut().bytes[LABELS[0]..][..LABEL_BYTES].fill(0);
     chip.0.borrow_mut().bytes[DOORBELL_MARKER] ^= 0x10;
     assert_eq!(Node::leader(&chip, 2).load(), Ok(Some(b"kept".to_vec())));
     // The first marker differs from zero in only one bit.
@@ -156,7 +202,8 @@ fn volume_opens_with_one_label_lost_and_bit_flip_in_doorbell_marker() {
 
 #[test]
 fn foreign_data_beyond_one_label_is_rejected_until_label_is_restored() {
-    for (damage, intact) in [(256..320, 1), (32_720..32_768, 0)] {
+    // Each range covers a label, and the marker of the frame beside it.
+    for (damage, intact) in [(AREA_START..AREA_START + 64, 1), (AREA_END - 48..AREA_END, 0)] {
         let chip = formatted(0);
         Node::leader(&chip, 1).save(b"kept").unwrap();
         chip.0.borrow_mut().bytes[damage].fill(0x33);
@@ -164,14 +211,14 @@ fn foreign_data_beyond_one_label_is_rejected_until_label_is_restored() {
         chip.0
             .borrow_mut()
             .bytes
-            .copy_within(LABELS[intact]..LABELS[intact] + 24, LABELS[1 - intact]);
+            .copy_within(LABELS[intact]..LABELS[intact] + LABEL_BYTES, LABELS[1 - intact]);
         assert_eq!(Node::leader(&chip, 2).load(), Ok(Some(b"kept".to_vec())));
     }
     let chip = formatted(0);
     for at in LABELS {
-        chip.0.borrow_mut().bytes[at..at + 24].fill(0x33);
+        chip.0.borrow_mut().bytes[at..at + LABEL_BYTES].fill(0x33);
     }
-    assert_refused(&chip, RANGE, Error::Foreign { offset: 256 });
+    assert_refused(&chip, RANGE, Error::Foreign { offset: RANGE.start });
 }
 
 #[test]
@@ -193,11 +240,13 @@ fn small_or_protected_chip_is_rejected() {
     );
     assert_eq!(
         Chip::with(vec![0; 8_192]).open(RANGE),
-        Err(Error::Aliased { offset: 8_448 })
+        Err(Error::Aliased {
+            offset: 8_192 + RANGE.start
+        })
     );
     let chip = Chip::blank(0xff);
     chip.0.borrow_mut().is_write_protected = true;
-    assert_refused(&chip, RANGE, Error::Unwritable { offset: 256 });
+    assert_refused(&chip, RANGE, Error::Unwritable { offset: RANGE.start });
 }
 
 #[test]
@@ -282,19 +331,22 @@ fn superblock_survives_consecutive_torn_writes() {
 #[test]
 fn recovers_from_election_log_overflow() {
     const BALLOTS: u8 = 20;
+    const REGION_FIRST_BLOCK: u64 = 64;
+    const KIND_VOTE: u8 = 1;
+    const FAMILY_IPV4: u8 = 4;
     let chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     for number in 1..=BALLOTS {
-        let at = 64 + u64::from(number);
+        let at = REGION_FIRST_BLOCK + u64::from(number);
         let mut block = transfer(disk, at, None).unwrap();
-        // The writer, and its log entry's rid and fence parameter.
-        for offset in [64, 216, 276] {
+        for offset in [vote::WRITER, vote::ENTRY_RID, vote::ENTRY_FENCE_PARAM] {
             block[offset..][..8].fill(number);
         }
-        // The vote's kind, the log's length, and the entry's term and address family.
-        (block[158], block[160], block[208], block[248]) = (1, 1, number, 4);
-        let sum = checksum::compact(&block[4..]);
-        block[..4].copy_from_slice(&sum.to_le_bytes());
+        block[vote::KIND] = KIND_VOTE;
+        block[vote::LOG_COUNT] = 1;
+        block[vote::ENTRY_TERM] = number;
+        block[vote::ENTRY_ADDR_FAMILY] = FAMILY_IPV4;
+        set_checksum(&mut block);
         transfer(disk, at, Some(&block)).unwrap();
     }
     let mut node = Node::leader(&chip, 99);
@@ -343,7 +395,7 @@ fn this_release_writes_layout_1() {
     let chip = Chip::blank(0);
     Node::leader(&chip, 1).save(b"fan=70").unwrap();
     // The election's frames depend on its random choices, so only labels and settings are compared.
-    for range in [0..280, 24_600..32_768] {
+    for range in [0..LABELS[0] + LABEL_BYTES, SETTINGS_AT..AREA_END] {
         assert!(chip.bytes()[range.clone()] == golden()[range]);
     }
 }
@@ -353,28 +405,28 @@ fn this_release_writes_layout_1() {
 fn unused_frames_decode_to_golden_blocks() {
     let disk: &mut _ = &mut Chip::blank(0).disk();
     let superblock: &[(usize, u8)] = &[
-        (10, 1),
-        (64, 1),
-        (136, 1),
-        (144, 64),
-        (152, 128),
-        (160, 130),
-        (184, 130),
+        (header::KIND, 1),
+        (superblock::SEQ, 1),
+        (superblock::QUORUM_COUNT, 1),
+        (superblock::REGION, 64),
+        (superblock::DOORBELL, 128),
+        (superblock::CLIENTS, 130),
+        (superblock::RESERVED, 130),
     ];
     for (block, fields) in [
         (16, superblock),
         (32, superblock),
-        (64, &[(10, 2)]),
-        (128, &[(10, 3)]),
+        (64, &[(header::KIND, 2)]),
+        (128, &[(header::KIND, 3)]),
     ] {
         let mut expected: Vec<u8> = vec![0; 4096];
-        expected[4..9].copy_from_slice(b"OSTR\x01");
-        expected[32] = block;
+        expected[header::MAGIC..header::VERSION].copy_from_slice(b"OSTR");
+        expected[header::VERSION] = 1;
+        expected[header::BLOCK] = block;
         for &(at, byte) in fields {
             expected[at] = byte;
         }
-        let sum = checksum::compact(&expected[4..]);
-        expected[..4].copy_from_slice(&sum.to_le_bytes());
+        set_checksum(&mut expected);
         assert_eq!(transfer(disk, block.into(), None), Ok(expected));
     }
 }
