@@ -1,9 +1,12 @@
 //! Applies a write-ahead log record to the B+tree, for both live requests and recovery.
 //!
-//! A checkpoint may start between any two steps, so recovery may find a record partly applied. Every step
-//! is therefore idempotent. A key's row is written after all rows that it depends on, and its stamp
-//! (revision and operation index) marks the change as done. Only the trie branches of a new long key are
-//! added later.
+//! A checkpoint may start between any two steps, so after a crash, recovery may find a record partly
+//! applied. It replays that record from its start, so every step is idempotent.
+//!
+//! A key's row is the commit point of its change: replay skips a key whose row already has the change's
+//! [`Stamp`]. So that row is written after all rows that it depends on, or they would be missing
+//! permanently. Only the trie branches of a new [long key](super::long) are added later, and replay
+//! rewrites those.
 
 use super::long::names;
 use super::private::GUARD_SLOT;
@@ -87,15 +90,20 @@ impl KeyChange {
                 self.branches = levels;
                 NextRow::Detach
             }
+            // Replay may find this change, or a later one of its record, already applied. Repeating it
+            // would count the put twice, and overwrite the old version in the history.
             NextRow::Old if old.stamp >= stamp || !applies(mutation, &old) => return Ok(true),
             NextRow::Old => NextRow::Chunk(0),
             NextRow::Chunk(index) if index < new.chunks() => {
                 let chunk =
                     &value[usize::from(index) * CHUNK_BYTES..][..rows::chunk_bytes(new.value_bytes, index)];
+                // Chunks are keyed by the new stamp, so the old value stays intact.
                 data.tree.put(&stamp.chunk(index), chunk)?;
                 NextRow::Chunk(index + 1)
             }
             NextRow::Chunk(_) => {
+                // Attach before the key's row is written. A crash between the two in the other order would
+                // leave a key that its lease cannot find, and that never expires.
                 if new.lease != LeaseId::NONE && new.lease != old.lease {
                     data.tree.put(&attachment(new.lease, key), &[])?;
                     self.branches = levels;
@@ -103,6 +111,7 @@ impl KeyChange {
                 NextRow::History
             }
             NextRow::History => {
+                // Replay may find the row already there, and must not count its bytes again.
                 if put_versions(data, ZoneEnd::High, &stamp.history(key), &[new, old])? {
                     data.counters.history_bytes += Change { key, new, old }.history_bytes();
                 }
@@ -121,6 +130,8 @@ impl KeyChange {
                 NextRow::Detach
             }
             NextRow::Detach => {
+                // After a crash just before this step, replay skips the key, and the attachment stays. That
+                // is harmless, because a revocation checks each key's own lease.
                 if old.lease != LeaseId::NONE && old.lease != new.lease {
                     data.tree.remove(&attachment(old.lease, key))?;
                     self.branches = levels;
@@ -213,7 +224,8 @@ pub(in crate::store) struct Applier {
 }
 
 impl Applier {
-    /// Whether a key is partly updated. This record's history must not be garbage-collected meanwhile.
+    /// Whether a key is partly updated. This record's history must not be garbage-collected meanwhile: that
+    /// would remove the old value's chunks while the key's row may still refer to them.
     pub(in crate::store) fn is_within_key(&self) -> bool {
         !self.change.is_done()
     }
@@ -234,6 +246,7 @@ impl Applier {
         }
         self.stage = match (*request, revoked(request)) {
             (_, Some(lease)) => self.revoke(data, stamp, lease, request)?,
+            // The branch comes from the log. Compares could give another result on a partly applied tree.
             (Parsed::Txn(txn), _) => match txn.ops(header.outcome.succeeded).at(self.offset) {
                 None => Stage::Result,
                 Some((op, next)) => self.apply_op(data, stamp, op)?.unwrap_or_else(|| {
@@ -255,6 +268,7 @@ impl Applier {
                 data.keep_alive(id, header.clock).map(|()| Stage::Result)?
             }
             (Parsed::Control(Control::Compact(revision)), _) => {
+                // This only moves the limit for new requests. Garbage collection removes the rows later.
                 data.counters.compacted = data.counters.compacted.max(revision.min(data.counters.revision));
                 Stage::Result
             }
@@ -306,6 +320,7 @@ impl Applier {
         match stage {
             Stage::Begin => data.start_at(&mut self.cursor, Table::KEYS, keys.start()),
             Stage::Find => {
+                // On replay, a later operation of this record may already have put a key. It must survive.
                 let is_due = |version: Version<'_>| version.exists() && version.stamp < stamp;
                 let visit =
                     |_: &[u8], version: Version<'_>| if is_due(version) { Flow::Stop } else { Flow::Next };
@@ -367,13 +382,16 @@ impl Applier {
                     Stage::Delete
                 }
             }
+            // The attachment goes after its key, because replay finds the remaining keys through their
+            // attachments. Unless it was stale, the deletion has already removed it.
             (Stage::Detach, _) => data.tree.remove(&self.cursor).map(|_| Stage::Find)?,
             (_, Parsed::Internal(InternalRequest::Forget(rid))) => self.forget(data, rid.value())?,
             _ => data.tree.remove(&Lease::key(lease)).map(|_| Stage::Result)?,
         })
     }
 
-    /// Removes one saved result, or the session, of a departed mount.
+    /// Removes one saved result, or the session, of a departed mount. One record removes both, because a
+    /// session without its results would let a resent request execute twice (S8).
     fn forget(&mut self, data: &mut Data<'_, '_>, client: u64) -> Result<Stage, Stall> {
         let prefix = Table::Results.key(&[&client.to_be_bytes()]);
         if self.cursor.is_empty() {
@@ -387,7 +405,8 @@ impl Applier {
     }
 }
 
-/// The last step of a record: saves the result for deduplication (S6), and advances the counters.
+/// The last step of a record: saves the result, and advances the counters. The result comes from the same
+/// log record as the changes, so no crash can keep the changes and let a retry repeat them (S6).
 fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<'_>) -> Result<(), Stall> {
     let RecordHeader { ticket, outcome, .. } = *header;
     let index = request.granted_ms().map_or(header.index, |_| header.lease.0);
@@ -398,6 +417,7 @@ fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<
     }
     .to_bytes();
     match request {
+        // No client resends an internal request, and repeating a keep-alive is harmless.
         Parsed::Internal(_) | Parsed::Control(Control::KeepAlive(_)) => {}
         Parsed::Open => _ = data.tree.put(&SavedResult::session_key(header.client), &saved)?,
         _ => {
@@ -411,6 +431,7 @@ fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<
         counters.compacted = revision;
         counters.last_lease = counters.last_lease.max(revision * LEASES_PER_REVISION);
     }
+    // This comes last, because recovery does not replay the records up to a checkpoint's `applied`.
     (counters.applied, counters.revision) = (header.index, outcome.revision);
     counters.clock = counters.clock.max(header.clock);
     Ok(())

@@ -1,7 +1,8 @@
 //! A Bloom filter, with one hash function, over recently changed keys and their prefixes.
 //!
 //! `serve` builds it once from the new MVCC history, and wakes only the watches that may match. Otherwise
-//! every watch would have to read every change.
+//! every watch would have to read every change. A false positive costs one wakeup, but a false negative
+//! would lose an event. So a filter covers all the changes of its revisions, or is not built at all.
 
 use super::Data;
 use super::long::head;

@@ -1,6 +1,7 @@
 //! Evaluates one compare of a transaction, for `decide`.
 //!
 //! A compare may cover a key range and long values, so each step reads only one leaf or one value chunk.
+//! It holds only if it holds for every live key in the range.
 
 use core::cmp::Ordering;
 
@@ -85,8 +86,10 @@ impl Comparer {
         let scanned = data.scan_keys(compare.keys, cursor, |_, version| {
             has_seen_a_key |= version.exists();
             match version.exists().then(|| holds(&version)) {
+                // A tombstone, or a key for which the condition holds.
                 None | Some(Some(true)) => return Flow::Next,
                 Some(Some(false)) => {}
+                // The value is in chunks, which later steps compare.
                 Some(None) => long_value = Some((version.stamp, version.value_bytes)),
             }
             Flow::Stop
@@ -96,6 +99,8 @@ impl Comparer {
             (Scanned::Stopped, Some(value)) => Self::Value { value, chunk: 0 },
             (Scanned::Stopped, None) => return Ok(Some(false)),
             (Scanned::End, _) => {
+                // Without any key, compare with one that never existed, so that "version is 0" tests for
+                // absence. Such a key has no value, so a value compare fails.
                 let holds_for_none =
                     !matches!(compare.field, Field::Value(_)) && holds(&Version::default()) == Some(true);
                 return Ok(Some(has_seen_a_key || holds_for_none));

@@ -9,7 +9,7 @@ use super::compare::Comparer;
 use super::long::{is_long, names};
 use super::private::GUARD_SLOT;
 use super::quota::Demand;
-use super::response::ResponseCursor;
+use super::response::{FirstChange, ResponseCursor};
 use super::rows::{Lease, SavedResult, Stamp, Table, Version};
 use super::{Data, StepError, revoked};
 use crate::bounds::BLOCK_BYTES;
@@ -73,8 +73,7 @@ pub(in crate::store) struct Decider {
     /// The request changes a key, and so creates a revision.
     changes: bool,
     changes_long_key: bool,
-    /// The offset of the first operation that changes a key, and the number of keys that it deletes.
-    first_change: (u32, u32),
+    first_change: FirstChange,
     pub(in crate::store) demand: Demand,
     /// The request slot has no saved result yet, so saving one adds a row.
     adds_result: bool,
@@ -109,6 +108,8 @@ impl Decider {
         response: &mut ResponseCursor,
     ) -> Decided {
         let decided = match (self.stage, request) {
+            // Deduplication comes before the precondition and the compares, because a retry's first
+            // execution may have changed what they test.
             (Stage::Result, _) => return self.find_result(data, (call_id, request), response),
             (Stage::Space, _) => self.check_space(data, call_id),
             (Stage::Attached(lease), _) => self.find_attached(data, lease),
@@ -124,7 +125,7 @@ impl Decider {
             (_, &Parsed::Internal(internal)) => self.internal(data, internal, request),
         }?;
         if decided.is_some() {
-            response.deleted = Some(self.first_change);
+            response.first_change = Some(self.first_change);
             response.begin(Outcome {
                 revision: (data.counters.revision + u64::from(self.changes)).max(self.advance),
                 succeeded: self.succeeded,
@@ -166,6 +167,7 @@ impl Decider {
                 response.begin(saved.outcome);
                 Ok(Some(Verdict::Respond))
             }
+            // A later request has overwritten the slot's result, so this one may already have executed.
             Some(saved) if saved.ticket > call_id.ticket => Err(Failure::Malformed.into()),
             saved => {
                 self.adds_result = saved.is_none();
@@ -213,7 +215,7 @@ impl Decider {
             };
         };
         if !self.changes {
-            self.first_change.0 = offset;
+            self.first_change.offset = offset;
         }
         match op {
             Op::Range(range) if range.revision == 0 => {}
@@ -221,6 +223,7 @@ impl Decider {
             Op::Put {
                 key, value, lease, ..
             } => {
+                // A mount's implicit lease has no row.
                 let is_own = call_id.client.map(LeaseId::of_mount) == Some(lease);
                 if lease != LeaseId::NONE && !is_own {
                     data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
@@ -244,7 +247,8 @@ impl Decider {
                 let scanned = data.scan_keys(keys, &mut self.cursor, |key, version| {
                     self.changes |= version.exists();
                     self.changes_long_key |= is_long(key) && version.exists();
-                    self.first_change.1 += u32::from(version.exists() && self.first_change.0 == offset);
+                    self.first_change.deleted_keys +=
+                        u32::from(version.exists() && self.first_change.offset == offset);
                     Flow::Next
                 })?;
                 if scanned != Scanned::End {
@@ -256,16 +260,20 @@ impl Decider {
         self.go_to(Stage::Op(next))
     }
 
+    /// The last point at which a request can be refused. A logged record that does not fit would halt this
+    /// leader, and every successor that replays it (S10).
     fn check_space(&mut self, data: &mut Data<'_, '_>, call_id: CallId) -> Decided {
         let depth = data.tree.depth()?;
         let is_full = !data.has_space_for(&mut self.demand, call_id.client, depth as u32)
             || data.tree.is_too_deep(depth);
         // Garbage collection never frees saved results, so very many mounts could overfill the tree.
         let is_overfull = data.tree.space.state.used > data.context.layout.admitted_pages_max();
+        // Deletions and compactions demand no pages, so a full store can still be emptied.
         if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
         }
-        // Read the history leaf only now: a small cache cannot hold its path while space is reclaimed.
+        // Check the history leaf for corruption, but only now: a small cache cannot hold its path while
+        // space is reclaimed.
         if self.changes {
             data.tree
                 .get(&Stamp::after(data.counters.revision).history(&[]))?;
@@ -315,6 +323,8 @@ impl Decider {
             }
             Control::KeepAlive(id) => {
                 let lease = data.lease(id)?.ok_or(Failure::NoSuchLease)?;
+                // A renewal is logged, or the next leader could expire the lease early. Format 1 needs no
+                // record, because there each new leader restarts all leases.
                 let verdict = match data.format() {
                     Format::One => data.renew(id, lease.time_ms, 0).map(|()| Verdict::Respond)?,
                     _ => Verdict::Record,

@@ -4,6 +4,8 @@
 //! A *mount* is a node's membership in the cluster. Each one that has put a key has a saved result, for
 //! deduplication. Scanning the results table therefore also finds mounts whose departure an earlier
 //! leader did not get to log.
+//!
+//! A scan changes no row, and its state is not saved: each new leader starts both scans again.
 
 use super::rows::{Lease, Table};
 use super::{Data, LeaseClock};
@@ -102,6 +104,7 @@ impl ExpiryScan {
             && now >= self.mounts_after
             && core::mem::take(&mut self.mounts_changed)
         {
+            // The flag is cleared at the start, so a mount that leaves during this scan causes another.
             self.cursor = Table::Results.key(&[]);
         }
         !self.cursor.is_empty()
@@ -124,6 +127,7 @@ impl ExpiryScan {
                 if let Some((id, _)) = Table::Leases.number(row) {
                     let end = ends(&Lease::decode(value)?);
                     self.first_expiry = self.first_expiry.min(end);
+                    // Only a proposal: a keep-alive may be queued ahead of it, so `decide` checks again.
                     found = (end <= now).then_some(InternalRequest::Expire(LeaseId(id)));
                 } else {
                     let rid = Rid::new(Table::Results.number(row)?.0)?;
@@ -133,6 +137,7 @@ impl ExpiryScan {
             },
         );
         let scanned = match scanned {
+            // One corrupt leaf must not keep all later leases from expiring.
             Err(Stall::Corrupt(_)) => data.tree.skip_corrupt(&mut self.cursor),
             scanned => scanned?,
         };

@@ -1,6 +1,7 @@
 //! Garbage collection of MVCC history, oldest change first. `serve::history` decides how much to remove.
 //!
-//! It is not logged, because no request's outcome depends on it.
+//! It is not logged, because no request's outcome depends on it. After a crash it continues from the state
+//! of the last checkpoint, which may have been taken between any two steps.
 
 use super::Data;
 use super::long::{is_long, names};
@@ -21,7 +22,8 @@ pub(super) const LEAVES_AHEAD: usize = 16;
 pub(in crate::store) struct HistoryGc {
     /// The history has no change below this revision.
     oldest: u64,
-    /// A replaced value, and the number of its chunks that were removed.
+    /// A replaced value, and the number of its chunks that were removed. The next leader starts again at 0,
+    /// which is safe because removing a missing row does nothing.
     removed: (Stamp, u16),
     /// The trie levels unlinked so far, after removing a long key's tombstone.
     unlinked: u8,
@@ -84,6 +86,8 @@ impl HistoryGc {
         if remove_leaf(data, row, below)? {
             return Ok(true);
         }
+        // Raise this before the first row goes. A response that still needs the change then fails as
+        // compacted, instead of missing a chunk and reporting corruption.
         data.counters.swept = data.counters.swept.max(change.stamp.revision);
         let (value, chunks) = change.replaced;
         let removed = if self.removed.0 == value {
@@ -99,6 +103,8 @@ impl HistoryGc {
             } else if change.is_deletion
                 && ignore_corrupt(data.newest(key, |version| version.stamp))? == Some(change.stamp)
             {
+                // The stamp shows that the row is still this change's tombstone. If the key was put again
+                // since, the row is live data.
                 data.tree.remove(&Table::Keys.key(&[key]))?;
             } else if change.is_deletion
                 && is_long(key)
@@ -145,6 +151,7 @@ fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, 
     let is_removable = |row: &[u8], value: &[u8]| {
         Change::decode(row, value).is_some_and(|change @ Change { new, old, .. }| {
             (swept, bytes) = (swept.max(new.stamp.revision), bytes + change.history_bytes());
+            // A deletion may own a tombstone, and a replaced long value has chunks. Both would leak.
             new.stamp.revision < below && new.exists() && old.chunks() == 0
         })
     };

@@ -46,6 +46,7 @@ impl Data<'_, '_> {
             let time = lease.time_ms.saturating_mul(1000);
             match format {
                 Format::One if lease.term == term => Instant(lease.renewed).max(clock.since) + Duration(time),
+                // `renewed` is on another leader's clock, which means nothing here. Restart the TTL.
                 Format::One => clock.since + Duration(time),
                 _ if lease.term == 0 => clock.instant_of(lease.renewed.saturating_add(time)),
                 // The row predates the upgrade from format 1, when the clock started at 0.
@@ -60,7 +61,8 @@ impl Data<'_, '_> {
             .map_or(Ok(()), |lease| self.renew(id, lease.time_ms, clock))
     }
 
-    /// Writes a lease's row, restarting its TTL. From format 2 on, that counts from the log record's `clock`.
+    /// Writes a lease's row, restarting its TTL. From format 2 on, that counts from the log record's
+    /// `clock`, not from now, so that replay writes the same row.
     pub(super) fn renew(&mut self, id: LeaseId, time_ms: u64, clock: u64) -> Result<(), Stall> {
         let (term, renewed) = match self.format() {
             Format::One => (self.context.generation.term, self.lease_clock.now.0),

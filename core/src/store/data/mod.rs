@@ -1,7 +1,11 @@
 //! The data model: keys, MVCC history, leases and saved results, stored as B+tree rows.
 //!
 //! `serve` drives this layer in *steps*, so that the event loop never blocks. A step usually changes at
-//! most one row. If it *stalls*, on a cache miss or a corrupt page, it can safely be repeated later.
+//! most one row. If it returns a [`Stall`], on a cache miss or a corrupt page, it can safely be repeated
+//! later.
+//!
+//! A checkpoint may start between any two steps, and recovery after a crash starts from that state. So a
+//! change of several rows orders them such that it can be finished from any point: see `apply` and `gc`.
 //!
 //! - `rows`, `long`: the table schemas, and keys that need several rows.
 //! - `decide`, `compare`: evaluate a request before it is logged.
@@ -115,7 +119,8 @@ impl<'a, 'b> Data<'a, 'b> {
         }
     }
 
-    /// Like [`row`](Self::row), for a row that must exist.
+    /// Like [`row`](Self::row), for a row that must exist. A missing one counts as corruption, so that lost
+    /// data never looks like an absent key or a shorter value.
     fn needed_row<T>(&mut self, key: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Result<T, Stall> {
         self.row(key, read)?.ok_or_else(|| self.tree.corrupt_leaf(key))
     }

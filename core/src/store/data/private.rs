@@ -66,6 +66,8 @@ impl Data<'_, '_> {
         // Bump the version first, so that an open response fails instead of reading the new rows.
         self.counters.private_version = record;
         let key = PrivatePart::key(slot, *index as u16);
+        // A checkpoint may capture parts of both values. After a crash, replay rewrites all parts from the
+        // log record before any request is served.
         if let Some(part) = value.chunks(CHUNK_BYTES).nth(*index as usize) {
             let mut row = [0; 12 + CHUNK_BYTES];
             let mut out = Output::new(&mut row);

@@ -1,5 +1,8 @@
 //! Space admission for `decide`, and usage reporting.
 //!
+//! A logged record can be neither refused nor skipped. So a request is admitted only if its rows fit into
+//! the packed tree (S10). The quota ends below the tree's capacity, to leave space for deletions' history.
+//!
 //! Before format 4, usage is the number of pages in the tree. In format 4 it is the sum of the
 //! [charges](super::charge), and history and fragmentation may take pages beyond the quota.
 
@@ -96,6 +99,8 @@ impl Data<'_, '_> {
         let has_pages =
             |used: u32| used + new_pages <= layout.put_pages_max() && fits(used + charged, divisor);
         let usage = layout.usage_pages(self.tree.space.state, self.counters);
+        // Tell the caller if the request would fail even in a packed tree, so that it does not drop history
+        // in vain. During a recount the usage is incomplete, and only the page limits apply.
         demand.exceeds_quota = demand.pages > 0
             && is_counted
             && (usage + charged > layout.used_max() || !has_pages(usage.min(used)));

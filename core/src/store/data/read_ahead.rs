@@ -1,7 +1,8 @@
 //! Read-ahead for ranges and watches, which would otherwise wait for the device at every page.
 //!
 //! `response` decides when to call it. It scans ahead of the response's cursor, and starts reads for
-//! uncached leaves: those of keys, of long values' chunks, and of MVCC history.
+//! uncached leaves: those of keys, of long values' chunks, and of MVCC history. It emits nothing and reports
+//! no error, so it may stop anywhere. Its budgets keep it from evicting pages before they are sent.
 
 use super::Data;
 use super::rows::{self, Change, Stamp, Table};

@@ -1,9 +1,10 @@
 //! Restores consistency between tables after rows were lost. Online repair runs it on the leader's tree,
-//! and `ostrakon kv repair` on an in-memory copy. An interrupted run can be restarted.
+//! and `ostrakon kv repair` on an in-memory copy. It decides only from the surviving rows and the lost
+//! ranges, so an interrupted run can be restarted.
 //!
-//! It first removes incomplete values and restores missing lease rows, then deletes orphaned chunks. It
-//! sees only the last row of a long key: the offline tool repairs that key's trie branches and lease
-//! index rows.
+//! It first removes incomplete values and restores missing lease rows. It deletes orphaned chunks (parts of
+//! long values) last, because removing a key orphans the rest of its value. It sees only the last row of a
+//! long key: the offline tool repairs that key's trie branches and lease index rows.
 
 use super::long::names::{NODES, Tail};
 use super::private::PrivatePart;
@@ -45,7 +46,8 @@ pub trait Rows {
     }
 }
 
-/// The result of a repair step. A loss is reported one step before the change that repairs it.
+/// The result of a repair step. A loss is reported one step before the change that repairs it, because that
+/// change erases the evidence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mended {
     /// Further steps follow.
@@ -192,6 +194,7 @@ impl Mender {
                 Task::Chunks(name, below - 1, lease)
             }
             Task::Chunks(..) => {
+                // A value with a hole can never be served, so the key goes.
                 result = Mended::LostValue;
                 Task::Remove
             }
@@ -294,6 +297,7 @@ impl Mender {
             return Ok((missing == 0).then_some(Task::Next));
         };
         self.cursor = key;
+        // The parts belong to two different updates.
         if of != record {
             return Ok(None);
         }
@@ -316,6 +320,8 @@ impl Mender {
                 ((name, false), self.candidates + 1, name.chunk(u16::MAX));
             return Ok(self.advance(Task::Gather));
         }
+        // A chunk does not name its key, so only a pass over all keys and history can prove it orphaned.
+        // The rows of long keys sort before the keys table, and must be included.
         set_key(
             &mut self.cursor,
             &[if SERVES_LARGE { &NODES } else { Table::KEYS }],

@@ -2,7 +2,8 @@
 //!
 //! All tables share one tree, and a row key's first byte selects the table. Numbers in keys are
 //! big-endian, so that they sort numerically. For MVCC, `Keys` holds each key's newest version, and
-//! `History` is an undo log that leads back to older ones.
+//! `History` is an undo log that leads back to older ones. So a read of the newest version takes one
+//! lookup, and watches and garbage collection find the changes in revision order.
 
 use super::long::{is_long, names};
 use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, ROW_KEY_BYTES_MAX, SERVES_LARGE};
@@ -18,15 +19,18 @@ use crate::store::tree::{ROW_BYTES_MAX, RowKey, row_bytes, set_key};
 pub(super) enum Table {
     /// Slot, index: a [`PrivatePart`](super::private::PrivatePart). Long keys' trie nodes sort after these.
     Private = 0,
-    /// Lease, key: empty. An index of keys by lease, whose entries may be stale.
+    /// Lease, key: empty. These *attachments* index keys by lease. A crash can leave a stale one, so only
+    /// the key's own row says which lease it has.
     Attached,
-    /// Key: its newest [`Version`], which may be a tombstone.
+    /// Key: its newest [`Version`]. A deleted key keeps a *tombstone*, through which reads at older
+    /// revisions find its history.
     Keys,
     /// Lease: [`Lease`].
     Leases,
     /// Mount id, request slot: [`SavedResult`]. The mount id alone: the result of opening its session.
     Results,
-    /// Stamp, index: a part of the value that was put at this stamp.
+    /// Stamp, index: a *chunk* of the long value that was put at this stamp. Each put has its own rows, so
+    /// the old value stays readable until garbage collection removes it.
     Chunks,
     /// Stamp, key: the version that was made at this stamp, and the one before.
     History,
@@ -64,7 +68,8 @@ impl Table {
     }
 }
 
-/// An MVCC timestamp: a revision, and the operation's index within its transaction.
+/// An MVCC timestamp: a revision, and the operation's index within its transaction. The index lets an
+/// operation see the changes of earlier ones, and lets replay recognize which are already applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) revision: u64,
@@ -141,6 +146,7 @@ pub(super) struct Version<'a> {
 pub(super) const FIELDS_BYTES: usize = 37;
 pub(super) const VERSION_BYTES_MAX: usize = FIELDS_BYTES + SERVES_LARGE as usize + INLINE_BYTES_MAX;
 
+// The largest row is a history row with the longest key and two inline values.
 const _: () = assert!(row_bytes(ROW_KEY_BYTES_MAX, 2 * VERSION_BYTES_MAX) <= ROW_BYTES_MAX);
 
 /// The number of chunks of a value.
@@ -285,7 +291,8 @@ impl Lease {
     }
 }
 
-/// A row of [`Table::Results`]: the result of a request slot's last write, to deduplicate retries (S6).
+/// A row of [`Table::Results`]: the result of a request slot's last write. A client resends its request
+/// after a failover, and gets this result instead of a second execution (S6).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SavedResult {
     /// The request's sequence number within its slot.

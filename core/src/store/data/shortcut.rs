@@ -75,6 +75,8 @@ impl Data<'_, '_> {
             return Ok(unknown(stamp));
         };
         let hash = past.hint_key(&[key]);
+        // A hint may be arbitrary bytes. It counts only if it lies between the snapshot and the known
+        // change, and the history has a row for this key there. So a wrong hint costs only time.
         let hint = self.hint(hash).filter(|hint| (past.before..stamp).contains(hint));
         let nearest = hint.unwrap_or(stamp);
         let row = nearest.history(key);
@@ -87,6 +89,7 @@ impl Data<'_, '_> {
                 self.scan_forward(past);
                 Ok(unknown(earlier))
             }
+            // The replaced version predates the snapshot, so this is the first change after it.
             Ok(replaced @ Some(_)) => Ok(FoundChange {
                 stamp: nearest,
                 replaced,

@@ -1,8 +1,13 @@
-//! The write-ahead log: `serve` appends one record per mutating request to a ring of blocks.
+//! The write-ahead log. `serve` appends one record per mutating request, and responds only once it is
+//! durable. After a crash, recovery replays the records that the newest checkpoint lacks.
 //!
-//! It uses group commit: one batch is in flight at a time, and the next takes the blocks that have
-//! accumulated. An issued block is never extended, so a torn write cannot harm acknowledged records. A
-//! block is durable when all its copies are.
+//! Records are packed into numbered blocks in a memory buffer, and written to a *ring*: a circular area of
+//! the device. Each [generation](crate::store) uses another ring than its predecessor, whose delayed writes
+//! may still land (S1). From format 2 on, each block is written twice, and counts as durable only when both
+//! copies are. So one corrupt copy loses no acknowledged record (S5).
+//!
+//! The log uses group commit: one batch of blocks is in flight at a time, and the next takes the blocks
+//! that have accumulated meanwhile.
 
 use core::ops::Range;
 
@@ -75,7 +80,8 @@ impl RecordHeader {
 /// Log positions, as block numbers: `from <= durable <= copied <= issued <= end`.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct LogState {
-    /// The last settled checkpoint needs the blocks from here on, so they must not be overwritten.
+    /// Recovery from the last settled checkpoint replays the blocks from here on, so they must not be
+    /// overwritten. A checkpoint is settled once it is durable, and a check has found no successor (S4).
     pub(super) from: u64,
     /// The blocks below this one are durable.
     pub(in crate::store) durable: u64,
@@ -107,6 +113,9 @@ impl Log<'_> {
 
     /// The last block, if more records may go into it.
     fn open(&self) -> Option<u64> {
+        // A block is closed once its write is issued, even if it is nearly empty. Extending it would take a
+        // second write to the same address, and a crash that tears that write would destroy the
+        // acknowledged records in the block.
         let last = (self.state.issued..self.state.end).next_back();
         last.filter(|&last| self.block(last).records().len() < LOG_BYTES)
     }
@@ -119,6 +128,8 @@ impl Log<'_> {
     /// How many more blocks fit in both the buffer and the ring.
     pub(in crate::store) fn free_blocks(&self, context: &Context) -> u64 {
         let in_buffer = self.buffer.len() as u64 - (self.state.end - self.state.copied);
+        // The ring is reused only up to `from`, however much of it has been applied: until a checkpoint
+        // settles, those blocks are what recovery depends on (S4).
         in_buffer.min(context.layout.ring() - (self.state.end - self.state.from))
     }
 
@@ -128,11 +139,14 @@ impl Log<'_> {
         self.state.end += 1;
         block.fill(0);
         let block = LogBlock::of_mut(block);
+        // Replay may start at any block, and needs this to find the first record boundary. A 0 in the
+        // middle of a record tells it that a crash cut that record short.
         block.continued = (continued.min(LOG_BYTES) as u16).into();
         block
     }
 
-    /// Appends a copy of an earlier leader's log block, during recovery (S2).
+    /// Appends a copy of an earlier leader's log block, during recovery. That leader's delayed writes could
+    /// still change the original, so only the copy is replayed (S2).
     pub(super) fn adopt(&mut self, old: &LogBlock) {
         let block = self.add_block(old.continued.get().into());
         (block.used, block.bytes) = (old.used, old.bytes);
@@ -150,6 +164,8 @@ impl Log<'_> {
         while *done < total {
             let block = match self.open() {
                 Some(open) => LogBlock::of_mut(&mut self.buffer[self.slot(open)]),
+                // The part appended so far may be written meanwhile. That is safe, because replay ignores
+                // an incomplete record (S3).
                 None if self.free_blocks(context) == 0 => return false,
                 None => self.add_block(if *done == 0 { 0 } else { total - *done }),
             };
@@ -173,8 +189,11 @@ impl Log<'_> {
         let from = state.copied;
         let blocks_max = out.len() as u64;
         let (copies, count) = if state.copied < state.issued {
+            // The batch's second copy does not wait for the first to complete.
             (1..2, (state.issued - from).min(blocks_max))
         } else if state.issued < state.end && state.durable == state.issued {
+            // Because the previous batch is durable, a crash leaves at most one batch incomplete. That
+            // bounds how far `LogScan` must look past a gap to tell a crash from corruption.
             let together = layout.log_stride().min(blocks_max);
             let count = (state.end - from)
                 .min(layout.log(context.block_set(), from, 0).1)
@@ -217,8 +236,14 @@ impl Log<'_> {
             let number = numbers.start + offset / width;
             *block = self.buffer[self.slot(number)];
             let fields = LogBlock::of_mut(block);
+            // The ring still holds intact blocks from earlier laps and generations. The name lets recovery
+            // reject them (S3).
             fields.set_name(LogName { generation, number });
+            // If an earlier block is lost later, this proves that it was durable. Recovery then reports
+            // corruption, instead of taking the gap for the end of the log.
             fields.durable = self.state.durable.into();
+            // If this generation's checkpoint records are all lost, this shows that it did not die during
+            // its recovery, and may have acknowledged writes (S9).
             fields.has_checkpoint =
                 u32::from(self.state.has_checkpoint && layout.format >= Format::Three).into();
             context.headers.finish(block, Kind::StoreLog, first + offset);
@@ -229,6 +254,7 @@ impl Log<'_> {
     /// A write has completed.
     pub(super) const fn wrote(&mut self) {
         self.state.writes -= 1;
+        // No write in flight is not enough: the second copy may not have been issued yet (S5).
         if self.state.writes == 0 && self.state.copied == self.state.issued {
             self.state.durable = self.state.issued;
         }
@@ -244,3 +270,6 @@ impl Log<'_> {
         self.state.durable..self.state.issued
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,10 @@
 //! Finds the end of a checkpoint's write-ahead log (S3), for recovery and the offline tools.
 //!
-//! The log ends at the first block with no valid copy of the expected generation (leader epoch) and
-//! number. That is normal after a crash. It is corruption if the checkpoint record or a later block says
-//! that this block was durable, or if the device can read none of its copies.
+//! The log has no end marker. It ends at the first block with no valid copy of the expected
+//! [generation](crate::store) and number. Such a gap is normal after a crash, which tears or drops only
+//! writes that were never acknowledged. But corruption looks the same, and stopping there would silently
+//! lose acknowledged writes. So the scan reports a block as lost if the checkpoint record or a later block
+//! says that it was durable, or if the device can read none of its copies.
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -56,7 +58,8 @@ impl LogScan {
         }
     }
 
-    /// How many log blocks to read past the end: one batch, plus what 64 KiB of corruption can hide.
+    /// How many log blocks to read past the end: one batch, plus what 64 KiB of corruption can hide. The
+    /// gap's own batch cannot say that the gap was durable, so the scan must reach a later one.
     pub(super) fn overshoot(context: &Context) -> u64 {
         let layout = &context.layout;
         (layout.batch_blocks() + CORRUPT_EXTENT_BLOCKS.div_ceil(layout.log_stride())).min(layout.ring() - 1)
@@ -96,11 +99,14 @@ impl LogScan {
         let copy = self.next % copies;
         let expected = LogName { generation, number };
         let block = context.headers.read_log(bytes, at);
+        // A valid checksum is not enough, because the ring keeps blocks of earlier laps and generations.
+        // One valid copy is enough, because the other may be corrupt (S3).
         let continues = |block: &&LogBlock| context.rules.continues_log(expected, block.name());
         if let Some(block) = block.filter(continues)
             && self.end.is_none()
         {
             self.preferred ^= copy * u64::from(context.layout.has_distant_copies());
+            // A log cannot be longer than its ring: the next address holds its own first block.
             let fills_ring = number + 1 - self.from == context.layout.ring();
             (self.next, self.end) = ((number + 1) * copies, fills_ring.then_some(number + 1));
             return LogStep::Block(block);
@@ -122,6 +128,8 @@ impl LogScan {
             end => end.unwrap_or(number),
         };
         if end < known_durable {
+            // Either the block is lost, or a predecessor's write landed just after it was read. Only a
+            // second read, made after seeing the evidence, can tell which (S7).
             let was_reread = self.suspect.take() == Some(end);
             self.suspect = (!was_reread).then_some(end);
             return self.rewind(

@@ -1,7 +1,11 @@
 //! Inserts and removes rows in the copy-on-write B+tree, with page splits and merges.
 //!
-//! A change first checks that its pages are cached, and that enough frames and free page numbers are
-//! available. So it either stalls without changing a row, or completes.
+//! Only *dirty* pages change in place: those that got their page number since the last checkpoint began,
+//! and so belong to no checkpoint. Any other page first moves to a new number, or a crash during the next
+//! checkpoint could leave the previous one with a mix of old and new pages.
+//!
+//! A change first checks that its pages are cached, and that enough cache frames and free page numbers are
+//! available. So it either returns a [`Stall`] without changing a row, or completes.
 
 use super::page::{PAGE_CAPACITY, ROW_BYTES_MAX, row_bytes};
 use super::{Hop, Link, Path, RowKey, Stall, Tree, ZoneEnd, set_key};
@@ -35,6 +39,8 @@ impl Tree<'_> {
         let leaf = self.cache.page(frame);
         let old_bytes = leaf.has(index, key).then(|| leaf.bytes_of(index));
         let splits = leaf.used() - old_bytes.unwrap_or(0) + bytes > PAGE_CAPACITY;
+        // Reserve for the worst case, in which every level splits and a new root is added. A split cannot
+        // stall halfway, because a checkpoint would then capture a tree with unreachable rows.
         let new_pages = if splits { path.len() + 1 } else { 0 };
         let leaf = self.make_dirty(&mut path, new_pages)?;
         let page = self.cache.page_mut(leaf.frame);
@@ -61,6 +67,8 @@ impl Tree<'_> {
             return Ok(false);
         }
         let merges = leaf.count() > 1 && leaf.used() - leaf.bytes_of(index) < LEAF_BYTES_MIN;
+        // Wait for the neighbour now, because a stall must leave the row in place. A corrupt neighbour only
+        // prevents the merge.
         if merges && let Some(Err(Stall::Wait)) = self.neighbour(&path) {
             return Err(Stall::Wait);
         }
@@ -71,6 +79,7 @@ impl Tree<'_> {
         }
         self.cache.page_mut(leaf.frame).remove(index);
         self.note_gap();
+        // Look it up again: `make_dirty` may have evicted it. The leaf then stays sparse, which is valid.
         if merges && let Some(Ok(neighbour)) = self.neighbour(&path) {
             self.merge(&path, neighbour);
         }
@@ -79,7 +88,8 @@ impl Tree<'_> {
     }
 
     /// Drops a key's whole leaf without copying it, if `is_removable` holds for every row and it is not the
-    /// root. Returns whether it did. The rows must not count against the quota.
+    /// root. Returns whether it did. The rows must not count against the quota, because the usage is not
+    /// updated.
     pub(in crate::store) fn remove_leaf(
         &mut self,
         key: &[u8],
@@ -129,6 +139,8 @@ impl Tree<'_> {
             for frozen in [false, true] {
                 for hop in hops.iter_mut() {
                     if !self.cache.is_dirty(hop.frame) && self.cache.is_frozen(hop.frame) == frozen {
+                        // The released number is not reused here: new ones come from the allocation zone.
+                        // So the old block stays intact for the checkpoint that refers to it.
                         self.space.release(self.cache.link(hop.frame).place);
                         let link = self.new_link(ZoneEnd::Low);
                         hop.frame = self.cache.relocate(hop.frame, link);
@@ -141,6 +153,10 @@ impl Tree<'_> {
 
     /// Sets the links along a dirty path.
     pub(super) fn relink(&mut self, path: &[Hop]) {
+        debug_assert!(
+            path.iter().all(|hop| self.cache.is_dirty(hop.frame)),
+            "only dirty pages change in place"
+        );
         *self.root = self.cache.link(path[0].frame);
         for pair in path.windows(2) {
             let child = self.cache.link(pair[1].frame);
@@ -189,6 +205,8 @@ impl Tree<'_> {
                 return;
             };
             right = next;
+            // An inner page's separator cannot be shortened: the keys below the left page may come
+            // arbitrarily close to it.
             set_key(&mut separator, &[self.cache.page(right).key(0)]);
         }
         let old_root = self.root.to_bytes();
@@ -221,6 +239,7 @@ impl Tree<'_> {
         let index = Some(parent.index + 1).filter(|&right| right < page.count());
         let index = index.or(parent.index.checked_sub(1))?;
         let found = self.fetch(page.link(index), Some(0));
+        // An invalid parent may link to the same leaf twice, and a page cannot merge with itself.
         (found != Ok(leaf.frame)).then(|| found.map(|frame| Hop { frame, index }))
     }
 
@@ -232,8 +251,10 @@ impl Tree<'_> {
             return;
         }
         let is_right = neighbour.index > parent.index;
+        // The neighbour is only read and then dropped, so it needs no copy-on-write.
         own.copy_rows(if is_right { own.count() } else { 0 }, other, 0);
         self.drop_page(neighbour.frame);
+        // The parent keeps the left one of the two rows, whose key is the lower bound of both leaves.
         let left = parent.index.min(neighbour.index);
         let link = self.cache.link(leaf.frame);
         let page = self.cache.page_mut(parent.frame);
@@ -252,6 +273,7 @@ impl Tree<'_> {
         }
         let root = self.cache.page_mut(path[0].frame);
         match (root.level, root.count()) {
+            // An inner page must have a child, so the empty tree is one empty leaf.
             (1.., 0) => root.clear(0, self.root.birth),
             (1.., 1) => {
                 *self.root = root.link(0);

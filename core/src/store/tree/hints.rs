@@ -1,6 +1,7 @@
 //! A lossy hash table in the last pages of a large cache, which `data::shortcut` uses for MVCC reads.
 //!
 //! Its initial bytes are arbitrary, and hashes can collide, so every hint must be verified before use.
+//! In return the table needs no initialization, and no invalidation when the tree changes.
 
 use crate::store::limits::{Block, SERVES_LARGE};
 

@@ -1,5 +1,8 @@
-//! Tracks the usage of a format 4 store as rows change. Usage is the sum of the rows' *charges*, which
-//! estimate their packed size. The `data` layer supplies the formula.
+//! Tracks the usage of a format 4 store as rows change, for its quota. Usage is the sum of the rows'
+//! *charges*, which estimate their packed size. `data/charge.rs` has the formula.
+//!
+//! Checkpoints save the sum. If it is unknown, a background *recount* adds up the rows in key order while
+//! requests continue to change them.
 
 use zerocopy::FromBytes;
 
@@ -45,7 +48,8 @@ impl Space<'_> {
         }
     }
 
-    /// Accounts for the change of a row, unless the recount has yet to reach it.
+    /// Accounts for the change of a row, unless the recount has yet to reach it. The recount will see that
+    /// row's new value, so the change would be counted twice.
     pub(super) fn meter_row(&mut self, row: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
         if let Some(meter) = self.meter.get()
             && (self.state.is_counted || row < meter.ledger.recount_cursor())

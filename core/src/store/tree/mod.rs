@@ -1,8 +1,12 @@
-//! The copy-on-write B+tree in which the `data` layer stores its rows. A checkpointed page is never
-//! updated in place: its first change moves it, and its ancestors, to a new page number (`Link::place`).
+//! The copy-on-write B+tree in which the `data` layer stores its *rows*: pairs of key and value, sorted by
+//! key.
+//!
+//! A checkpointed page is never updated in place: its first change moves it, and its ancestors, to a new
+//! page number ([`Link::place`]). So the last checkpoint's tree stays intact on the device, and a crash at
+//! any moment leaves nothing to undo.
 //!
 //! The tree does no I/O. Each method either completes in the cache, or changes no row and returns a
-//! [`Stall`]: a page is corrupt, or `disk` must first read a page or write a checkpoint.
+//! [`Stall`]. So a checkpoint that starts between two calls always captures a valid tree.
 //!
 //! - `page`: the slotted page format.
 //! - `cache`, `read_ahead`, `hints`: the page cache, prefetching, and a lossy hash table.
@@ -39,10 +43,10 @@ use super::limits::{DEPTH_LIMIT, DEPTH_MAX, ROW_KEY_BYTES_MAX};
 /// A row key or scan cursor. One extra byte can express the position just after any row.
 pub type RowKey = heapless::Vec<u8, { ROW_KEY_BYTES_MAX + 1 }>;
 
-/// Why a step of work cannot be done now.
+/// Why a step of work cannot be done now. The step has changed no row, and may be repeated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stall {
-    /// A page read or a checkpoint must complete first.
+    /// The `disk` layer must first read a page, or write a checkpoint to free cache frames or page numbers.
     Wait,
     /// The page with this number is corrupt.
     Corrupt(u32),
@@ -81,12 +85,13 @@ type Path = heapless::Vec<Hop, DEPTH_LIMIT>;
 #[derive(Clone, Debug)]
 pub(super) struct TreeState {
     pub(super) root: Link,
-    /// The checkpoint tag for pages that become dirty now.
+    /// The [checkpoint tag](Link::birth) for pages that become dirty now: that of the next checkpoint.
     pub(super) dirty_tag: u32,
     pub(super) cache: CacheState,
     pub(super) space: SpaceState,
 }
 
+/// A [`TreeState`], borrowed together with the platform's memory for the cache and the allocation map.
 pub(super) struct Tree<'a> {
     pub(super) root: &'a mut Link,
     pub(super) dirty_tag: &'a mut u32,
@@ -111,6 +116,8 @@ pub(super) fn skip_row(cursor: &mut RowKey) {
 impl Tree<'_> {
     /// The frame of a page. Its `level` is known unless it is the root.
     fn fetch(&mut self, link: Link, level: Option<u8>) -> Result<u32, Stall> {
+        // Links come from the device, so they are not trusted. The range check keeps reads within the page
+        // area, and the level check keeps a descent from following a cycle.
         if self.space.is_in_range(link.place) {
             let frame = self.cache.get(link)?;
             if level.is_none_or(|level| self.cache.page(frame).level == level) {
@@ -177,6 +184,9 @@ impl Tree<'_> {
     }
 
     /// Moves the cursor past the child page that this path leads to.
+    ///
+    /// Leaves have no sibling links, because moving one leaf would then move them all. A scan descends
+    /// again from the cursor's key, so the tree may change between its steps.
     fn leave(&self, path: &[Hop], cursor: &mut RowKey) -> Scanned {
         for hop in path.iter().rev() {
             let page = self.cache.page(hop.frame);
@@ -247,7 +257,13 @@ impl Tree<'_> {
     /// Pages dirtied from now on get `next_tag`.
     pub(super) fn freeze(&mut self, block_set: u64, next_tag: u32) {
         self.cache.freeze();
+        // The new zone may include pages of the previous checkpoint's tree. Changes can allocate them at
+        // once, because only the next checkpoint writes them, and it starts after this one has settled
+        // (S4).
         self.space.refill(block_set);
         *self.dirty_tag = next_tag;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,8 @@
 //!
 //! Splits and removals leave pages partly empty. Packing cycles through the tree, and fills each page
 //! from its right sibling. Only siblings exchange rows, so inner pages are packed too: otherwise sparse
-//! parents would keep sparse leaves apart. It changes no row, so it is not logged.
+//! parents would keep sparse leaves apart. It changes no row, so it is not logged: a crash
+//! loses only the progress since the last checkpoint.
 
 use super::change::separator;
 use super::page::{PAGE_CAPACITY, Page, row_bytes};
@@ -47,7 +48,7 @@ impl Packer {
     ) -> Result<bool, Stall> {
         let excess = tree.space.state.used.saturating_sub(capacity);
         if excess > core::mem::replace(&mut self.excess, excess) && rules.hold(Rule::RecordFits) {
-            // A logged record cannot be refused, so the search for gaps covers the whole tree.
+            // A logged record cannot be refused, so the search for gaps covers the whole tree (S10).
             tree.space.state.pack_budget = u32::MAX;
         }
         self.passed = 0;
@@ -63,6 +64,7 @@ impl Packer {
             return Ok(false);
         }
         let packed = match tree.pack(&mut self.cursor, rules) {
+            // One corrupt page must not keep the rest of the tree from being packed.
             Err(Stall::Corrupt(_)) => Packed::Passed(tree.skip_corrupt(&mut self.cursor)),
             packed => packed?,
         };
@@ -90,6 +92,8 @@ impl Tree<'_> {
     fn pack(&mut self, cursor: &mut RowKey, rules: Rules) -> Result<Packed, Stall> {
         let mut path = Path::new();
         self.descend(cursor, &mut path)?;
+        // A last child has no right sibling, so pack its parent instead. Without that, sparse inner pages
+        // could leave no space for a record that is already logged (S10).
         while let [.., parent, _] = path[..]
             && parent.index + 1 == self.cache.page(parent.frame).count()
             && rules.hold(Rule::RecordFits)
@@ -128,10 +132,12 @@ impl Tree<'_> {
             sibling = path.pop().unwrap_or(sibling);
             self.relink(path);
         } else if !self.cache.is_dirty(path[above].frame) {
-            // The copy of a frozen page may evict the sibling.
+            // A sibling that gives up all its rows is only read, and needs no new page number. Dirtying
+            // this page may evict it, so the rows move in the next step.
             return self.make_dirty(path, 0).map(|_| Some(Packed::Stays));
         }
         let parent = path[above - 1];
+        // Nothing stalls from here on, so no checkpoint can capture a row in both pages, or in neither.
         let mut bound = RowKey::new();
         set_key(&mut bound, &[self.cache.page(parent.frame).key(parent.index + 1)]);
         self.cache.page_mut(parent.frame).remove(parent.index + 1);
@@ -193,6 +199,8 @@ impl Tree<'_> {
         if !is_in_order {
             return Ok(None);
         }
+        // The sibling's new separator may be longer than its old one. Move fewer rows rather than split the
+        // parent, which would take a page instead of freeing one.
         let parent_bytes = page.used() - page.bytes_of(parent.index + 1);
         let fits_parent = |&rows: &usize| {
             rows == other.count()

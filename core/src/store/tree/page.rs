@@ -1,8 +1,12 @@
-//! The slotted page format of the B+tree, both in the cache and on disk. Rows are sorted by key.
+//! The slotted page format of the B+tree, both in the cache and on disk.
 //!
-//! Slots grow from the head of the page, and each has the offset of one row. Rows grow from the
-//! end, without gaps. A row of an inner page has a [`Link`] as its value. The key of an inner page's
-//! first row is ignored.
+//! Slots grow from the head of the page, in key order, and each has the offset of one row. Rows grow from
+//! the end, in any order and without gaps. So an insertion moves only slots, and the free space is always
+//! contiguous. A row of an inner page has a [`Link`] as its value, and the lowest key that this child may
+//! hold as its key. The first row's key is ignored.
+//!
+//! The methods trust a page's offsets and lengths. A page from the device must pass [`Page::is_valid`]
+//! first, or wrong bytes could cause a panic.
 
 use zerocopy::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
@@ -29,7 +33,8 @@ pub(in crate::store) type RowTest = fn(&[u8], &[u8]) -> bool;
 pub struct Link {
     /// The page number.
     pub place: u32,
-    /// The tag of the checkpoint that wrote the page. It exposes a stale page left by a lost write.
+    /// The *checkpoint tag*: identifies the checkpoint that wrote the page. If that write was lost, the
+    /// block may still hold an older page with a valid checksum, and only the tag exposes it.
     pub birth: u32,
 }
 
@@ -149,6 +154,7 @@ impl Page {
                 core::cmp::Ordering::Greater => high = middle,
             }
         }
+        // `low` is the first row above the key. In an inner page, the child before it covers the key.
         low - inner
     }
 
@@ -181,6 +187,7 @@ impl Page {
         let from = usize::from(self.rows_from.get());
         let offset = self.offset(index);
         let length = self.bytes_of(index) - SLOT_BYTES;
+        // Close the gap by moving up the rows that lie before it. Their slots are corrected below.
         self.body.copy_within(from..offset, from + length);
         self.body[from..from + length].fill(0);
         self.body.copy_within(
@@ -205,6 +212,7 @@ impl Page {
     /// Inserts a row that does not fit, and moves the later rows to the empty page `right`.
     pub(super) fn split(&mut self, right: &mut Self, index: usize, key: &[u8], value: &[u8]) {
         let kept = self.rows_to_keep(index, row_bytes(key.len(), value.len()));
+        // `kept` includes the new row if that stays in this page.
         let first_moved = kept - usize::from(index < kept);
         right.copy_rows(0, self, first_moved);
         for row in (first_moved..self.count()).rev() {
@@ -231,6 +239,7 @@ impl Page {
             sum += bytes;
             sum - bytes / 2 <= half
         });
+        // Both pages get at least one row, because the parent's separator is taken from their keys.
         kept.count().clamp(1, self.count())
     }
 
@@ -255,6 +264,8 @@ impl Page {
         header_fits && count >= inner && self.has_a_slot_for_each_row() && is_sorted()
     }
 
+    /// Whether the rows fill their area exactly, and each has exactly one slot. Otherwise `remove` could
+    /// move bytes that another slot refers to.
     fn has_a_slot_for_each_row(&self) -> bool {
         let mut starts = [0_u8; PAGE_CAPACITY / 8];
         let mut offset = usize::from(self.rows_from.get());
@@ -277,3 +288,6 @@ impl Page {
         offset == PAGE_CAPACITY && rows == self.count() && (0..rows).all(|index| claim(self.offset(index)))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,9 @@
 //! B+tree operations for online repair (`serve::inspection`): traverses all links, unlinks corrupt pages,
 //! and reinserts the rows of the leaves that this orphans.
+//!
+//! Repair changes the tree by copy-on-write, like any request, so a crash returns to the last checkpoint.
+//! Each method may return a [`Stall`], and is then called again. So whatever can stall comes before the
+//! change that must happen only once.
 
 use super::{Hop, Link, Path, ROW_BYTES_MAX, RowKey, RowTest, Scanned, Stall, Tree, ZoneEnd};
 
@@ -97,12 +101,15 @@ impl Tree<'_> {
         self.make_dirty(&mut path, 0).map(|_| true)
     }
 
-    /// Unlinks the current page. Its descendants stay allocated, as *orphans*.
+    /// Unlinks the current page. Its descendants stay allocated, as *orphans*, so that their blocks are not
+    /// reused before [`adopt`](Self::adopt) has rescued their rows.
     pub(in crate::store) fn prune(&mut self, traversal: &Traversal, link: Link) -> Result<(), Stall> {
         let mut path = Path::new();
         if let Some(level) = traversal.level {
             self.link_at(level, &traversal.from, &mut path)?;
         }
+        // Secure the parent's copy, or a page for a new root, before freeing anything. A stall after that
+        // would leave a link to a free page.
         if !path.is_empty() {
             self.make_dirty(&mut path, 0)?;
         } else if self.space.left() == 0 || !self.cache.can_dirty(1) {
@@ -129,6 +136,7 @@ impl Tree<'_> {
         if page.level > 0 || index >= page.count() {
             return Ok(false);
         }
+        // Copy the row out, because the lookup and the insertion may evict the orphan from the cache.
         let (key, rest) = row.split_at_mut(page.key(index).len());
         let value = &mut rest[..page.value(index).len()];
         key.copy_from_slice(page.key(index));
@@ -141,6 +149,7 @@ impl Tree<'_> {
 
     /// Frees an unreachable page.
     pub(in crate::store) fn free(&mut self, page_no: u32) -> Result<(), Stall> {
+        // This may stall, so it comes first: a repeated call must not release the page twice.
         self.cache.forget_page(page_no)?;
         self.space.release(page_no);
         Ok(())

@@ -1,6 +1,7 @@
 //! Prefetches consecutive B+tree leaves for ranges, watches and background scans.
 //!
-//! It follows the links in their parents, so it needs no leaf's contents to find the next one.
+//! It follows the links in their parents, so it needs no leaf's contents to find the next one, and
+//! many reads can be in flight at once. It changes no row and reports no error, so it may give up anywhere.
 
 use super::{Path, RowKey, Scanned, Stall, Tree};
 

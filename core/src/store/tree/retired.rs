@@ -1,6 +1,7 @@
 //! The page numbers whose blocks held allocation maps and log rings before an online growth.
 //!
-//! A paused former leader may still write there, so the page allocator never uses them (G2).
+//! A paused former leader may still write there, so the page allocator never uses them (G2): such
+//! a write would destroy a page of the tree.
 
 use core::ops::Range;
 

@@ -1,9 +1,12 @@
-//! The B+tree's page allocator. Each checkpoint saves its map.
+//! The B+tree's page allocator. Each checkpoint saves its *allocation map* together with the tree, so
+//! recovery finds both in the same state.
 //!
-//! Leaders rotate through four block sets (`TURNS`). The map starts with an *allocation zone* for each: a
-//! list of free pages that only that set's leader may write, so that its delayed writes cannot hit a
-//! successor's pages (S1). A bitmap follows, which marks the pages in the tree or in a zone. Page 0
-//! stands for an empty zone entry.
+//! A deposed leader's page writes may still land after its successor has started. So a leader cannot take
+//! just any free page. It allocates only from its *allocation zone*: a list of free pages that a checkpoint
+//! has already reserved for it. Successors see that list, and leave those pages alone (S1).
+//!
+//! Leaders rotate through four block sets ([`TURNS`]), and the map starts with one zone for each. Page 0
+//! stands for an empty entry. A bitmap follows, which marks the pages in the tree or in a zone.
 
 use super::{Meter, Retired};
 use crate::format::ids::Rid;
@@ -138,10 +141,13 @@ impl Space<'_> {
         };
         let entry = entry.expect("a change checks its room first");
         self.state.used += 1;
+        // The page's bit is already set, so clearing the entry moves it from the zone to the tree. After a
+        // crash before the next checkpoint, the saved map still has it in the zone, and nothing leaks.
         u32::from_le_bytes(core::mem::take(&mut self.split().0[entry]))
     }
 
-    /// Frees a page. It cannot be reused until the next checkpoint adds it to a zone.
+    /// Frees a page. The last checkpoint's tree may still need its block, so it cannot be allocated until
+    /// the next checkpoint adds it to a zone.
     pub(super) fn release(&mut self, page_no: u32) {
         self.state.used = self.state.used.saturating_sub(1);
         self.split().1[page_no as usize / 8] &= !(1 << (page_no % 8));
@@ -164,7 +170,7 @@ impl Space<'_> {
     }
 
     /// Refills this block set's zone with free pages. They may be written only after the checkpoint with
-    /// this map has settled, because the previous one may still use them (S4).
+    /// this map has settled: until then, recovery may start from the previous one, which may use them (S4).
     pub(super) fn refill(&mut self, block_set: u64) {
         let pages = self.state.pages;
         let size = self.state.zone_pages as usize;
@@ -172,8 +178,11 @@ impl Space<'_> {
         let valid = self.state.first..pages;
         let retired = self.state.retired;
         let (zones, bits) = self.split();
+        // The other zones keep their entries and their bits, because their leaders' delayed writes may
+        // still land there (S1).
         let zone = &mut zones[block_set as usize * size..][..size];
         let mut filled = 0;
+        // Keep the entries that were not allocated, and move them to the front.
         for index in 0..size {
             let entry = core::mem::take(&mut zone[index]);
             if valid.contains(&u32::from_le_bytes(entry)) {
@@ -181,6 +190,7 @@ impl Space<'_> {
                 filled += 1;
             }
         }
+        // Search at most one lap of the bitmap. In a nearly full store, the zone stays short.
         let mut unseen = i64::from(pages);
         while filled < size && unseen > 0 {
             let byte = &mut bits[cursor as usize / 8];

@@ -1,6 +1,7 @@
 //! Reads and builds single B+tree pages without a cache, and locates entries in the allocation map.
 //!
-//! The offline tools and formatting use this.
+//! The offline tools and formatting use this. A block from the device becomes a [`Sheet`] only if its
+//! structure is valid, because the accessors trust its offsets and would panic on wrong bytes.
 
 pub use super::RowKey;
 pub use super::page::Link;

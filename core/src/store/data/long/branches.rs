@@ -1,9 +1,9 @@
-//! Maintains the trie of long keys for `apply` and `gc`, one level per step. A *branch* is a row that
-//! leads to a *node*, the run of rows with the next key segments. A `Stall` means that a page is corrupt,
-//! or that a read or checkpoint must complete first.
+//! Maintains the [trie of long keys](super) for `apply` and `gc`, one level per step. Scans reach the rows
+//! of a trie node only through its branch row, so a missing branch hides keys from ranges.
 //!
-//! Linking and unlinking both go bottom-up, and only an empty node loses its branch. So garbage
-//! collection may run between any two steps of a put without making its key unreachable.
+//! Linking and unlinking both go bottom-up, and only an empty node loses its branch. So garbage collection
+//! may run between any two steps of a put. If a put went top-down, garbage collection could remove a new
+//! branch whose node is still empty, and the key would become unreachable.
 
 use super::names::{NODES, branch_of, copy_of, node_below};
 use crate::store::data::Data;
@@ -59,6 +59,8 @@ impl Data<'_, '_> {
         level: u8,
     ) -> Result<(), Stall> {
         let branch = branch_of(prefix, key, level);
+        // Keys with a common prefix share the branch. A stall between the two removals is safe: the step is
+        // repeated, and removing a missing row does nothing.
         if self.is_empty(&node_below(&branch))? {
             if let Some(copy) = copy_of(&branch) {
                 self.tree.remove(&copy)?;

@@ -1,8 +1,10 @@
-//! Computes the row keys in the trie of long keys.
+//! Computes the row keys in the [trie of long keys](super), which defines head, segment, branch and node.
 //!
-//! A long key is split into a *head* and *segments*. A *branch* row leads to a *node*, the run of rows
-//! with the next segments, whose row keys contain the branch's hash. A *prefix* is what precedes the user
-//! key in a row key: the table byte, and any lease or stamp.
+//! A node's row keys contain the hash of the branch that leads to it. So the row of any key can be computed
+//! without reading the tree, and replay computes the same rows again. The hash is cryptographic, because a
+//! collision would merge the keys of two nodes. These row keys are part of the on-disk format.
+//!
+//! A *prefix* is what precedes the user key in a row key: the table byte, and any lease or stamp.
 
 use blake2::{Blake2s256, Digest};
 

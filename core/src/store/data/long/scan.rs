@@ -1,4 +1,4 @@
-//! Scans long keys in order, by following trie *branch* rows into their *nodes* and back out.
+//! Scans [long keys](super) in order, by following the trie's branch rows into their nodes and back out.
 //!
 //! Inside a node, a cursor holds only the key's last segment. The *key buffer* holds the table prefix and
 //! the earlier bytes, so it can serve only one cursor at a time.
@@ -137,6 +137,8 @@ impl<'a> Data<'a, '_> {
     }
 
     fn leave_node(&self, node: &Tail<'_>, cursor: &mut RowKey) -> Scanned {
+        // The way back is computed from the key buffer, and not read from the tree. So it works even if the
+        // branch was removed since the scan entered the node.
         *cursor = self.branch_above(node);
         skip_row(cursor);
         Scanned::More

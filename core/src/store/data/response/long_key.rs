@@ -22,6 +22,8 @@ impl Emitter {
     /// Continues where the last frame filled up. Each part counts as a piece, so a response can resume
     /// mid-key.
     pub(super) fn emit_in_parts(&mut self, out: &mut Output<'_>, item: &Item<'_>) -> bool {
+        // An older client cannot decode the parts, and omitting the key would be a wrong result. So the
+        // response stops here, and then fails: see `is_refused`.
         if self.long_keys != LongKeys::Supported {
             self.long_keys = LongKeys::Refused;
             return false;

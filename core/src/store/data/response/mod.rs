@@ -3,6 +3,7 @@
 //! Each operation reads an MVCC snapshot from just before that operation, by undoing later changes from
 //! the history. So a response needs only a cursor and no buffer, however long it is or however slow the
 //! client. It is also deterministic: any leader can resume it by skipping the pieces already sent.
+//! Each frame carries that position as a [`ResumeMark`].
 
 mod long_key;
 mod private;
@@ -78,10 +79,19 @@ pub(in crate::store) struct ResponseCursor {
     history_after: u64,
     /// The revision after a watch's last progress notification, or 0 before the first.
     reported: u64,
-    /// If the request's first change is a deletion: its offset, and the number of keys deleted.
-    pub(super) deleted: Option<(u32, u32)>,
+    /// `None` unless this call has decided the request.
+    pub(super) first_change: Option<FirstChange>,
     /// The scan position. Requests other than transactions and watches buffer their short response here.
     cursor: RowKey,
+}
+
+/// The first operation of a request that changes a key. No earlier one affects it, so `decide` can count
+/// its deletions exactly. The response needs that count if the history is gone.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FirstChange {
+    /// The operation's byte offset in its list.
+    pub(super) offset: u32,
+    pub(super) deleted_keys: u32,
 }
 
 /// Writes pieces into frames, and counts them for the resume mark.
@@ -165,7 +175,7 @@ impl ResponseCursor {
         ahead_in: 0,
         history_after: 0,
         reported: 0,
-        deleted: None,
+        first_change: None,
         cursor: RowKey::new(),
     };
 
@@ -332,6 +342,7 @@ impl ResponseCursor {
                 )
             }
         };
+        // An operation sees the changes of the earlier ones in its transaction, but not its own.
         let before = match (range.revision, changed) {
             (0, true) => Stamp {
                 revision,
@@ -361,13 +372,14 @@ impl ResponseCursor {
             }
             (_, Some(query)) => query,
         };
+        // Check at every step: when space runs short, garbage collection overtakes open responses.
         if data.counters.swept >= query.before.revision {
             let Op::Delete { previous: false, .. } = op else {
                 return Err(Failure::Compacted(data.counters.oldest()).into());
             };
             // A large deletion may have dropped its own history to free space. Only its count is affected.
-            let known = self.deleted.filter(|&(offset, _)| offset == self.offset);
-            let known = known.map(|(_, count)| count).or_else(|| {
+            let known = self.first_change.filter(|first| first.offset == self.offset);
+            let known = known.map(|first| first.deleted_keys).or_else(|| {
                 let ledger = data.tree.space.ledger()?;
                 if !self.outcome().changed {
                     return None;
@@ -391,6 +403,8 @@ impl ResponseCursor {
             }
         };
         match read {
+            // Not while resuming: the earlier attempt may have read this page, so skipping it now would
+            // shift the piece count, and silently drop or repeat keys.
             Err(Stall::Corrupt(page_no)) if query.range.salvage && self.emitter.skip == 0 => {
                 Ok(self.skip_corrupt(data, page_no, out))
             }
@@ -522,6 +536,7 @@ impl Query<'_> {
         out: &mut Output<'_>,
     ) -> Option<Stop> {
         let Range { limit, detail, .. } = self.range;
+        // The stamp is tested first, because a tombstone that is too new may hide a visible version.
         if version.stamp >= self.before {
             return Some(Stop::At(ResponseStage::Before(version.stamp)));
         } else if !version.exists() {

@@ -24,6 +24,8 @@ impl ResponseCursor {
         slot: u8,
         out: &mut Output<'_>,
     ) -> Result<Progress, StepError> {
+        // Check before every part. An update overwrites the rows, so the client could otherwise get the
+        // start of one value and the end of another.
         if data.counters.private_version != self.count {
             return Err(Failure::STALE.into());
         }

@@ -1,5 +1,6 @@
 //! The read-ahead policy for responses. It runs after each frame, and decides whether to start a
-//! `ReadAheadScan` from the response's cursor.
+//! `ReadAheadScan` from the response's cursor. The scan gets a copy of the cursor, so it affects only
+//! latency. It is not started for every frame, because that would slow down a fully cached response.
 
 use super::{Query, ResponseCursor, ResponseStage};
 use crate::store::data::Data;

@@ -1,6 +1,7 @@
 //! The response to a watch: a scan of the MVCC history from its start revision, filtered by key.
 //!
-//! It stops at the `confirmed` revision, which is durable and has passed a leadership check (S5).
+//! It stops at the `confirmed` revision, which is durable and has passed a leadership check (S5). A
+//! later change could still be lost in a failover, and an event cannot be taken back.
 
 use super::{Emitter, Progress, ResponseCursor, ResponseStage, Stop, chunks_of, encode_if_fits};
 use crate::store::data::rows::{Change, Stamp, Table};
@@ -19,6 +20,7 @@ impl ResponseCursor {
         out: &mut Output<'_>,
     ) -> Result<Progress, StepError> {
         let revision = self.outcome().revision;
+        // Garbage collection has reached this revision. Continuing could silently skip events.
         if data.counters.swept >= revision {
             return Err(Failure::Compacted(data.counters.oldest_change()).into());
         }
@@ -37,6 +39,8 @@ impl ResponseCursor {
         };
         let scanned = data.scan_while(&mut self.cursor, is_confirmed, |row, value| {
             let (stamp, key) = Stamp::of_history(row)?;
+            // Advance the resume mark even past other keys' changes, so that an idle watch does not pin old
+            // history.
             emitter.reach(stamp.revision);
             if watch.keys.contains(key) {
                 let change = Change::decode(row, value)?;

@@ -1,4 +1,7 @@
-//! What the cache knows about each of its pages.
+//! The state of each *frame*: a slot of the B+tree's page cache that holds one page.
+//!
+//! A changed page goes from `Dirty` to `Frozen` when a checkpoint starts, and to `Clean` once that
+//! checkpoint's pages are durable. Until then the frame has the only reliable copy, and cannot be evicted.
 
 use crate::store::tree::page::Link;
 
@@ -6,16 +9,19 @@ use crate::store::tree::page::Link;
 pub(super) enum State {
     Empty,
     Loading,
+    /// The device has the same bytes, so the page may be evicted.
     Clean,
     /// The device has no valid page for this link.
     Corrupt,
     /// The page has changed since the last checkpoint began.
     Dirty,
-    /// The page was dirty, and has left the tree.
+    /// The page was dirty, and has left the tree. No checkpoint refers to it, so it is never written.
     Dropped,
-    /// The current checkpoint is writing this page, so changes go to a copy.
+    /// The current checkpoint is writing this page. Changes go to a copy, because the checkpoint must save
+    /// the tree as it was at its start.
     Frozen,
-    /// The page is frozen, and has left the tree.
+    /// The page is frozen, and has left the live tree. It must still be written, because the current
+    /// checkpoint's tree refers to it.
     Replaced,
 }
 
