@@ -53,7 +53,7 @@
 //!
 //! Each block also holds the *election log*, which lists the elected ballots. A voter merges the logs of all
 //! blocks that it reads, and writes the result with its vote, so a winner knows every predecessor. The merge
-//! is in `src/election/rules/log.rs`. The winner then takes three steps:
+//! is `Log::try_add` in `src/election/rules/log.rs`. The winner then takes three steps:
 //!
 //! 1. It *seals* its ballot: writes it to so many blocks that every later candidate will see it.
 //! 2. It *silences* every earlier leader that has not stopped cleanly: fences it, or waits out its lease.
