@@ -1,8 +1,9 @@
 //! The follower role: the standby's end of a replication session.
 //!
-//! `Mirror` creates a follower when it accepts a session from the leader. The follower executes the
-//! leader's writes, flushes and comparison reads on the local replica. After the resync it records
-//! *paired* (in sync as of this epoch) in the replica header, `Head` (C8).
+//! `Mirror` creates a follower when it accepts a session from the leader: an *invitation* to a resync, or a
+//! request for *consent* that the leader serves alone. The follower executes the leader's writes, flushes and
+//! comparison reads on the local replica. After the resync it records *paired* (in sync as of this epoch) in
+//! the replica header, `Head` (C8).
 //!
 //! The leader acts on each reply, so the follower sends none before the header that it rests on is durable.
 
@@ -146,8 +147,8 @@ impl Follower {
                 replica.set_sync_point(now, io, local_ticket, point, Regions::new());
                 ReplyKind::Nothing
             }
-            // C16: this replica may hold an abandoned history, which a promoted leader of an older release
-            // would copy.
+            // C16: after a forced promotion of the leader, this replica may hold abandoned writes. A leader
+            // of an older release would copy such blocks into its store, so it gets blank ones.
             (_, Stage::OutOfDate, Operation::Fetch { first, count })
                 if is_valid_range(first, count) && withholds_blocks =>
             {

@@ -83,7 +83,8 @@ pub enum Device {
     /// The witness, which both hosts share.
     Witness,
     /// The replica's sparse undo file, which needs no opening. Unwritten blocks read as zeros. A write to
-    /// [`UNDO_HEADER`](crate::blocks::UNDO_HEADER) discards all other blocks, and zeros there remove the file.
+    /// [`UNDO_HEADER`](crate::blocks::UNDO_HEADER) discards all other blocks, and zeros there remove the
+    /// file.
     Undo,
 }
 

@@ -1,9 +1,10 @@
 //! The rules that only mixed and unmigrated pairs need (C18).
 //!
-//! Releases before 0.8.0 keep no history, so their replicas are ordered by *rank*. Ranks order two
-//! promotions only if the later one saw the earlier one on the witness. So a promoted replica yields to a
-//! higher rank only on proof of that, and otherwise reports split brain. A replica with a history needs
-//! that proof too, unless it has not left its last pairing.
+//! Releases before 0.8.0 keep no history, so their replicas are ordered by *rank*: by epoch, and then
+//! standalone above paired. Ranks order two promotions (forced failovers) only if the later one saw the
+//! earlier one on the witness. So a promoted replica yields to a higher rank only on proof of that, and
+//! otherwise reports split brain. A replica with a history needs that proof too, unless it has not left its
+//! last pairing.
 
 use core::cmp::Ordering;
 

@@ -6,8 +6,8 @@
 //! to C21 of `docs/internals/two-copies.md`.
 //!
 //! This crate is a part of `ostrakon-linux`. Its interface may change in any release. To replicate a store,
-//! use the `ostrakon` command as `docs/two-copies.md` describes. To read the code, start with [`Settings`] and
-//! [`Mirror`], then the [`Output`] that it requests and the [`Report`] that it gives.
+//! use the `ostrakon` command as `docs/two-copies.md` describes. To read the code, start with [`Settings`]
+//! and [`Mirror`], then the [`Output`] that it requests and the [`Report`] that it gives.
 //!
 //! | module | responsibility |
 //! |---|---|

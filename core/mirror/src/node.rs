@@ -117,7 +117,8 @@ impl Node {
             .is_split_after(was_split_brain && self.peer().is_none())
     }
 
-    /// C17: whether this standalone replica knows that a promotion has replaced it, even if it has later writes.
+    /// C17: whether this standalone replica knows that a promotion has replaced it, even if it has later
+    /// writes.
     pub(crate) fn is_given_up(&self) -> bool {
         let (Some(Standing::Alone), Some(own)) = (self.replica.state(), self.replica.history()) else {
             return false;

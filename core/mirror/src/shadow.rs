@@ -178,7 +178,8 @@ impl Shadow {
         }
     }
 
-    /// For a guarded host and a superblock: the leader that it names, and how that compares with the shadow's.
+    /// For a guarded host and a superblock: the leader that it names, and how that compares with the
+    /// shadow's.
     fn compare_leader(&self, io: &Io, at: u64, block: &[u8]) -> Option<(Option<Ballot>, Ordering)> {
         if self.sharing != Sharing::Guarded || !SUPER_COPIES.contains(&BlockNo(at)) {
             return None;
@@ -196,7 +197,8 @@ impl Shadow {
         match self.compare_leader(io, at, block) {
             _ if matches!(self.sharing, Sharing::Outbound | Sharing::Closed)
                 || self.awaits_probe(witness) => {}
-            // An abandoned leader's write, which would send clients to it.
+            // The witness names an earlier leader, such as one that a promotion has replaced. Overwrite that,
+            // or clients would follow it (C20).
             Some((_, Ordering::Less)) => _ = self.dirty_for_witness.insert(at),
             Some((successor, Ordering::Greater)) if successor != self.checked_successor => {
                 (self.checked_successor, self.is_on_witness) = (successor, false);

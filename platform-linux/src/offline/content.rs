@@ -20,8 +20,8 @@ const WIPEFS_TIME: Duration = Duration::from_secs(5);
 /// cluster software all have their signatures there.
 const END_BLOCKS: u64 = 512;
 
-/// Position of the first byte at either end of the device that is not zero. `None` if the device is
-/// empty.
+/// Position of the first byte at either end of the device that is not zero. `None` if both ends are all
+/// zeros. Data between them goes unnoticed.
 pub fn first_byte(device: &DeviceFile) -> Result<Option<u64>, IoError> {
     let mut buffer = AlignedBuffer::blocks(END_BLOCKS as usize);
     for end in ends(device)? {

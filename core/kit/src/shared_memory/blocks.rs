@@ -105,7 +105,8 @@ impl BlockRequest {
 
 impl<M: Bus> Chip<'_, M> {
     /// Reads a block's first valid frame, and returns where its payload is in the buffer. `None` if all its
-    /// frames are torn. A misread must not look like that, because core eventually treats such a block as empty.
+    /// frames are torn. A misread must not look like that, because core eventually treats such a block as
+    /// empty.
     pub(super) fn read_frames(
         &mut self,
         clock: &impl Clock,
@@ -213,8 +214,8 @@ impl<M: Bus> Chip<'_, M> {
                     ..
                 })
             ));
-            // A retry may undo a peer's write to a doorbell, on which safety does not depend, or to the one region
-            // block that R2 allows this write to erase. Only the superblock needs more care.
+            // A retry may undo a peer's write to a doorbell, on which safety does not depend, or to the one
+            // region block that R2 allows this write to erase. Only the superblock needs more care.
             let mut claim = swap.claim;
             let mut effect = Effect::Harmless;
             if kind == BlockKind::Super {

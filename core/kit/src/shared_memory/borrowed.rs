@@ -3,7 +3,8 @@
 use ostrakon_core::{DiskError, Duration};
 
 /// Lends any blocking or async driver to [`open_or_format`](super::MemoryDisk::open_or_format), so that the
-/// driver and its arbiter's state survive a failed attempt. For the kit's own drivers, `&mut driver` works too.
+/// driver and its arbiter's state survive a failed attempt. For the kit's own drivers, `&mut driver` works
+/// too.
 // A blanket implementation for `&mut M` would conflict with one that a program has for its own driver.
 pub struct Borrowed<'a, M>(&'a mut M);
 

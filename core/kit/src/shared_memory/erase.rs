@@ -1,4 +1,4 @@
-//! Erases an area for commissioning. The kit never calls this.
+//! Erases the kit's area of the shared chip, for commissioning. The kit never calls this.
 
 use core::pin::pin;
 
@@ -22,7 +22,8 @@ pub(super) async fn erase(bus: impl Bus, area: Area, buffer: &mut [u8]) -> Resul
     let needed = TRANSFER_BYTES_MAX;
     let buffer = buffer.first_chunk_mut().ok_or(Error::BufferTooSmall { needed })?;
     let mut chip = Chip::new(bus, area, buffer);
-    // The labels go first. After a crash the area is then intact or foreign, and never opens half erased.
+    // The two labels, which mark the area as formatted, go first. After a crash the area then opens intact,
+    // is refused as someone else's data, or is blank. It never opens half erased.
     let labels = area.label_offsets().map(|offset| (offset, LABEL_BYTES));
     let chunks = (area.start..area.end)
         .step_by(CHUNK_BYTES)

@@ -1,9 +1,12 @@
 //! Recognizes a formatted area of the chip, formats a blank one, and refuses one that holds other data.
 //!
-//! A format writes the *label* at the area's start, the marker byte of each frame, and then the label at
-//! the area's end. These bytes are constant, and nothing changes them later. A format therefore needs no
-//! lock: both boards may run it at once, and a late write cannot harm a running leader. After a power
-//! failure, the next open finds only blank bytes and these constants, and formats again.
+//! The area holds *frames*: checksummed records at fixed offsets. Each has a *marker* byte, which tells an
+//! unused frame from the zeros or ones of a dead bus.
+//!
+//! A format writes the *label* at the area's start, the marker byte of each frame, and then the label at the
+//! area's end. These bytes are constant, and nothing changes them later. A format therefore needs no lock:
+//! both boards may run it at once, and a late write cannot harm a running leader. After a power failure, the
+//! next open finds only blank bytes and these constants, and formats again.
 
 use ostrakon_core::{DiskError, Duration, Instant};
 
@@ -20,7 +23,8 @@ pub(super) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(4);
 /// Consecutive reads of a scan overlap, so that each label lies within one of them.
 const SCAN_STEP_BYTES: usize = TRANSFER_BYTES_MAX - LABEL_BYTES;
 
-/// A format needs two scans, and so does a refusal. The others replace scans that a bus outage has spoiled.
+/// A format needs two scans, and so does a refusal. The limit is higher, so that scans which a bus outage has
+/// spoiled can be repeated.
 const SCANS_MAX: u8 = 6;
 
 /// No clock runs yet. Each transfer therefore gets the full limit, and only immediate retries.
@@ -34,8 +38,9 @@ const fn new_operation() -> Operation {
 
 /// What the labels and the last scan show about the area.
 enum AreaState {
-    /// Both labels are intact. Or the area is in use, and one label and the outer markers prove its format.
-    /// The other label is not repaired here, because someone's data may have replaced it.
+    /// Both labels are intact. Or the area is in use, and one label and the *outer* markers, those of the
+    /// first and the last frame, prove its format. The other label is not repaired here, because someone's
+    /// data may have replaced it.
     Formatted,
     /// A label is missing, and no data was found: the area is blank, partly formatted or not yet scanned.
     Unformatted,
@@ -86,7 +91,8 @@ impl Scan {
             let mut formatted = label.get(in_label as usize).copied();
             if self.frame < FRAMES && offset == area.frame_offset(self.frame) + MARKER_AT as u32 {
                 formatted = Some(marker(self.frame));
-                // The outer markers show whether an overwrite went beyond a label. Noise may have hit any other.
+                // The outer markers are nearest to the labels, so they show whether an overwrite went beyond
+                // one. The others are ignored, because bus noise may have hit them.
                 let is_outer = self.frame == 0 || self.frame == FRAMES - 1;
                 self.lacks_marker |= is_outer && !is_written_as(byte, marker(self.frame));
                 self.frame += 1;
@@ -125,8 +131,9 @@ impl<M: Bus> Chip<'_, M> {
                         return Ok(());
                     }
                 }
-                // The second scan finds the first label again if addresses wrap. It also finds the label of a peer
-                // that is formatting a different area, unless that peer finds ours.
+                // If the chip is smaller than declared, its addresses wrap, and the second scan finds the
+                // first label at another offset too. That scan also finds the label of a peer that is
+                // formatting a different area, unless that peer finds ours. Either finding fails the format.
                 scan = self.scan(blank_scans == 0).await?;
                 // A single blank scan does not overrule one that found data.
                 if scan.first_foreign.or(foreign_before).is_none() {
@@ -205,7 +212,8 @@ impl<M: Bus> Chip<'_, M> {
             let mut offset: u32 = 0;
             while offset < self.area.chip_bytes {
                 let length = TRANSFER_BYTES_MAX.min((self.area.chip_bytes - offset) as usize);
-                // A later scan need not reread bytes that it finds blank again.
+                // Noise can corrupt a read, so two reads must agree. For bytes that are blank again, the
+                // earlier scan counts as the other read.
                 let proof: Proof<'_> = &|bytes: &[u8], reads: u8| {
                     reads > 1 || !is_first && bytes.iter().all(|&byte| Some(byte) == scan.blank)
                 };

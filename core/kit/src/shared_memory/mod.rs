@@ -9,8 +9,9 @@
     reason = "an async block stores its arguments once, which takes less code"
 )]
 
-// The layout and its rules are in docs/internals/formats.md#shared-memory. All I/O is written once, as
-// async functions. With a blocking driver they finish in their first poll.
+// The layout and its rules are in docs/internals/formats.md#shared-memory. The election's rules and
+// assumptions, such as R2 and A2, are in docs/internals/design.md. All I/O is written once, as async
+// functions. With a blocking driver they finish in their first poll.
 #[cfg(feature = "async")]
 mod asynch;
 mod blocks;

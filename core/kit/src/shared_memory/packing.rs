@@ -1,4 +1,4 @@
-//! Packs a block by leaving out its zeros.
+//! Packs a 4 KiB election block by leaving out its zeros, so that all blocks fit a 32 KiB chip.
 //!
 //! Each 64-byte group becomes a bitmap of its nonzero 8-byte words. Each such word follows as a bitmap of
 //! its nonzero bytes, and those bytes. Zeroing a byte never lengthens the result, so the block with every

@@ -1,6 +1,11 @@
-//! Checks a label, a superblock frame or the settings, and prepares its repair. `scrub` runs these on the leader.
+//! Checks a label, a superblock frame or the settings on the shared chip, and prepares its repair. `scrub`
+//! runs these on the leader.
 //!
-//! A repair writes only to a structure that is damaged, so a crash during one loses nothing.
+//! A *frame* is a checksummed record that one transfer writes. Bus noise can flip an address bit, so that
+//! such a write lands as a *stray frame* on something else, such as a *label*, which marks each end of the
+//! area.
+//!
+//! A repair writes only to a structure that is damaged or out of date, so a crash during one loses nothing.
 
 use ostrakon_core::{DiskError, Elector};
 
@@ -14,8 +19,9 @@ use super::packing::pack;
 use super::verify::Operation;
 use crate::Clock;
 
-/// The bytes around a label in which a stray frame is searched. On I²C, a flipped direction bit makes a read
-/// overwrite as many bytes at the start of the chip, so a longer one would endanger an area that begins at 256.
+/// The bytes around a label in which a stray frame is searched. On I²C, noise in the read/write bit turns a
+/// read into a write of about the same length at the start of the chip. The manual suggests leaving 256 bytes
+/// unused there, so this frequent read must not be longer.
 const WINDOW_BYTES: usize = 256;
 /// The window's reach on each side of the label, which exceeds the length of a heartbeat.
 const MARGIN_BYTES: usize = (WINDOW_BYTES - LABEL_BYTES) / 2;
@@ -140,8 +146,8 @@ impl<M: Bus> MemoryDisk<'_, M> {
         }
     }
 
-    /// A corrupt frame gets the claim that core encodes. A valid frame with other content means a swapped
-    /// chip, and stays for `swap` to find.
+    /// A corrupt frame is rewritten with the superblock that names this leader (its *claim*). A valid frame
+    /// with other content means a swapped chip, and stays for `swap` to find.
     pub(super) fn check_superblock(
         &mut self,
         clock: &impl Clock,

@@ -1,7 +1,7 @@
 //! Decides when the leader checks which redundant structure. `repair` has the checks.
 //!
-//! A flipped address bit sends a write to the wrong place, and its retry hides that. So the leader keeps making
-//! *passes* over the area, in short steps between the elector's requests.
+//! A flipped address bit sends a write to the wrong place, and its retry hides that. So the leader keeps
+//! making *passes* over the area, in short steps between the elector's requests.
 
 use ostrakon_core::platform::event::{ChipPart, Fault};
 use ostrakon_core::{DiskError, Duration, Elector, Instant, Leadership};
@@ -135,7 +135,8 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 if found.length > 0 {
                     let operation = &mut Operation::until(clock.now() + self.write_time_max);
                     let place = (found.offset, &self.block[..found.length]);
-                    // The reads have taken time. Only a turn changes the ballot, so this is the check of `save`.
+                    // The reads have taken time, so the leadership may have ended. The ballot is still the
+                    // same, because the elector has not run meanwhile.
                     if !leads(clock.now(), elector) {
                         return self.scrub.skip_settings();
                     }

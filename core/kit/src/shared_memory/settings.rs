@@ -1,7 +1,8 @@
 //! Loads and saves the application's settings record, atomically across power failures.
 //!
 //! The chip holds two copies. Each is committed by a header with a sequence number and a hash, which is
-//! written after its data. Only the leader saves, and it overwrites the copy that a load would use last.
+//! written after its data. Only the leader saves, and it commits one copy before it overwrites the one that a
+//! load would have used. So a crash leaves the old record or the new one.
 //!
 //! The record is transferred in chunks, and the elector runs between them, so neither a save nor the peer's
 //! load holds up the heartbeat.
@@ -258,7 +259,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     .read_headers(&self.clock, operation, &mut headers)
                     .await?;
                 let mut all_reads = hash(&self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES]);
-                // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of each.
+                // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of
+                // each.
                 let proof: Proof<'_> = &|_: &[u8], reads: u8| attempt == 0 || reads > 1;
                 let first = newest_copy(&headers);
                 let mut newest = Newest {

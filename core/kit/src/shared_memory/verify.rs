@@ -208,7 +208,8 @@ impl<M: Bus> Chip<'_, M> {
                 let limit = operation.time_left(clock)?;
                 self.buffer[..bytes.len()].copy_from_slice(bytes);
                 let result = self.transfer(Direction::Write, offset, bytes.len(), limit).await;
-                // Even a failed write may have landed. A retry could then tear what the peer has already read.
+                // Even a failed write may have landed. A retry could then tear what the peer has already
+                // read.
                 self.read(clock, operation, (offset, bytes.len()), proof).await?;
                 let found = self.received(bytes.len());
                 if found == bytes {

@@ -1,8 +1,12 @@
 //! A replica's *history*: the evidence that decides whether a resync may overwrite it (C10).
 //!
+//! A replica serves *standalone*, without its peer, or as one of a *pairing*: two replicas that a resync has
+//! brought in sync. A *promotion* is an operator's forced failover. It *abandons* the writes that only the
+//! other replica has, which allows a resync to overwrite them.
+//!
 //! A history is a chain of *branches* with random ids. A branch begins whenever a leader starts to serve
-//! standalone, and with each pairing, so only one process ever writes to it. Within a branch, the index
-//! of a log record therefore identifies a write.
+//! standalone, and with each pairing, so only one process ever writes to it. Within a branch, the index of a
+//! log record therefore identifies a write.
 //!
 //! `position` finds how far a replica has got in its newest branch, the *tip*.
 
@@ -22,8 +26,9 @@ use crate::rules::{Head, Invitation, Rank, Rule, Rules, Standing, checked_counte
 /// Identifies a branch. That of a pairing is its pair id.
 pub type BranchId = NonZeroU64;
 
-/// A standalone leader extends a branch that the witness shows for only this long after its last
-/// heartbeat there. So a promotion that has seen no heartbeat for longer abandons no later write.
+/// Once the witness shows a standalone leader's branch, the leader adds to it only until this long after its
+/// last heartbeat there. So if a promotion has seen no heartbeat for longer, the branch that it abandons is
+/// final.
 pub const BRANCH_LEASE: Duration = Duration::from_secs(3);
 
 /// The end of a branch that counts in full.
@@ -158,7 +163,8 @@ impl History {
             epoch: invitation.epoch,
             is_alone: false,
         };
-        // The leader keeps writing while it records the pairing.
+        // The leader keeps writing while it records the pairing, so the old branch's end is not known yet.
+        // Both replicas get all of it.
         self.fork(ENTIRE, invitation.pair, rank)
     }
 
@@ -280,8 +286,9 @@ impl History {
         }
     }
 
-    /// Whether `other` could be an ancestor that is no longer retained, or that was dropped in this
-    /// history's only pairing, with an older release (C18).
+    /// Whether `other` could be an ancestor that this history no longer lists. Old ancestors exceed the
+    /// retention limits. And a pairing with an older release drops the history, which then starts again from
+    /// that pairing (C18).
     pub(crate) fn may_have_forgotten(&self, other: &Self) -> bool {
         let has_just_migrated = self.count(BranchKind::Paired) == 1
             && self.count(BranchKind::Abandoned) == 0

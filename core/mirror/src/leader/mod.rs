@@ -330,7 +330,8 @@ impl Leader {
                 return Err(MustResign);
             }
             match header.standing {
-                // The disk may be a snapshot from the middle of its last branch (C10).
+                // The disk may be a snapshot from the middle of its last branch. Extending that branch would
+                // give different writes the same position in it, so begin a new one (C10).
                 Standing::Alone => node.replica.begin_branch(&mut node.io, header, Occasion::Role),
                 _ => node.replica.write_header(&mut node.io, header, Occasion::Role),
             }

@@ -529,7 +529,8 @@ impl Mirror {
         let status = Status {
             addr: io.settings.addr,
             header,
-            // A leader of any release stops inviting a slow peer.
+            // A leader of any release stops inviting a slow peer. That holds off the resync while the export
+            // of abandoned writes fails (C21).
             is_slow: replica.is_slow() || is_unsaved,
             highest_rank,
             record: witness.own_record(),

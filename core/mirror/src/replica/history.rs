@@ -63,7 +63,8 @@ impl Replica {
         reason: Occasion,
     ) {
         self.write_header(io, header, reason);
-        // A resync target has not seen the part of the log that was equal already.
+        // A resync target has not seen the part of the log that was equal already, so it takes the leader's
+        // position.
         if let Some(history) = &history {
             self.log.position = self.log.position.merged(history.position);
         }

@@ -130,7 +130,7 @@ impl Replica {
         };
         let is_corrupt =
             |(at, block): (u64, &[u8])| block != [0; BLOCK_BYTES] && !io.settings.is_intact(at, block);
-        // A corrupt block is saved as empty, so one misread would lose it.
+        // A corrupt block is saved as empty, so one misread would lose it. Read it a second time first.
         if !is_repeated && blocks.clone().zip(old.bytes.chunks(BLOCK_BYTES)).any(is_corrupt) {
             let reader = Reader::Undo {
                 key,

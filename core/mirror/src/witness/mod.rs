@@ -1,8 +1,11 @@
 //! Monitors the witness, the shared device that breaks ties between the two hosts.
 //!
-//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records (`Card`)
-//! and histories, and the peer's claim slot, and rewrites the local ones if needed. This shows whether
-//! the witness is healthy and really shared, and whether the peer has claimed the right to run standalone.
+//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records (`Card`) and
+//! histories, and, while the replica is paired, the peer's claim slot. It then rewrites this host's histories
+//! and status record if needed, but never a claim slot. This shows whether the witness is healthy and really
+//! shared, and whether the peer has claimed the right to run standalone.
+//!
+//! A *promotion* is an operator's forced failover, which a host may learn of only from the witness.
 
 mod claim;
 mod proof;
@@ -31,10 +34,12 @@ const IN_SYNC_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
 const SLOW_COOLDOWN: Duration = Duration::from_secs(3);
 
-/// An election takes about 50 transfers. Above this mean latency, it uses the hosts' shadow copies instead.
+/// An election takes about 50 transfers. Above this mean latency, it uses each host's local copy of the
+/// election blocks (its *shadow*) instead.
 const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
 
-/// Even a confirmed replica waits up to this long for the first probe, which could show that it is out of date.
+/// Even a replica that is confirmed to start (C19) waits up to this long for the first probe, which could
+/// show that it is out of date.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
 /// A status record with a stamp that is up to this much higher was written later by the same process.
@@ -43,7 +48,8 @@ const STAMPS_MAX: u64 = 1 << 32;
 /// The id of a witness, and the stamp of a status record on it.
 type RecordStamp = (WitnessId, u64);
 
-/// A probe's I/O, in order: two reads, then the writes that are due.
+/// A probe's I/O, in order: the metadata, the peer's claim slot if the replica is paired, and then the writes
+/// that are due.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Metadata,
@@ -120,7 +126,8 @@ pub(crate) struct Witness {
     mean_latency: Duration,
     /// The end of the wait for the first probe. Zero once a probe has finished.
     probed_by: Instant,
-    /// Since when `view` may lack a promotion, until a later probe ends.
+    /// When there were last signs of a promotion that `view` may not show. The next probe to start clears
+    /// this when it ends.
     doubted_at: Option<Instant>,
 }
 

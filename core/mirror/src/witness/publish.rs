@@ -2,10 +2,12 @@
 //! record.
 //!
 //! The status record declares the histories valid. If it came first, a crash between the two could revive
-//! outdated histories, from before an older release used this seat.
+//! outdated histories, from before an older release used this host's place (its *seat*) on the witness.
 //!
-//! The write of the histories is also a heartbeat, which makes `mirror promote` refuse. A standalone leader
-//! may extend its published branch only for a *lease*, which each timely heartbeat renews (C17).
+//! The write of the histories is also a heartbeat, which makes `mirror promote` refuse. Without heartbeats,
+//! such a *promotion* of the other replica may give up all writes in this replica's newest published branch.
+//! So a standalone leader may extend that *open* branch only for a *lease*, which each timely heartbeat
+//! renews (C17).
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, Instant};
@@ -53,7 +55,8 @@ impl Witness {
             .is_some_and(|lease| lease.branch == own.tip && own.position.logged > lease.logged)
     }
 
-    /// Whether a promotion of the other replica would find this branch, and exceed its revision.
+    /// Whether a promotion of the other replica would find this branch, and a revision recent enough that the
+    /// promoted store starts above all that this one has issued.
     pub(crate) fn shows_open_branch(&self, seat: SeatNumber, branch: BranchId, coarse_revision: u64) -> bool {
         (self.view.latest(seat)).is_some_and(|it| {
             it.tip == branch && it.is_open && it.position.coarse_revision() == coarse_revision
@@ -66,7 +69,9 @@ impl Witness {
         if legacy::must_keep_status_record(header, self.history.as_ref(), &self.view, seat) {
             return Next::Done(Ok(witness));
         }
-        // Beside newer histories, a promotion's proof would appear to apply to them.
+        // A promotion may have rewritten this seat's status record, as *proof* that it abandoned the
+        // published history (C18). A newer history beside that record would look abandoned too. So this probe
+        // replaces only the record, and a later one writes the histories.
         let has_proof = legacy::has_proof(&self.view, seat);
         let histories = match self.due_histories(seat) {
             Some(histories) if io.rules().hold(Rule::Ancestry) && !has_proof => histories,
@@ -113,7 +118,8 @@ impl Witness {
     /// promotion may have watched during the gap.
     pub(super) fn histories_written(&mut self, now: Instant, since: Instant, io: &Io) {
         let seat = io.settings.seat;
-        // The probe has read the witness after it took this position.
+        // The probe took this position before it read the witness. If that read showed no history that covers
+        // this one, the records up to the position were logged before any promotion was published.
         if let Some((lease, own)) = self.lease.as_mut().zip(self.history.as_ref())
             && lease.branch == own.tip
             && !(self.view.latest(other(seat))).is_some_and(|theirs| theirs.covers(io.rules(), own))

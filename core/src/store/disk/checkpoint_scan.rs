@@ -1,10 +1,14 @@
 //! Finds the newest checkpoint record ([`Root`], S3), and detects whether a newer one was lost (S9).
 //! Recovery and the offline tools share this code.
 //!
-//! A record that a crash prevented and one that was corrupted later look the same. Falling back to the
-//! older checkpoint is right in the first case, but silently drops acknowledged writes in the second. So
+//! A record that a crash prevented and one that was corrupted later look the same. Falling back to the older
+//! checkpoint is right in the first case, but silently drops acknowledged writes in the second. So
 //! [`LossScan`] looks for blocks that a [generation](crate::store#generations) writes only after its record
 //! is durable.
+//!
+//! Each generation writes to one of four *block sets*, which has a log ring, and two *slots* for a checkpoint
+//! record with its allocation map. Its recovery copies the newest checkpoint's log into that ring, and then
+//! writes a first checkpoint. A *successor* here is a generation after that of the newest valid record.
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -124,7 +128,8 @@ pub(super) struct LossScan {
     /// Per block set, the generation that started the checkpoint following the newest valid one.
     successors: [Option<Generation>; TURNS as usize],
     unreadable: [u8; CHECKPOINT_SLOTS as usize],
-    /// Another record shares the newest one's sequence number, so a successor may have copied another log.
+    /// Another record shares the newest one's sequence number, so a successor may have copied that record's
+    /// log instead. The number of copied blocks is then unknown, and its ring proves nothing.
     has_duplicate_seq: bool,
     /// Every copy of the current successor's log block so far was unreadable.
     is_ring_unreadable: bool,
@@ -181,8 +186,8 @@ impl LossScan {
             }
             Stage::Log(ref mut scan) => match scan.handle_block(context, at, bytes) {
                 LogStep::Ends(end) => self.next_successor(0, end - newest.log_from),
-                // Fail here: if the block became readable for the log copy, this check would have been
-                // skipped.
+                // Without the log's length, the rings cannot be examined. Fail here instead of leaving that
+                // to the log copy: it might succeed in reading the block, and miss a lost record.
                 LogStep::Lost(end) => Some(Err(LostRoot {
                     at: scan.address(context, end),
                     content: None,
@@ -194,7 +199,8 @@ impl LossScan {
                 copy,
                 copied,
             } => {
-                // Older formats lack the flag, so a copied block whose original is lost also matches.
+                // `has_checkpoint` tells an appended block from a copied one. Formats before 3 lack it. If
+                // the old log has lost its last blocks there, their copies look appended too.
                 let is_own =
                     |block: &&LogBlock| block.has_checkpoint != 0 || context.layout.format < Format::Three;
                 let block = context.headers.read_log(bytes, at).filter(is_own);
@@ -257,7 +263,8 @@ impl LossScan {
             self.successors[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
         let may_have_checkpoint = is_successor_slot
-            // Distant copies rarely both fail permanently, so a retry may read them.
+            // A newer map may have a record too. Copies that lie far apart rarely both fail permanently, so
+            // stop and retry, instead of falling back to an older checkpoint.
             || is_newer && context.layout.has_distant_copies();
         if may_have_checkpoint && u64::from(self.unreadable[slot as usize]) == COPIES {
             return Some(slot);
@@ -268,8 +275,9 @@ impl LossScan {
         if map.seq == newest.seq + 1 && !self.has_duplicate_seq {
             self.successors[(slot / SLOTS) as usize] = Some(map.generation);
         }
-        // A later checkpoint starts only once its predecessor's record is durable (S4). That record was in
-        // the other slot of the same block set, and is lost.
+        // A checkpoint starts only once the previous record is durable (S4), so a gap in the sequence numbers
+        // proves a loss. Report the other slot of this block set. It held that record, unless this generation
+        // built on an earlier generation's record, which is the lost one.
         (map.seq >= newest.seq + 2).then_some(slot ^ 1)
     }
 

@@ -190,7 +190,8 @@ impl Opening {
             return;
         }
         for (at, bytes) in self.reader.blocks(now, outcome) {
-            // A label proves that there are epoch records, and an epoch record that there is a label.
+            // A label proves that there are epoch records, and an epoch record that there is a label. An
+            // invalid block is then reread, instead of being taken for one that was never written.
             let must_exist = match self.layout {
                 Some(_) => at < CHECKPOINT_RECORDS,
                 None => at == LAST_LABEL && self.last_generation.is_some(),

@@ -3,8 +3,8 @@
 //! It validates single blocks on the device, bypassing the cache, and rewrites corrupt labels. It also
 //! lets recovery continue with a rebuilt allocation map.
 //!
-//! A repair discards what is reported here. So a block counts as corrupt only after repeated reads, and
-//! after a leadership check has shown that no successor has reused it (S7).
+//! A repair discards what is reported here. So a block counts as corrupt only after repeated reads, and after
+//! a [leadership check](crate::store#generations) has shown that no successor has reused it (S7).
 
 use super::blocks::{Label, Root};
 use super::layout::COPIES;

@@ -37,7 +37,7 @@ enum Step {
 pub(in crate::store) struct Reset {
     step: Step,
     issued: Option<Transfer>,
-    /// The blocks below this one are written one by one.
+    /// The blocks below this one are written one by one, to find the bad block that failed a longer write.
     singles_below: u64,
     /// The first bad block that could not be overwritten.
     pub(in crate::store) bad_block: Option<BlockNo>,

@@ -1,6 +1,10 @@
 //! The store's scheduler. It runs one [generation](crate::store#generations) from recovery to shutdown, and
 //! interleaves requests with background work. `Store` calls it, and [`Engine::poll`] has the policy.
 //!
+//! A response waits until its log records are durable, and then for a *leadership check*: a read that shows
+//! that no successor has started. Leases run on the *lease clock*, which stands still while no client can
+//! renew them. A *mount* is a node's membership in the cluster, and its locks end with it.
+//!
 //! - `calls`, `requests`, `key_buffers`: request slots, queues and buffers.
 //! - `execute`: decides, logs and applies one request at a time.
 //! - `bypass`: lets reads and keep-alives overtake a slow request.
@@ -351,7 +355,7 @@ impl Engine<'_> {
         }
         self.retry_if_due();
         if is_mounted.is_none() || self.work.mode != Mode::Serving {
-            // No client can keep a lease alive.
+            // No client can keep a lease alive now, so this time must not count towards an expiry.
             self.pause_clock();
             self.work.gc.await_clients(now);
             self.work.may_scan = false;
@@ -359,12 +363,14 @@ impl Engine<'_> {
         self.disk.wake(now);
         if self.work.forget_corrupt_at.take_if(|at| now >= *at).is_some() {
             self.disk.tree.cache.forget_corrupt();
-            // An expiry scan, or the request that it issued, may have hit the corrupt page.
+            // An expiry scan, or the request that it issued, may have hit the corrupt page, so repeat both
+            // scans.
             self.work.expiry.request_mount_scan();
             self.work.expiry.scan_leases_by(now);
         }
         self.observe_revision();
-        // Let reads and keep-alives overtake first: the slow request would use all that a checkpoint freed.
+        // Let reads and keep-alives overtake first. Otherwise the slow request would take all the cache and
+        // log space that each checkpoint frees, and starve them.
         self.bypass();
         let mut gc_active = true;
         let mut scan_active = true;
@@ -438,8 +444,10 @@ impl Engine<'_> {
 
     fn report_corrupt(&mut self, page_no: u32) {
         self.disk.note_corrupt(page_no);
-        // Persist the note now: once a log record needs this page, the store is stuck and cannot checkpoint.
-        // After the final checkpoint, a growth's commit may already use the next sequence number (G4).
+        // A checkpoint record saves the corrupt page's number, for `status`. Start one now: once a log record
+        // needs this page, the store is stuck and cannot checkpoint. But start none after the final
+        // checkpoint: an online growth may be writing its commit record, which has the same sequence number
+        // and slot (G4).
         if self.work.closing != Closing::Checkpoint {
             self.checkpoint_if_due();
         }
@@ -468,8 +476,9 @@ impl Engine<'_> {
                 self.pause_clock();
                 self.work.gc.await_clients(self.work.times.now);
                 if self.disk.context.seat.is_some() {
-                    // An unfenced predecessor's delayed write may have erased a live node's client record.
-                    // Do not release that node's locks at once.
+                    // A store with seats has no fence, so a predecessor's delayed write may have erased a
+                    // live node from the client table. That node would look departed, so do not release its
+                    // locks at once.
                     self.work.expiry.defer_mount_scan(self.work.times.now);
                 }
                 (self.work.mode, self.calls.state.pool.is_open) = (Mode::Serving, true);

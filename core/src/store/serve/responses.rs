@@ -1,8 +1,9 @@
 //! Confirms responses, sends them frame by frame, and wakes watches.
 //!
 //! A response, even to a read, waits until the log records that it reflects are durable, and then for a
-//! leadership check (S5). So any successor recovers what was acknowledged, and a deposed leader serves no
-//! stale data. One check confirms a whole batch. A `Seat` here is a client's connection.
+//! *leadership check*: a read that shows that no successor has started (S5). So any successor recovers what
+//! was acknowledged, and a deposed leader serves no stale data. One check confirms a whole batch. A `Seat`
+//! here is a client's connection.
 
 use super::Engine;
 use super::calls::Queue;

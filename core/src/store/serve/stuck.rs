@@ -1,6 +1,6 @@
-//! The retry policy for a *stuck* store: one that cannot recover or apply its log, because of a corrupt
-//! block or a lack of free pages. Skipping the record could lose an acknowledged write, so it accepts no
-//! more.
+//! The retry policy for a *stuck* store: one that cannot recover or apply its log, because of a corrupt block
+//! or a lack of free pages. Skipping the record could lose an acknowledged write, so the store accepts no
+//! further writes.
 //!
 //! The fault may be transient, so the scheduler retries with backoff. If the device returns read errors,
 //! the leader eventually steps down, because another host may be able to read the block.

@@ -130,12 +130,13 @@ impl Tree<'_> {
         let lacks_pages = self.space.left() < moves + new_pages;
         if lacks_pages || !self.cache.can_dirty(moves + new_pages) {
             self.cache.state.needs_checkpoint = true;
-            // Only changes free pages, so without dirty pages a checkpoint could not refill the zone.
+            // Pages are freed only by changes, so without dirty pages a checkpoint could not refill the zone.
             self.space.state.is_exhausted = lacks_pages && self.cache.state.changed_pages() == 0;
             return Err(Stall::Wait);
         }
         if moves > 0 {
-            // The copy of a frozen page may evict any clean page, so the clean ones come first.
+            // Copying a frozen page (one that a running checkpoint is writing) takes a frame, and may evict
+            // any clean page, even one of these. So the clean ones are made dirty first.
             for frozen in [false, true] {
                 for hop in hops.iter_mut() {
                     if !self.cache.is_dirty(hop.frame) && self.cache.is_frozen(hop.frame) == frozen {

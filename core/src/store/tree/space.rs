@@ -5,8 +5,9 @@
 //! just any free page. It allocates only from its *allocation zone*: a list of free pages that a checkpoint
 //! has already reserved for it. Successors see that list, and leave those pages alone (S1).
 //!
-//! Leaders rotate through four block sets ([`TURNS`]), and the map starts with one zone for each. Page 0
-//! stands for an empty entry. A bitmap follows, which marks the pages in the tree or in a zone.
+//! Leaders rotate through four sets of per-leader blocks (*block sets*, [`TURNS`]), and the map starts with
+//! one zone for each. Page 0 stands for an empty entry. A bitmap follows, which marks the pages in the tree
+//! or in a zone.
 
 use super::{Meter, Retired};
 use crate::format::ids::Rid;
@@ -52,13 +53,14 @@ pub(in crate::store) struct SpaceState {
     cursor: u32,
     /// Pages of the tree.
     pub(in crate::store) used: u32,
-    /// The sum of the rows' charges in format 4, and whether it covers all rows yet.
+    /// The sum of the rows' *charges* (estimated packed sizes, for the quota) in format 4, and whether it
+    /// covers all rows yet.
     pub(in crate::store) charged_bytes: u64,
     pub(in crate::store) is_counted: bool,
     pub(in crate::store) young_revisions_dropped: u64,
     /// The usage in pages when the last put was refused.
     pub(in crate::store) refused_at: Option<u32>,
-    /// The mount that is restoring a backup, and may exceed the quota.
+    /// The client that is restoring a backup, and may exceed the quota.
     pub(in crate::store) restorer: LargeOnly<Rid>,
     /// How many more leaves packing may scan without freeing a page. Splits and removals add to it.
     pub(super) pack_budget: u32,

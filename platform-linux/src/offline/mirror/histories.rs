@@ -32,7 +32,7 @@ pub(crate) enum Heartbeat {
     Unknown,
 }
 
-/// What a device shows of a second history.
+/// What a device shows of a competing history: split brain, or an operator's forced failover (a *promotion*).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Rivalry {
     pub(crate) is_witness: bool,
@@ -42,7 +42,7 @@ pub(crate) struct Rivalry {
 }
 
 impl Rivalry {
-    /// It takes a single read, for a client during a failover.
+    /// Uses a single read, because a client calls this during a failover.
     pub(crate) fn of(device: &DeviceFile) -> Self {
         let first = LABELS[0];
         let Ok(bytes) = read(device, first, seat_history_block(SeatNumber::Two).0 + 1 - first.0) else {

@@ -57,7 +57,8 @@ impl KnownEpochs {
             0 => 0,
             _ => own_min.max(by_revision.min(self.own_epoch / EPOCHS_PER_LEAP)),
         };
-        // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served since.
+        // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served
+        // since.
         let is_done = own_min == target && store.checkpoint.generation.term == 0;
         let leaps = match target.saturating_sub(own_min) {
             0 if !is_done => LEAPS_RESERVED,

@@ -1,4 +1,4 @@
-//! Rolls back a replica whose resync was interrupted, so that it can be promoted.
+//! Rolls back a replica whose resync was interrupted, so that it can be promoted (forced into service).
 //!
 //! Such a replica mixes old and new blocks. Its undo file has the previous content of each overwritten
 //! block (C12).
@@ -25,7 +25,8 @@ pub(crate) fn saved_blocks(
 }
 
 impl Volume {
-    /// Why this replica holds no consistent store, with the remedy. `None` for any other device.
+    /// Why this replica holds no consistent store, with the remedy. `None` if it is consistent, can be rolled
+    /// back, or is no replica.
     pub(crate) fn inconsistency(&self) -> Option<String> {
         let (identity, _) = self.mirror()?;
         let label = self.replica_label().filter(|label| !label.is_consistent)?;
@@ -45,8 +46,8 @@ impl Volume {
     }
 }
 
-/// Writes the saved blocks back, without a flush. The undo file is only read, so this can be repeated after
-/// an interruption.
+/// Writes the saved blocks back. The caller must flush them before the label drops the undo file. The undo
+/// file is only read, so this can be repeated after an interruption.
 pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     let device = volume.device();
     let blocks = store(&volume.state().geometry);

@@ -19,7 +19,8 @@ use super::{Region, StoreHead, Table, Volume, checksum};
 use crate::disk::AlignedBuffer;
 use crate::entropy;
 
-/// One stripe of each copy. A single read is short enough to fit between a busy leader's writes to one of them.
+/// One stripe of each copy. A single read is short enough to fit between a busy leader's writes to one of
+/// them.
 const WINDOW_BLOCKS: u64 = 64;
 
 const READ_ATTEMPTS: u32 = 20;

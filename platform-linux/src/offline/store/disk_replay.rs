@@ -43,7 +43,9 @@ impl CorruptionPolicy {
                         )
                     })
             }
-            // A step would hide that revisions were lost, and older formats cannot mark a repair.
+            // If log blocks or a checkpoint record are lost, a new checkpoint would hide that from a rerun,
+            // which could then reuse their revisions. Lost rows need the mark that a repair is unfinished,
+            // which is written only from format 3 on.
             Self::Drop => kinds.all(|kind| match kind {
                 FlawKind::Rows(..) => source.codec.layout().version() >= 3,
                 kind => !kind.loses_data(),

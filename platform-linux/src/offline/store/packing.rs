@@ -50,7 +50,7 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     let mut has_gained = false;
     let mut failures: usize = 0;
     let mut survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
-    // A checkpoint would drop the corrupt pages that the survey has met.
+    // Stop if the survey has met corrupt pages, because a checkpoint would silently drop them.
     while survey.checkpoint.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
         let run_leaves = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
         let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {

@@ -1,7 +1,8 @@
 //! Checks before `ostrakon upgrade` that the store will still accept puts.
 //!
-//! Format 4 charges long keys more against the quota. So a store that has free space now could be full
-//! after the upgrade, and the command refuses before it changes anything.
+//! Format 4 compares the quota with the sum of the rows' estimated sizes (*charges*), instead of the page
+//! count. For keys of several hundred bytes, that sum can be the higher one. So a store that has free space
+//! now could be full after the upgrade, and the command refuses before it changes anything.
 
 use std::path::Path;
 

@@ -303,7 +303,8 @@ impl<'a> Pass<'a> {
             self.check_log()?;
             self.check_later_logs()?;
         } else if self.found.checkpoint.name.generation.term != TOOLS_TERM.0 {
-            // A leader has served using the label's other copy, which has since been lost.
+            // A leader has served using the label's other copy, which has since been lost. The store only
+            // looks closed, and its log may hold writes that a repair would ignore.
             return Err(StoreError::NoLabel);
         }
         let mut gaps = Vec::new();

@@ -1,8 +1,8 @@
 //! Repairs the blocks that a read or a comparison finds corrupt, or different on the two replicas.
 //!
-//! Copying in the wrong direction destroys the only good block. So a corrupt block does not replace an
-//! intact one (C9), and version numbers decide between two intact ones (C13). One rule overrides both:
-//! nothing is taken from a peer that may hold a history which a promotion abandoned (C16).
+//! Copying in the wrong direction destroys the only good block. So a corrupt block does not replace an intact
+//! one (C9), and version numbers decide between two intact ones (C13). One rule overrides both: nothing is
+//! taken from a peer that may hold writes which a promotion (a forced failover) abandoned (C16).
 //!
 //! [`Repair::Give`] copies to the peer, and [`Repair::Take`] from it.
 

@@ -58,7 +58,8 @@ struct Load {
 #[repr(C)]
 pub(in crate::store) struct CacheState {
     empty: u32,
-    /// The frames from here on were never used, and take no memory on Linux. They end the list of empty frames.
+    /// The frames from here on were never used, and take no memory on Linux. They end the list of empty
+    /// frames.
     untouched: u32,
     dirty: List,
     frozen: List,
