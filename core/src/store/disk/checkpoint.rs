@@ -181,7 +181,7 @@ impl Disk<'_> {
                 seq: seq + 1,
             }),
         );
-        // Requests go on changing the live map, but the saved one must match the frozen tree. The copy
+        // Requests keep changing the live map, but the saved one must match the frozen tree. The copy
         // follows the freeze, so that it lists the refilled allocation zone, which successors then keep
         // clear of this leader's delayed writes (S1).
         self.frozen_map.copy_from_slice(self.tree.space.map);

@@ -42,7 +42,7 @@ pub(super) enum Queue {
 const QUEUES: usize = Queue::Paused as usize + 1;
 
 /// The state of the store that a response reflects. No client may see it before it is durable, and a
-/// leadership check has passed: a failover could otherwise undo what the client was told (S5).
+/// leadership check has passed: a failover could otherwise undo an acknowledged result (S5).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dependency {
     pub(super) revision: u64,

@@ -5,7 +5,7 @@
 //! tables. It changes the cached B+tree like any request, and ordinary checkpoints write it. So it needs
 //! constant memory, and rules S1 to S10 cover its writes.
 //!
-//! Two orders matter. The client is told of the reachable corrupt leaves before any is unlinked, so it
+//! Two orders matter. The client learns of the reachable corrupt leaves before any is unlinked, so it
 //! learns what the repair loses (M5). And from the first unlink on, every checkpoint is marked as under
 //! repair, so after a power cut the next leader finishes the repair instead of serving an incomplete tree
 //! (M6).
