@@ -52,8 +52,9 @@ impl Trial {
             let mut before = Vec::new();
             let mut has_passed = false;
             loop {
-                let missing_line = means.missing_line().map(Fenceability::NotInMap);
-                let failing = find_problem(&means).map(Fenceability::Failing);
+                let check = means.chain().check_host(means.volume, &means.own, means.time_max);
+                let missing_line = check.missing_line.map(Fenceability::NotInMap);
+                let failing = problem_in(check.statuses).map(Fenceability::Failing);
                 let found: Vec<_> = missing_line.into_iter().chain(failing).collect();
                 // One failure after a success may be a collision with another host's login.
                 let is_in_doubt = std::mem::replace(&mut has_passed, found.is_empty()) && !found.is_empty();
@@ -106,7 +107,7 @@ fn jittered(pause: Duration) -> Duration {
     pause * 7 / 8 + pause * u32::from(random) / 1024
 }
 
-pub(super) fn find_problem(means: &Means) -> Option<String> {
+pub(super) fn problem_in(statuses: Vec<HostStatus>) -> Option<String> {
     let problem_of = |status: HostStatus| match status.power {
         Power::On | Power::NoStatus => match status.slowness {
             Some(Slowness::Certain(why)) => Some(why),
@@ -118,8 +119,6 @@ pub(super) fn find_problem(means: &Means) -> Option<String> {
         )),
         Power::Failed(why) => Some(why),
     };
-    // A missing map line is reported separately, by `Means::missing_line`.
-    let answers = means.chain().status_of(means.volume, &means.own, means.time_max);
-    let problems: Vec<_> = answers.into_iter().filter_map(problem_of).collect();
+    let problems: Vec<_> = statuses.into_iter().filter_map(problem_of).collect();
     (!problems.is_empty()).then(|| problems.join("; "))
 }

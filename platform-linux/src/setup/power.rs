@@ -31,17 +31,17 @@ pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findin
     let mut about = findings.about(Topic::FenceStatus);
     // With a lease, another host takes over without an agent.
     let needs_agent = options.lease().is_none();
-    let own = chain.status_of(config.volume, &config.own, config.time_max);
-    if let Some(line) = config.missing_line() {
+    let own = chain.check_host(config.volume, &config.own, config.time_max);
+    if let Some(line) = own.missing_line {
         let text = "--fence-map has no entry for this host, so other hosts cannot fence it";
         add_problem(
             &mut about,
-            needs_agent && own.is_empty(),
+            needs_agent && own.statuses.is_empty(),
             text,
             &format!("On all hosts, {line}"),
         );
     }
-    evaluate(&mut about, &own, Known::Running, needs_agent);
+    evaluate(&mut about, &own.statuses, Known::Running, needs_agent);
     // A map that cannot be read was refused when it was opened.
     let all = chain
         .status_of_all(config.volume, config.time_max)
@@ -71,10 +71,10 @@ pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findin
 /// Checks that the agents report the running leader as on, if a takeover would need them.
 pub(super) fn query_leader(options: &Options, config: &Means, leader: &LogEntry, findings: &mut Findings) {
     if is_in_map(options, config, leader, findings) {
-        let statuses = config.chain().status_of(config.volume, leader, config.time_max);
+        let check = config.chain().check_host(config.volume, leader, config.time_max);
         evaluate(
             &mut findings.about(Topic::FenceStatus),
-            &statuses,
+            &check.statuses,
             Known::Running,
             true,
         );

@@ -29,6 +29,15 @@ pub(crate) struct HostStatus {
     pub(crate) slowness: Option<Slowness>,
 }
 
+/// What one version of the map, and the agents that it configures, say about one host.
+#[derive(Debug)]
+pub(crate) struct HostCheck {
+    /// The line that the map needs so that each agent can fence the host.
+    pub(crate) missing_line: Option<String>,
+    /// One status for each agent that has parameters for the host.
+    pub(crate) statuses: Vec<HostStatus>,
+}
+
 /// An agent responded so slowly that a fence is in danger. The text has the times, and the timeout to set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Slowness {
@@ -67,16 +76,19 @@ pub(crate) fn host_at(addr: SocketAddr, fence_param: FenceParam) -> LogEntry {
 
 impl Chain<'_> {
     /// Queries each agent that has parameters for `host`. `limit` is the fence timeout, which also limits each call.
-    pub(crate) fn status_of(&self, volume: VolumeId, host: &LogEntry, limit: Duration) -> Vec<HostStatus> {
-        let Ok(sections) = self.sections() else {
-            return Vec::new();
-        };
+    pub(crate) fn check_host(&self, volume: VolumeId, host: &LogEntry, limit: Duration) -> HostCheck {
+        // Read once: an edit between two reads could hide both a missing line and a failing agent.
+        let sections = self.sections().ok();
         let ask = |agent: &FenceAgent| {
+            let sections = sections.as_ref()?;
             let params = sections.of(agent).find(host)?;
             let name = host.addr.ip().to_string();
-            Some(self.query(&sections, agent, &params, (volume, *host, name), limit))
+            Some(self.query(sections, agent, &params, (volume, *host, name), limit))
         };
-        self.agents.iter().filter_map(ask).collect()
+        HostCheck {
+            missing_line: self.line_missing_from(sections.as_ref(), host),
+            statuses: self.agents.iter().filter_map(ask).collect(),
+        }
     }
 
     /// Queries each agent about each host in the map, with `limit` per call. The calls are sequential,

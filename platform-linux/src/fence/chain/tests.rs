@@ -10,7 +10,7 @@ use ostrakon_core::platform::fence::FenceRequest;
 
 use super::*;
 use crate::fence::fixtures::{means, victim};
-use crate::fence::trial::find_problem;
+use crate::fence::trial::problem_in;
 use crate::fence::{FenceReport, Fencer, Means, Power};
 use crate::sys::child;
 
@@ -28,6 +28,15 @@ fn with_parameters(names: &[&str]) -> String {
         .map(|name| format!("<parameter name=\"{name}\"/>"))
         .collect::<String>()
         + POWER
+}
+
+fn own_statuses(means: &Means) -> Vec<HostStatus> {
+    let check = means.chain().check_host(means.volume, &means.own, means.time_max);
+    check.statuses
+}
+
+fn find_problem(means: &Means) -> Option<String> {
+    problem_in(own_statuses(means))
 }
 
 impl Rack {

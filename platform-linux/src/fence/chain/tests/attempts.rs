@@ -1,9 +1,11 @@
 //! Tests of attempts that are delayed, skipped or cancelled, and of repeated status queries.
 
+use std::io::Write;
 use std::time::Instant;
 
 use ostrakon_core::platform::fence::{FenceOutcome, FenceStatus};
 use ostrakon_harness::wait::{find, until};
+use rustix::fs::{CWD, Mode, mkfifoat};
 
 use super::*;
 use crate::clock;
@@ -187,6 +189,23 @@ fn self_test_clears_and_returns() {
 }
 
 #[test]
+fn self_test_reads_a_changing_map_once() {
+    let rack = Rack::new("*").agent("fence_x", POWER, "exit 1");
+    let path = |name: &str| rack.folder.path().join(name);
+    rack.write("edited", "10.0.0.2 plug=2");
+    rack.remove("map");
+    // A pipe holds the first reader until the edited map is in place.
+    mkfifoat(CWD, path("map"), Mode::RUSR | Mode::WUSR).unwrap();
+    let trial = Trial::start(rack.means.clone(), Arc::new(|| {}));
+    let mut pipe = fs::File::create(path("map")).unwrap();
+    fs::rename(path("edited"), path("map")).unwrap();
+    pipe.write_all(b"10.0.0.1 plug=1").unwrap();
+    drop(pipe);
+    let change = find("a change", || trial.next_change());
+    assert!(matches!(change, Fenceability::Failing(_)), "{change:?}");
+}
+
+#[test]
 fn status_queries_of_one_agent_never_overlap() {
     let rack = Rack::new("*").agent("fence_x", POWER, "mkdir login && sleep 0.1 && rmdir login");
     std::thread::scope(|scope| {
@@ -206,10 +225,7 @@ fn single_slow_query_or_slow_login_is_no_problem() {
     assert_eq!(once.log().len(), 2, "the slow query is repeated");
     let metadata = with_parameters(&["delay", "power_wait"]);
     let login = Rack::new(map).agent("fence_x", &metadata, "sleep 1.1");
-    let statuses = login
-        .means
-        .chain()
-        .status_of(login.means.volume, &login.means.own, login.means.time_max);
+    let statuses = own_statuses(&login.means);
     assert!(
         matches!(statuses[0].slowness, Some(Slowness::Possible(_))),
         "{statuses:?}"
