@@ -202,14 +202,14 @@ impl Shadow {
             Some((_, Ordering::Less)) => _ = self.dirty_for_witness.insert(at),
             Some((successor, Ordering::Greater)) if successor != self.checked_successor => {
                 (self.checked_successor, self.is_on_witness) = (successor, false);
-                witness.doubt(now);
+                witness.suspect_promotion(now);
             }
             _ => self.set(at, block),
         }
     }
 
     const fn awaits_probe(&self, witness: &Witness) -> bool {
-        matches!(self.sharing, Sharing::Guarded) && witness.is_in_doubt()
+        matches!(self.sharing, Sharing::Guarded) && witness.suspects_promotion()
     }
 
     fn adopt_from_peer(&mut self, io: &Io, at: u64, block: &[u8]) {

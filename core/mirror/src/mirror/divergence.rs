@@ -70,7 +70,7 @@ impl Mirror {
             self.node.given_up_at = None;
         } else if self.node.given_up_at.is_none() {
             self.node.given_up_at = Some(now);
-            self.node.witness.doubt(now);
+            self.node.witness.suspect_promotion(now);
         }
     }
 
@@ -87,7 +87,7 @@ impl Mirror {
         let on_witness = (witness.view).verdict(io.rules(), io.settings.seat, (header, own), None);
         match witness.id() {
             _ if !has_lease || on_witness.is_superseded => LateWrites::None,
-            _ if witness.is_in_doubt() => LateWrites::Unknown,
+            _ if witness.suspects_promotion() => LateWrites::Unknown,
             Some(_) => LateWrites::Possible,
             None => LateWrites::None,
         }

@@ -128,7 +128,7 @@ pub(crate) struct Witness {
     probed_by: Instant,
     /// When there were last signs of a promotion that `view` may not show. The next probe to start clears
     /// this when it ends.
-    doubted_at: Option<Instant>,
+    suspected_at: Option<Instant>,
 }
 
 impl Witness {
@@ -151,7 +151,7 @@ impl Witness {
             slow_until: now,
             mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
-            doubted_at: None,
+            suspected_at: None,
         }
     }
 
@@ -180,14 +180,14 @@ impl Witness {
     }
 
     /// Probes at once, because there are signs of a promotion.
-    pub(crate) const fn doubt(&mut self, now: Instant) {
+    pub(crate) const fn suspect_promotion(&mut self, now: Instant) {
         if self.is_open {
-            self.doubted_at = Some(now);
+            self.suspected_at = Some(now);
         }
     }
 
-    pub(crate) const fn is_in_doubt(&self) -> bool {
-        self.doubted_at.is_some()
+    pub(crate) const fn suspects_promotion(&self) -> bool {
+        self.suspected_at.is_some()
     }
 
     pub(crate) fn fault(&self, now: Instant) -> Option<WitnessTrouble> {
@@ -216,7 +216,9 @@ impl Witness {
 
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: ProbeInput, history: Option<&History>) {
         let has_changed = self.state.is_ok() && input != self.input;
-        if self.is_open && self.probe.is_none() && (now >= self.probe_at || has_changed || self.is_in_doubt())
+        if self.is_open
+            && self.probe.is_none()
+            && (now >= self.probe_at || has_changed || self.suspects_promotion())
         {
             let count = seat_history_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
             (self.input, self.history) = (input, history.cloned());
@@ -265,9 +267,9 @@ impl Witness {
                 });
             }
             Next::Done(state) => {
-                // A probe that began before the doubt may have read the witness before the promotion wrote
+                // A probe that began before the suspicion may have read the witness before the promotion wrote
                 // to it.
-                self.doubted_at.take_if(|at| *at <= probe.began_at);
+                self.suspected_at.take_if(|at| *at <= probe.began_at);
                 if state.is_err() {
                     self.written = None;
                 }
