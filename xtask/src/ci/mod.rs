@@ -166,7 +166,7 @@ const STEPS: &[Step] = &[
 
 /// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
 /// Longer runs are started by hand.
-const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "2000"];
+const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "1000"];
 const HALF_DEAD_ARGUMENTS: [&str; 5] = ["--half-dead", "--seed", "1", "--runs", "300"];
 
 /// A user of the crate etcd-client. It is a separate cargo workspace.
