@@ -453,7 +453,9 @@ fn play(arguments: &str) -> Result<()> {
 }
 
 fn check() -> Result<()> {
-    succeed(cargo("fmt --all --check").current_dir(workspace().join("platform-qemu")))?;
+    // `--all` would also check the root workspace again.
+    let mut format = cargo("fmt --check -p ostrakon-qemu -p ostrakon-devices -p ostrakon-firmware");
+    succeed(format.current_dir(workspace().join("platform-qemu")))?;
     if !lint(&IMAGE, &["clippy", "clippy --features defmt"])? {
         return Ok(());
     }
