@@ -68,6 +68,9 @@ fn build_with_option(name: &str, option: Option<&str>) -> Result<PathBuf> {
 /// Environment variable with the path of a built `ostrakon`, which has the gateway beside it.
 pub const BINARY_VARIABLE: &str = "OSTRAKON_UNDER_TEST";
 
+/// Environment variable with the path of the example allocator, if it was built outside the workspace.
+pub const ALLOCATOR_VARIABLE: &str = "OSTRAKON_ALLOCATOR_UNDER_TEST";
+
 /// The `ostrakon` binary. Without [`BINARY_VARIABLE`], the first call brings it up to date.
 ///
 /// # Panics

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cargo::{ALLOCATOR_VARIABLE, binary_under_test};
 use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait;
@@ -64,40 +64,7 @@ fn guide_shows_this_program_in_at_most_100_lines() {
 
 #[test]
 fn ids_and_locks_survive_a_kill_and_a_freeze() {
-    kill_and_freeze(ALLOCATOR);
-}
-
-mod slow {
-    use std::fs;
-
-    use ostrakon_harness::cargo::{cargo, target_dir, workspace};
-    use ostrakon_harness::processes::output;
-
-    use super::{GUIDE, kill_and_freeze};
-
-    fn code_block(language: &str) -> &'static str {
-        GUIDE
-            .split("```")
-            .find_map(|text| text.strip_prefix(language))
-            .unwrap()
-    }
-
-    /// The workspace could hide a missing feature, because it enables those of all its members.
-    #[test]
-    #[ignore = "slow"]
-    fn guide_works_as_an_outside_crate() {
-        let directory = target_dir().join("own-service");
-        let manifest = code_block("toml").replace("../ostrakon", workspace().to_str().unwrap());
-        fs::create_dir_all(directory.join("src")).unwrap();
-        fs::write(directory.join("Cargo.toml"), manifest + "[workspace]\n").unwrap();
-        fs::write(directory.join("src/main.rs"), code_block("rust")).unwrap();
-        fs::copy(workspace().join("Cargo.lock"), directory.join("Cargo.lock")).unwrap();
-        output(cargo("build --offline --jobs 1 --target-dir target").current_dir(&directory)).unwrap();
-        kill_and_freeze(directory.join("target/debug/allocator").to_str().unwrap());
-    }
-}
-
-fn kill_and_freeze(program: &str) {
+    let program = &std::env::var(ALLOCATOR_VARIABLE).unwrap_or_else(|_| ALLOCATOR.to_owned());
     let voter = |fixture: &Fixture| -> Node { Node::start(voter_command(fixture, program)) };
     let fixture = Fixture::formatted("2");
     let mut voters: Vec<Node> = (0..3).map(|_| voter(&fixture)).collect();

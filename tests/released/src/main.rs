@@ -4,6 +4,7 @@ mod guides;
 mod hidden;
 mod installs;
 mod mixed;
+mod own_service;
 mod reexports;
 mod rust_api;
 mod signatures;
@@ -43,6 +44,8 @@ enum Check {
     Git,
     /// cargo package, and cargo install of its crates
     Crates,
+    /// The allocator of docs/own-service.md, as a crate outside the workspace
+    OwnService,
     /// The Debian package
     Debian,
     /// cmake --install of the C library for s390x, and the example under QEMU
@@ -75,6 +78,7 @@ fn run(check: Check) -> Result<()> {
         Check::Mixed => mixed::check(),
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),
+        Check::OwnService => own_service::check(),
         Check::Debian => installs::check(installs::from_debian),
         Check::Cross => succeed(&mut cargo(
             "test -p ostrakon-c --test package cross_built -- --include-ignored",
