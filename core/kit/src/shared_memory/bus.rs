@@ -6,6 +6,7 @@ use core::task::{Context, Poll, Waker};
 use ostrakon_core::{DiskError, Duration};
 
 use super::blocks::FIRST_READ_BYTES_MIN;
+use super::header::Commit;
 use super::{Area, TRANSFER_BYTES_MAX};
 
 /// A blocking driver for byte-writable, non-volatile memory that both boards reach.
@@ -107,6 +108,9 @@ pub(super) struct Chip<'a, M> {
     /// The area has a label, which can prove that the bus works.
     pub(super) is_formatted: bool,
     pub(super) first_read_bytes: u8,
+    /// The headers are adjacent, so one stray write can destroy both. A leader therefore remembers the newest
+    /// one. Any other board forgets it in each turn, because its peer may save.
+    pub(super) commit: Commit,
     pub(super) buffer: &'a mut [u8; TRANSFER_BYTES_MAX],
     pub(super) bus: M,
 }
@@ -117,6 +121,7 @@ impl<'a, M: Bus> Chip<'a, M> {
             area,
             is_formatted: false,
             first_read_bytes: FIRST_READ_BYTES_MIN,
+            commit: Commit::UNKNOWN,
             buffer,
             bus,
         }

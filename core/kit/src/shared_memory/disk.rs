@@ -230,7 +230,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
 
     #[inline(never)]
     fn scrub_between_turns(&mut self, clock: &impl Clock, elector: &mut Elector) {
-        self.scrub.follow(clock.now(), elector);
+        self.follow_leadership(clock.now(), elector);
         if M::IS_BLOCKING {
             run_blocking(pin!(self.scrub(clock, elector)));
         }

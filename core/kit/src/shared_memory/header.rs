@@ -24,9 +24,6 @@ pub(super) struct Header {
     pub(super) hash: u32,
 }
 
-/// The header of each copy, or `None` where it is torn or corrupt.
-pub(super) type Headers = [Option<Header>; 2];
-
 impl Header {
     pub(super) const UNUSED: Self = Self {
         sequence: 0,
@@ -71,11 +68,41 @@ impl Header {
     }
 }
 
-/// The first copy whose header is valid and has the highest sequence number, if any header is valid.
-pub(super) fn newest_copy(headers: &Headers) -> usize {
-    match headers {
-        [Some(first), Some(second)] => (second.sequence > first.sequence).into(),
-        [first, _] => first.is_none().into(),
+/// What the chip's headers say about the newest record.
+#[derive(Clone, Copy)]
+pub(super) struct Commit {
+    /// `None` if no valid header is known.
+    pub(super) header: Option<Header>,
+    /// Whether each copy has that header.
+    pub(super) is_in_copy: [bool; 2],
+}
+
+impl Commit {
+    pub(super) const UNKNOWN: Self = Self {
+        header: None,
+        is_in_copy: [false; _],
+    };
+
+    /// Finds the newest header in the two frames that begin `bytes`. A corrupt frame counts as holding the
+    /// previous result.
+    fn update(&mut self, area: &Area, bytes: &[u8]) {
+        let mut newest: Option<Header> = None;
+        self.is_in_copy = [false; _];
+        for copy in 0..2 {
+            let found = Header::decode(area, copy, bytes);
+            let Some(header) = found.as_ref().or(self.header.as_ref()) else {
+                continue;
+            };
+            let sequence = newest.map(|newest| newest.sequence);
+            if Some(header.sequence) > sequence {
+                self.is_in_copy[0] = false;
+            }
+            if Some(header.sequence) >= sequence {
+                newest = Some(*header);
+                self.is_in_copy[copy] = found.is_some();
+            }
+        }
+        self.header = newest;
     }
 }
 
@@ -89,13 +116,14 @@ fn are_proven(headers: &[u8]) -> bool {
 }
 
 impl<M: Bus> Chip<'_, M> {
+    /// Updates `self.commit`.
+    ///
     /// One transfer shows both headers at the same instant. Even valid ones need a second read: a misread bit
     /// can complete a torn header, whose record the next load would not return.
     pub(super) fn read_headers(
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
-        headers: &mut Headers,
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
             let place = (self.area.frame_offset(HEADER_FRAME), 2 * HEADER_FRAME_BYTES);
@@ -103,9 +131,7 @@ impl<M: Bus> Chip<'_, M> {
                 reads > 1 && are_proven(bytes)
             })
             .await?;
-            for (copy, header) in headers.iter_mut().enumerate() {
-                *header = Header::decode(&self.area, copy, self.buffer);
-            }
+            self.commit.update(&self.area, self.buffer);
             Ok(())
         }
     }

@@ -43,6 +43,9 @@ const TAIL_BYTES: usize = 2 * HEADER_FRAME_BYTES + LABEL_BYTES;
 pub(super) const CHUNK_BYTES: usize = 128;
 /// The longest transfer that a driver must handle.
 pub const TRANSFER_BYTES_MAX: usize = REGION_FRAME_BYTES;
+/// Where a *splice* changes from one copy of the settings to the other. The copies are adjacent, so one stray
+/// write can damage the end of the first and the start of the second. It is too short to reach this far.
+pub(super) const SPLICE_AT: usize = TRANSFER_BYTES_MAX.next_multiple_of(CHUNK_BYTES);
 /// The size of an area without settings. Each byte of settings needs two more.
 pub const AREA_BYTES_MIN: u32 = (SETTINGS_AT + TAIL_BYTES) as u32;
 /// The longest settings record in any area.

@@ -13,15 +13,18 @@ use super::MemoryDisk;
 use super::bus::Bus;
 use super::frame::{self, MARKER_AT, PAYLOAD_AT};
 use super::hash::{FNV_BASIS, extend_hash};
-use super::header::{Header, Headers, newest_copy};
-use super::layout::{CHUNK_BYTES, HEADER_FRAME, LABEL_BYTES, Label, SMALL_FRAME_BYTES, SUPER_FRAME};
+use super::header::Header;
+use super::layout::{
+    CHUNK_BYTES, HEADER_FRAME, LABEL_BYTES, Label, SETTINGS_BYTES_MAX, SMALL_FRAME_BYTES, SPLICE_AT,
+    SUPER_FRAME,
+};
 use super::packing::pack;
 use super::verify::Operation;
 use crate::Clock;
 
 /// The bytes around a label in which a stray frame is searched. On I²C, noise in the read/write bit turns a
-/// read into a write of about the same length at the start of the chip. The manual suggests leaving 256 bytes
-/// unused there, so this frequent read must not be longer.
+/// read into a write of about the same length at the start of the chip. An area may begin at byte 256, so
+/// this frequent read must not be longer.
 const WINDOW_BYTES: usize = 256;
 /// The window's reach on each side of the label, which exceeds the length of a heartbeat.
 const MARGIN_BYTES: usize = (WINDOW_BYTES - LABEL_BYTES) / 2;
@@ -76,6 +79,8 @@ fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
         })
 }
 
+const _: () = assert!(SETTINGS_BYTES_MAX <= CHUNK_BYTES * u32::BITS as usize);
+
 /// The progress of a comparison of both copies of the settings.
 pub(super) struct SettingsCheck {
     /// The newest header, once it is read.
@@ -84,9 +89,13 @@ pub(super) struct SettingsCheck {
     has_header: [bool; 2],
     /// The copy that is read first.
     source: u8,
+    /// Neither copy is intact. Their parts from [`SPLICE_AT`] on therefore count as exchanged.
+    is_spliced: bool,
     /// Only that copy is intact, and the other one is being rewritten from it.
     is_copying: bool,
     has_written: bool,
+    /// One bit for each chunk in which the copies have differed.
+    differing_chunks: u32,
     /// The bytes compared so far, and their hash in each copy.
     at: u32,
     hashes: [u32; 2],
@@ -97,10 +106,12 @@ impl SettingsCheck {
         header: None,
         has_header: [false; _],
         source: 0,
+        is_spliced: false,
         is_copying: false,
         has_written: false,
+        differing_chunks: 0,
         at: 0,
-        hashes: [0; _],
+        hashes: [FNV_BASIS; _],
     };
 
     pub(super) const fn restart(&mut self) {
@@ -177,8 +188,8 @@ impl<M: Bus> MemoryDisk<'_, M> {
 
     /// Reads the headers, or compares one chunk, or acts on the result.
     ///
-    /// If only one copy has the newest record, a second comparison rewrites the chunks that differ. A header
-    /// is written only over data that matches it.
+    /// If only one copy or their splice has the newest record, a further comparison rewrites the chunks that
+    /// differ. A header is written only over data that matches it.
     pub(super) fn check_settings(
         &mut self,
         clock: &impl Clock,
@@ -190,38 +201,45 @@ impl<M: Bus> MemoryDisk<'_, M> {
             let check = &mut self.scrub.settings;
             if let Some(header) = &check.header {
                 let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
-                // At most one copy lacks the header: the second if the first has it, and otherwise the first.
+                let has_source = is_intact[0] || is_intact[1];
+                // The first copy that may lack the header.
                 let copy = usize::from(check.has_header[0]);
                 if check.at < header.length {
                     let source = usize::from(check.source % 2);
                     let length = CHUNK_BYTES.min((header.length - check.at) as usize);
                     let chunk = &mut self.block[..length];
-                    let place = (chip.area.settings_offset(source) + check.at, length);
+                    let from = source ^ usize::from(check.is_spliced && check.at >= SPLICE_AT as u32);
+                    let place = (chip.area.settings_offset(from) + check.at, length);
                     chip.read(clock, operation, place, &|_: &[u8], reads: u8| reads > 1)
                         .await?;
                     chunk.copy_from_slice(&chip.buffer[..length]);
-                    found.offset = chip.area.settings_offset(1 - source) + check.at;
+                    found.offset = chip.area.settings_offset(1 - from) + check.at;
                     let mut other = &*chunk;
                     if chip.differs(clock, operation, (found.offset, chunk)).await? {
-                        if check.is_copying {
+                        // A new difference may be damage to the source, since its hash was verified.
+                        let bit = 1 << (check.at / CHUNK_BYTES as u32 % u32::BITS);
+                        if check.is_copying && check.differing_chunks & bit != 0 {
                             found.length = length;
                         } else {
                             other = &chip.buffer[..length];
                         }
+                        check.differing_chunks |= bit;
                     }
                     check.hashes[source] = extend_hash(check.hashes[source], chunk);
                     check.hashes[1 - source] = extend_hash(check.hashes[1 - source], other);
                     check.at += CHUNK_BYTES as u32;
-                } else if is_intact[copy] && !check.has_header[copy] {
-                    // This copy's data has the right hash, so the header may commit it.
+                } else if is_intact[copy] && !check.is_spliced && !check.has_header[copy] {
+                    // This copy's data has the right hash, so the header may commit it. A splice proves neither.
                     let frame = HEADER_FRAME + copy as u8;
                     let bytes = header.encode(frame);
                     self.block[..bytes.len()].copy_from_slice(&bytes);
                     (found.offset, found.length) = (chip.area.frame_offset(frame), bytes.len());
                     check.has_header[copy] = true;
-                } else if is_intact[0] != is_intact[1] && !check.is_copying {
-                    // Only the corrupt copy is rewritten, so a crash in the repair leaves the intact one.
-                    check.is_copying = true;
+                } else if is_intact != [true; 2] && !check.is_copying && (has_source || !check.is_spliced) {
+                    // Only the corrupt copy is rewritten, so a crash in the repair leaves the intact one. If
+                    // neither is intact, their splice is compared first.
+                    check.is_copying = has_source;
+                    check.is_spliced |= !has_source;
                     check.source = is_intact[1].into();
                     (check.at, check.hashes) = (0, [FNV_BASIS; _]);
                 } else {
@@ -229,16 +247,12 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     return Ok(());
                 }
             } else {
-                let mut headers: Headers = [None; _];
-                chip.read_headers(clock, operation, &mut headers).await?;
-                let newest = newest_copy(&headers);
+                chip.read_headers(clock, operation).await?;
                 *check = SettingsCheck {
-                    header: headers[newest],
-                    has_header: [headers[0] == headers[1]; 2],
-                    hashes: [FNV_BASIS; _],
+                    header: chip.commit.header,
+                    has_header: chip.commit.is_in_copy,
                     ..SettingsCheck::NEW
                 };
-                check.has_header[newest] = true;
             }
             check.has_written |= found.length > 0;
             found.is_last = check.header.is_none();

@@ -31,6 +31,7 @@ const FIRST_LABEL: u8 = DOORBELL_FRAME + 1;
 const LAST_LABEL: u8 = DOORBELL_FRAME;
 const SETTINGS: u8 = u8::MAX;
 
+#[repr(C)]
 pub(super) struct Scrub {
     /// A load or a save is running.
     pub(super) is_paused: bool,
@@ -59,14 +60,6 @@ impl Scrub {
         settings: SettingsCheck::NEW,
     };
 
-    /// Called after every turn, so that no check of the settings outlives the ballot under which it began.
-    pub(super) fn follow(&mut self, now: Instant, elector: &Elector) {
-        self.leads = leads(now, elector);
-        if !self.leads {
-            self.skip_settings();
-        }
-    }
-
     /// Drops the check of the settings, because they may change.
     pub(super) const fn skip_settings(&mut self) {
         if self.step == SETTINGS {
@@ -89,6 +82,16 @@ fn leads(now: Instant, elector: &Elector) -> bool {
 }
 
 impl<M: Bus> MemoryDisk<'_, M> {
+    /// Called after every turn, so that only what was learned about the settings under the current ballot is
+    /// kept.
+    pub(super) fn follow_leadership(&mut self, now: Instant, elector: &Elector) {
+        let has_led = core::mem::replace(&mut self.scrub.leads, leads(now, elector));
+        if !(has_led && self.scrub.leads) {
+            self.chip.commit.header = None;
+            self.scrub.skip_settings();
+        }
+    }
+
     /// Runs the steps that are due, while the elector has nothing to do. A turn must just have confirmed the
     /// ballot, and none runs until this returns.
     pub(super) fn scrub(&mut self, clock: &impl Clock, elector: &mut Elector) -> impl Future<Output = ()> {

@@ -15,8 +15,8 @@ use ostrakon_core::{Ballot, DiskError, Elector, Leadership};
 
 use super::bus::{Bus, run_blocking};
 use super::hash::{FNV_BASIS, extend_hash, hash};
-use super::header::{Header, Headers, newest_copy};
-use super::layout::{CHUNK_BYTES, HEADER_FRAME, HEADER_FRAME_BYTES};
+use super::header::{Commit, Header};
+use super::layout::{CHUNK_BYTES, HEADER_FRAME, HEADER_FRAME_BYTES, SPLICE_AT};
 use super::verify::{Operation, Proof, Streak};
 use super::{Error, MemoryDisk, SharedMemory};
 use crate::retry::Effect;
@@ -37,8 +37,8 @@ struct Newest {
     /// A copy that holds it, which a save must overwrite last.
     copy: usize,
     is_intact: bool,
-    /// The header of that copy is corrupt, and so is the data of the other one. One stray write can do both.
-    lacks_header: bool,
+    /// That copy lacks the header, or the end of the data. The other one is then damaged too.
+    is_incomplete: bool,
 }
 
 impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
@@ -132,6 +132,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             self.write_copies(elector, ballot, &newest, (&header, settings))
                 .await?;
             self.disk.known_sequence = header.sequence;
+            self.disk.chip.commit.header = Some(header);
             Ok(())
         }
     }
@@ -140,8 +141,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
     ///
     /// The steps are ordered so that a crash at any byte leaves a record that a load can return:
     ///
-    /// - Step 0 restores the header that `newest` lacks, if any. Until then, only the other copy's header
-    ///   proves its data, and step 1 may overwrite that header.
+    /// - Step 0 restores what the copy of `newest` lacks, if anything. Until then, the record depends on the
+    ///   other copy, which step 1 overwrites. A save does not have the old data, and restores only the header.
     /// - Step 1 writes the other copy, whose header commits a save. After a crash before that, the copy of
     ///   `newest` still has the old record.
     /// - Step 2, only in a save, overwrites the copy of `newest`. After a crash in it, the other copy has
@@ -156,8 +157,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         async move {
             self.disk.scrub.skip_settings();
             let is_save = record.0.sequence != newest.header.sequence;
-            for step in usize::from(!newest.lacks_header)..2 + usize::from(is_save) {
-                let record = if step == 0 {
+            for step in usize::from(!newest.is_incomplete)..2 + usize::from(is_save) {
+                let record = if step == 0 && is_save {
                     (&newest.header, &[][..])
                 } else {
                     record
@@ -252,39 +253,37 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             let mut failures = Streak::NEW;
             for attempt in 0..ATTEMPTS_MAX {
                 self.run_due_turns(elector).await?;
-                let mut headers: Headers = [None; _];
                 let operation = &mut self.new_operation();
-                self.disk
-                    .chip
-                    .read_headers(&self.clock, operation, &mut headers)
-                    .await?;
+                self.disk.chip.read_headers(&self.clock, operation).await?;
+                let Commit { header, is_in_copy } = self.disk.chip.commit;
                 let mut all_reads = hash(&self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES]);
                 // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of
                 // each.
                 let proof: Proof<'_> = &|_: &[u8], reads: u8| attempt == 0 || reads > 1;
-                let first = newest_copy(&headers);
                 let mut newest = Newest {
-                    header: headers[first].unwrap_or(Header::UNUSED),
-                    copy: first,
+                    header: header.unwrap_or(Header::UNUSED),
+                    copy: usize::from(!is_in_copy[0]),
                     is_intact: false,
-                    lacks_header: false,
+                    is_incomplete: false,
                 };
-                for step in 0..2 {
-                    let copy = first ^ step;
-                    // The other header's hash can prove a copy whose own header is corrupt.
-                    let header = headers[copy].or(headers[first]);
-                    // An older copy is skipped, even if it is intact: a load must never go back in time.
-                    let Some(header) = header.filter(|header| header.sequence == newest.header.sequence)
-                    else {
-                        continue;
-                    };
+                let record_bytes = newest.header.length as usize;
+                // Each copy is tried, and then their splice. Only the newest header's hash counts, even if an
+                // older copy is intact: a load must never go back in time.
+                let sources = match header {
+                    None => 0,
+                    Some(_) => 2 + usize::from(record_bytes > SPLICE_AT),
+                };
+                for source in 0..sources {
+                    let is_spliced = source == 2;
+                    let copy = if is_spliced { 0 } else { newest.copy ^ source };
                     let mut hash = FNV_BASIS;
                     let mut at: usize = 0;
-                    while at < header.length as usize {
-                        let length = CHUNK_BYTES.min(header.length as usize - at);
+                    while at < record_bytes {
+                        let length = CHUNK_BYTES.min(record_bytes - at);
                         self.run_due_turns(elector).await?;
                         let operation = &mut self.new_operation();
-                        let place = (area.settings_offset(copy) + at as u32, length);
+                        let from = copy ^ usize::from(is_spliced && at >= SPLICE_AT);
+                        let place = (area.settings_offset(from) + at as u32, length);
                         self.disk.chip.read(&self.clock, operation, place, proof).await?;
                         let chunk = self.disk.chip.received(length);
                         hash = extend_hash(hash, chunk);
@@ -294,13 +293,10 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         at += length;
                     }
                     all_reads = extend_hash(all_reads, &hash.to_le_bytes());
-                    if hash == header.hash {
-                        newest = Newest {
-                            header,
-                            copy,
-                            is_intact: true,
-                            lacks_header: headers[copy].is_none(),
-                        };
+                    if hash == newest.header.hash {
+                        newest.copy = copy;
+                        newest.is_intact = true;
+                        newest.is_incomplete = is_spliced || !is_in_copy[copy % 2];
                         return Ok(newest);
                     }
                 }

@@ -1,14 +1,14 @@
 //! The leader's checks and repairs, and erasing an area.
 
 use std::cell::Cell;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 
 use embassy_futures::block_on;
 use ostrakon_core::platform::event::{ChipPart, Event, Fault};
 use ostrakon_core::{DiskError, Duration};
 use ostrakon_kit::shared_memory::{
-    Area, AsyncSharedMemory, Borrowed, Error, SharedMemory, erase_area, erase_area_async,
+    Area, AsyncSharedMemory, Borrowed, Error, SharedMemory, TRANSFER_BYTES_MAX, erase_area, erase_area_async,
 };
 use ostrakon_kit::{Clock, Order};
 
@@ -18,7 +18,7 @@ use crate::settings::{COPIES, HEADERS};
 
 const REGION: usize = 280;
 const SUPERBLOCKS: usize = 23_832;
-const DOORBELLS: std::ops::Range<usize> = 24_344..24_600;
+const DOORBELLS: Range<usize> = 24_344..24_600;
 
 fn record() -> Vec<u8> {
     (0..4_048).map(|at| (at % 251) as u8).collect()
@@ -33,7 +33,11 @@ fn leader_with_record() -> (Chip, Node) {
 }
 
 fn run(node: &mut Node, seconds: u64) {
-    let end = node.time.now() + Duration::from_secs(seconds);
+    run_for(node, Duration::from_secs(seconds));
+}
+
+fn run_for(node: &mut Node, time: Duration) {
+    let end = node.time.now() + time;
     while node.time.now() < end {
         let ControlFlow::Continue(time) = node.kit.poll_elector(node.elector) else {
             panic!("the run has ended");
@@ -104,6 +108,100 @@ fn leader_restores_each_redundant_part_exactly() {
     run(&mut leader, 25);
     assert_eq!(repairs(&mut leader), [ChipPart::Superblock; 4]);
     assert!(content(&chip) == intact && leader.kit.board().leads);
+}
+
+/// The longest stray write, and one of a heartbeat's size, at each step across `boundary`. None reaches a label.
+fn strays_across(boundary: usize) -> impl Iterator<Item = Range<usize>> {
+    [(TRANSFER_BYTES_MAX, 61), (40, 13)]
+        .into_iter()
+        .flat_map(move |(length, step)| {
+            (0..=length)
+                .step_by(step)
+                .map(move |before| boundary - before..LABELS[1].min(boundary - before + length))
+        })
+}
+
+#[test]
+fn leader_repairs_one_stray_write_on_both_copies_or_both_headers() {
+    let (chip, mut leader) = leader_with_record();
+    let intact = content(&chip);
+    for stray in [COPIES[1], HEADERS[1]].into_iter().flat_map(strays_across) {
+        // Zeros can make a header look unused.
+        for (fill, loads) in [(0x11, false), (0x11, true), (0, true)] {
+            chip.0.borrow_mut().bytes[stray.clone()].fill(fill);
+            if loads {
+                assert_eq!(leader.load(), Ok(Some(record())), "{stray:?}");
+            }
+            run(&mut leader, if loads { 0 } else { 25 });
+            // A header is one byte shorter than its frame.
+            for at in HEADERS {
+                chip.0.borrow_mut().bytes[at + 23] = 0;
+            }
+            assert!(content(&chip) == intact, "{stray:?}, {loads}");
+            run(&mut leader, 1);
+            assert!(repairs(&mut leader).contains(&ChipPart::Settings), "{stray:?}");
+        }
+    }
+}
+
+#[test]
+fn repair_does_not_spread_damage_that_is_newer_than_its_comparison() {
+    for delay_ms in (0..5_000).step_by(250) {
+        let (chip, mut leader) = leader_with_record();
+        let intact = content(&chip);
+        damage(&chip, &[COPIES[0] + 4_000]);
+        run_for(&mut leader, Duration::from_millis(delay_ms));
+        damage(&chip, &[COPIES[1]]);
+        run(&mut leader, 25);
+        assert!(content(&chip) == intact, "{delay_ms}");
+    }
+}
+
+#[test]
+fn header_that_looks_unused_does_not_hide_the_record() {
+    let (chip, mut leader) = leader_with_record();
+    chip.0.borrow_mut().bytes[HEADERS[0]..HEADERS[1] + 6].fill(0);
+    assert_eq!(leader.load(), Ok(Some(record())));
+}
+
+#[test]
+fn repair_of_both_copies_survives_a_cut_at_any_byte() {
+    let (chip, mut leader) = leader_with_record();
+    let mut standby = Node::new(&chip, 2);
+    for cut in 0..=256 {
+        chip.0.borrow_mut().bytes[COPIES[1] - 20..COPIES[1] + 20].fill(0xfe);
+        assert_eq!(chip.cut_after(cut, || leader.load()), Ok(Some(record())));
+        assert_eq!(standby.load(), Ok(Some(record())), "{cut}");
+    }
+}
+
+#[test]
+fn leader_restores_both_headers_from_its_last_load() {
+    let (chip, _) = leader_with_record();
+    let mut successor = Node::leader(&chip, 2);
+    successor.load().unwrap();
+    damage(&chip, &HEADERS);
+    run(&mut successor, 15);
+    assert_eq!(Node::new(&chip, 3).load(), Ok(Some(record())));
+}
+
+/// The newer record begins with the older one, so the older header would still match its data.
+#[test]
+fn only_a_running_leader_trusts_a_remembered_header() {
+    let chip = Chip::blank(0);
+    let mut former = Node::leader(&chip, 1);
+    let mut standby = Node::new(&chip, 2);
+    former.save(b"fan=1").unwrap();
+    standby.load().unwrap();
+    former.elector.resign(former.time.now());
+    former.load().unwrap();
+    let mut leader = Node::leader(&chip, 3);
+    leader.load().unwrap();
+    leader.save(b"fan=10").unwrap();
+    damage(&chip, &HEADERS);
+    for node in [&mut former, &mut standby] {
+        assert_eq!(node.load(), Err(Error::SettingsCorrupt));
+    }
 }
 
 #[test]

@@ -129,6 +129,8 @@ fn one_corrupt_copy_is_tolerated_and_two_are_reported() {
         chip.cut_after(3, || leader.save(b"torn")).unwrap_err();
         assert_eq!(standby.load(), Ok(Some(b"first".to_vec())));
         chip.0.borrow_mut().bytes[other] ^= 1;
+        // The first leader would remember the header.
+        let mut leader = Node::leader(&chip, 3);
         assert_eq!(leader.load(), Err(Error::SettingsCorrupt));
         leader.save(b"second").unwrap();
         assert_eq!(leader.load(), Ok(Some(b"second".to_vec())));
@@ -140,9 +142,9 @@ fn load_that_races_two_saves_reports_no_corruption() {
     const COPY_BYTES: usize = 12 + HEADER_BYTES;
     let (chip, mut leader, mut standby) = pair();
     leader.save(&record(1, 12)).unwrap();
-    // The chip after each write of two consecutive saves.
+    // The chip after each write of three consecutive saves.
     let mut states: Vec<Vec<u8>> = Vec::new();
-    for fill in [2, 3] {
+    for fill in [2, 3, 4] {
         let start = chip.bytes();
         for cut in [12, COPY_BYTES, COPY_BYTES + 12, 2 * COPY_BYTES] {
             chip.0.borrow_mut().bytes.clone_from(&start);
@@ -150,17 +152,17 @@ fn load_that_races_two_saves_reports_no_corruption() {
             states.push(chip.bytes());
         }
     }
-    // Each attempt reads the headers, and then finds their data overwritten.
-    let [first, second, third] = [1, 4, 6].map(|index| states[index].clone());
+    // Each attempt reads the headers, and then finds their data overwritten in both copies.
+    let [first, second, third] = [1, 6, 10].map(|index| states[index].clone());
     let shared = chip.clone();
     chip.0.borrow_mut().bytes = first;
     chip.interrupt_after(3, move || {
         shared.0.borrow_mut().bytes = second;
         shared
             .clone()
-            .interrupt_after(3, move || shared.0.borrow_mut().bytes = third);
+            .interrupt_after(4, move || shared.0.borrow_mut().bytes = third);
     });
     // The elector has no transfers of its own to shift these counts.
     standby.elector.force();
-    assert_eq!(standby.load(), Ok(Some(record(3, 12))));
+    assert_eq!(standby.load(), Ok(Some(record(4, 12))));
 }
