@@ -1,13 +1,15 @@
 //! Faults of a settled pair, each with a bound on the time without a leader.
 
 use ostrakon_core::FenceOutcome;
+use ostrakon_kit::shared_memory::TRANSFER_BYTES_MAX;
 
 use crate::chassis::{BOOT_US, Bus, Chassis, MS, Outage, SECOND, Setup};
+use crate::chip::{SEAMS, SETTINGS};
 use crate::noise::Noise;
 use crate::pair::Pair;
 
-/// A pass over the chip takes less than half of this.
-const REPAIR_SECONDS_MAX: u64 = 60;
+/// Two passes over the chip, and two further comparisons of the settings, take less than this.
+const REPAIR_SECONDS_MAX: u64 = 90;
 
 /// Runs without faults until one board leads, and the other has followed it for a while.
 pub(crate) fn settle(pair: &mut Pair) -> usize {
@@ -93,23 +95,32 @@ pub(crate) fn write_protection(pair: &mut Pair, time_us: u64) -> u64 {
     })
 }
 
-/// Flips bits in the leader's commands until a write lands on the settings or a superblock. Checks that the
-/// leader repairs that by itself, without a load or a save.
-pub(crate) fn stray_write(pair: &mut Pair) {
-    let strays = |chassis: &Chassis| chassis.strays_on_settings + chassis.strays_on_superblocks;
-    let await_redundancy = |pair: &mut Pair| {
-        let is_repaired = (0..REPAIR_SECONDS_MAX).any(|_| {
-            pair.run(SECOND);
-            pair.chassis().chip.is_redundant()
-        });
-        assert!(is_repaired, "a stray write is not repaired");
-    };
+fn await_redundancy(pair: &mut Pair) {
+    let is_repaired = (0..REPAIR_SECONDS_MAX).any(|_| {
+        pair.run(SECOND);
+        pair.chassis().chip.is_redundant()
+    });
+    assert!(is_repaired, "a stray write is not repaired");
+}
+
+/// Checks that the leader repairs `damage` by itself, without a load or a save.
+fn check_repair(pair: &mut Pair, damage: fn(&mut Pair)) {
     downtime_us(pair, |pair, _| {
         // A save replaces a record that earlier noise has destroyed.
         let saves = pair.chassis().counts.saves;
         pair.run_until(60 * SECOND, |chassis| chassis.counts.saves > saves);
         pair.chassis().is_quiet = true;
         await_redundancy(pair);
+        damage(pair);
+        await_redundancy(pair);
+        pair.chassis().is_quiet = false;
+    });
+}
+
+/// Flips bits in the leader's commands until a write lands on the settings or a superblock.
+pub(crate) fn stray_write(pair: &mut Pair) {
+    check_repair(pair, |pair| {
+        let strays = |chassis: &Chassis| chassis.records.faults.stray_writes + chassis.strays_on_superblocks;
         let before = strays(&pair.chassis());
         for _ in 0..200 {
             if strays(&pair.chassis()) == before {
@@ -118,9 +129,27 @@ pub(crate) fn stray_write(pair: &mut Pair) {
                 pair.run(50 * MS);
             }
         }
-        await_redundancy(pair);
-        pair.chassis().is_quiet = false;
     });
+}
+
+/// One write hits both copies of the settings, or both headers. Which flipped bit does that depends on the area's
+/// range, so the bytes are placed directly.
+pub(crate) fn stray_write_on_seam(pair: &mut Pair) {
+    pair.chassis().fills_copies = true;
+    check_repair(pair, |pair| {
+        pair.run(pair.below(20 * SECOND));
+        let Chassis {
+            chip,
+            random,
+            records,
+            ..
+        } = &mut *pair.chassis();
+        let length = random.usize(4..=TRANSFER_BYTES_MAX);
+        let start = SEAMS[random.usize(..2)] - random.usize(2..length - 1);
+        chip.with_memory(|memory| random.fill(&mut memory[start..SETTINGS.end.min(start + length)]));
+        records.faults.stray_writes += 1;
+    });
+    pair.chassis().fills_copies = false;
 }
 
 /// The leader's HAL hangs in each transaction, and the board boots in 1 ms.

@@ -14,6 +14,7 @@ use ostrakon_kit::{Board, Clock};
 
 use crate::chip::Chip;
 use crate::noise::Noise;
+use crate::records::Records;
 use crate::wires::Transaction;
 
 pub(crate) const MS: u64 = 1_000;
@@ -141,7 +142,7 @@ pub(crate) struct Counts {
     pub(crate) repairs: u64,
     /// The bus time of all transfers outside the superblocks and doorbells.
     pub(crate) check_us: u64,
-    /// Loads that found the newest record destroyed, after a stray write during or since its save.
+    /// Acknowledged records that a stray write and a second fault have destroyed.
     pub(crate) lost_records: u64,
     pub(crate) restored_labels: u64,
 }
@@ -160,14 +161,13 @@ pub(crate) struct Chassis {
     pub(crate) flips_next_command: bool,
     /// Two bits for each recent transaction, of which one is set per flipped bit.
     pub(crate) recent_flips: u32,
-    pub(crate) strays_on_settings: u64,
-    /// Their number when the last acknowledged save began.
-    pub(crate) strays_before_save: u64,
     pub(crate) strays_on_superblocks: u64,
     /// The label, once the chip is formatted.
     pub(crate) label: Vec<u8>,
     /// The boards neither load nor save.
     pub(crate) is_quiet: bool,
+    /// New records have the greatest length.
+    pub(crate) fills_copies: bool,
     /// A fault, and the number of writes that succeed before it.
     pub(crate) write_fault: Option<(WriteFault, u64)>,
     /// This many of the next reads succeed, but return only ones.
@@ -177,10 +177,7 @@ pub(crate) struct Chassis {
     pub(crate) is_write_protected: bool,
     pub(crate) refuses_fences: bool,
     pub(crate) last_winner: usize,
-    /// Every record that a board has tried to save. Each begins with its index.
-    pub(crate) records: Vec<Vec<u8>>,
-    /// The newest of them that was acknowledged or loaded.
-    pub(crate) visible: Option<usize>,
+    pub(crate) records: Records,
     pub(crate) counts: Counts,
 }
 
@@ -202,11 +199,10 @@ impl Chassis {
             hanging_board: None,
             flips_next_command: false,
             recent_flips: 0,
-            strays_on_settings: 0,
-            strays_before_save: 0,
             strays_on_superblocks: 0,
             label: Vec::new(),
             is_quiet: false,
+            fills_copies: false,
             write_fault: None,
             dead_reads: 0,
             outages: [None; _],
@@ -214,8 +210,7 @@ impl Chassis {
             is_write_protected: false,
             refuses_fences: false,
             last_winner: 0,
-            records: Vec::new(),
-            visible: None,
+            records: Records::default(),
             counts: Counts::default(),
         }
     }
@@ -229,6 +224,7 @@ impl Chassis {
             self.transact(&transaction, &mut vec![0; transaction.reply_bytes], true);
         }
         self.hold_peer(board, false);
+        self.records.faults.interruptions += u64::from(self.boards[board].leads);
         // A boot loop during an outage must not use up the run's resets.
         self.counts.resets += u64::from(!self.boards[board].is_off && self.outages[board].is_none());
         self.boards[board] = BoardState {
@@ -342,6 +338,7 @@ impl Board for Hardware {
         let leads = matches!(leadership, Leadership::Lead { .. });
         assert!(!(leads && chassis.boards[1 - self.board].leads), "two leaders");
         chassis.counts.leaderships += u64::from(leads && !chassis.boards[self.board].leads);
+        chassis.records.faults.interruptions += u64::from(!leads && chassis.boards[self.board].leads);
         chassis.boards[self.board].leads = leads;
         Some(Remains::Nothing)
     }

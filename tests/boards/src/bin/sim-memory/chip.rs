@@ -18,8 +18,10 @@ pub(crate) const SUPERBLOCKS: Range<usize> = 23_832..24_344;
 /// An idle pair accesses only the superblocks and the doorbells, unless it checks the chip.
 pub(crate) const ROUTINE: Range<usize> = 23_832..24_600;
 pub(crate) const SETTINGS: Range<usize> = 24_600..32_744;
-const COPY_BYTES: usize = 4_048;
+pub(crate) const COPY_BYTES: usize = 4_048;
 const HEADERS: [usize; 2] = [32_696, 32_720];
+/// Where the second copy of the settings follows the first, and the second header the first.
+pub(crate) const SEAMS: [usize; 2] = [SETTINGS.start + COPY_BYTES, HEADERS[1]];
 
 /// The status bits that protect all of an SPI chip.
 pub(crate) const ALL_PROTECTED: u8 = 0x0c;

@@ -8,6 +8,7 @@ mod chip;
 mod hal;
 mod noise;
 mod pair;
+mod records;
 mod search;
 mod wires;
 
@@ -93,7 +94,7 @@ fn table() -> String {
 fn print_summary(passed: &[Counts], runs: u64) {
     let total = |count: fn(&Counts) -> u64| -> u64 { passed.iter().map(count).sum() };
     println!(
-        "{} of {runs} runs passed: {} resets, {} torn writes, {} outages, {} downtime checks, {} leaderships, {} saves, {} loads, {} stray writes, {} repairs, {} loads of a record and {} areas that stray writes had destroyed, {} runs with a log overflow; the longest write had {} bytes",
+        "{} of {runs} runs passed: {} resets, {} torn writes, {} outages, {} downtime checks, {} leaderships, {} saves, {} loads, {} stray writes, {} repairs, {} records lost to two faults, {} areas with destroyed labels, {} runs with a log overflow; the longest write had {} bytes",
         passed.len(),
         total(|counts| counts.resets),
         total(|counts| counts.torn_writes),

@@ -16,8 +16,9 @@ use ostrakon_kit::shared_memory::{
 use ostrakon_kit::{Clock, Kit};
 
 use crate::chassis::{BOOT_US, Chassis, Hardware, MS, NEVER, SECOND, Setup};
-use crate::chip::{CHIP_BYTES, Chip, INVENTORY, LABELS};
+use crate::chip::{CHIP_BYTES, COPY_BYTES, Chip, INVENTORY, LABELS};
 use crate::hal::WithCpuTime;
+use crate::records::Reader;
 
 type BoardKit<'a, M> = Kit<Hardware, MemoryDisk<'a, Async<M>>, Hardware>;
 type Firmware = Pin<Box<dyn Future<Output = ()>>>;
@@ -80,55 +81,52 @@ async fn run(hardware: &Hardware, memory: impl AsyncSharedMemory) -> Result<(), 
     Ok(())
 }
 
-/// Checks that a load returns a whole record, and none older than one that was visible when it began. Only a
-/// stray write on the settings, during or since the last acknowledged save, may cause that.
 async fn load_and_save(
     hardware: &Hardware,
     kit: &mut BoardKit<'_, impl AsyncSharedMemory>,
     elector: &mut Elector,
     bytes_max: usize,
 ) -> Result<(), Error> {
-    let oldest = hardware.chassis().visible;
-    let mut buffer: [u8; SETTINGS_BYTES_MAX] = [0; _];
-    let harmless_strays = hardware.chassis().strays_before_save;
-    let loaded = kit.load_async(elector, &mut buffer).await;
-    let is_corrupt = loaded == Err(Error::SettingsCorrupt);
-    let loaded = if is_corrupt { None } else { loaded? };
-    let (index, record) = {
-        let chassis = &mut hardware.chassis();
-        let found = loaded.map(|bytes| usize::from_le_bytes(*bytes.first_chunk().unwrap()));
-        if is_corrupt || found < oldest {
-            assert!(
-                chassis.strays_on_settings > harmless_strays,
-                "loaded record {found:?} after {oldest:?}"
-            );
-            chassis.counts.lost_records += 1;
-            chassis.visible = None;
-        }
-        assert!(
-            loaded == found.map(|index| &*chassis.records[index]),
-            "a torn record"
-        );
-        chassis.visible = chassis.visible.max(found);
-        chassis.counts.loads += 1;
-        // The standby tries to save as well.
-        let index = chassis.records.len();
-        let mut record = vec![index as u8; chassis.random.usize(size_of::<usize>()..=bytes_max)];
-        record[..size_of::<usize>()].copy_from_slice(&index.to_le_bytes());
-        chassis.records.push(record.clone());
-        (index, record)
+    let leadership = |chassis: &Chassis| {
+        chassis.boards[hardware.board]
+            .leads
+            .then_some(chassis.counts.leaderships)
     };
-    let strays = hardware.chassis().strays_on_settings;
-    kit.save_async(elector, &record).await?;
+    let floor = hardware.chassis().records.floor;
+    let leadership_before = leadership(&hardware.chassis());
+    let mut buffer: [u8; SETTINGS_BYTES_MAX] = [0; _];
+    let loaded = kit.load_async(elector, &mut buffer).await;
+    let (index, record) = {
+        let chassis = &mut *hardware.chassis();
+        if loaded == Err(Error::SettingsCorrupt) {
+            let reader = if leadership_before.is_some() && leadership_before == leadership(chassis) {
+                Reader::Leader
+            } else {
+                Reader::Standby
+            };
+            chassis.counts.lost_records += u64::from(chassis.records.check_corruption(floor, reader));
+        } else {
+            chassis.records.check_loaded(floor, loaded?);
+        }
+        chassis.counts.loads += 1;
+        let length = chassis.random.usize(size_of::<usize>()..=bytes_max);
+        // The standby tries to save as well.
+        chassis
+            .records
+            .next(if chassis.fills_copies { COPY_BYTES } else { length })
+    };
+    let faults = hardware.chassis().records.faults;
+    let saved = kit.save_async(elector, &record).await;
     let chassis = &mut *hardware.chassis();
-    chassis.strays_before_save = strays;
+    chassis.records.faults.interruptions += u64::from(!matches!(saved, Ok(()) | Err(Error::NotLeader)));
+    saved?;
     if chassis.label.is_empty() {
         chassis.label = chassis
             .chip
             .with_memory(|memory| memory[LABELS[0].clone()].to_vec());
     }
     assert_eq!(chassis.leader(), Some(hardware.board), "a standby has saved");
-    chassis.visible = chassis.visible.max(Some(index));
+    chassis.records.acknowledge(index, faults);
     chassis.counts.saves += 1;
     Ok(())
 }

@@ -161,6 +161,7 @@ pub(crate) fn run(seed: u64) -> Counts {
     }
     availability::stray_write(&mut pair);
     availability::hanging_leader(&mut pair);
+    availability::stray_write_on_seam(&mut pair);
     let saves = pair.chassis().counts.saves;
     assert!(
         pair.run_until(300 * SECOND, |chassis| chassis.counts.saves > saves + 2),
