@@ -37,7 +37,7 @@ struct Newest {
     /// A copy that holds it, which a save must overwrite last.
     copy: usize,
     is_intact: bool,
-    /// That copy lacks the header, or the end of the data. The other one is then damaged too.
+    /// That copy lacks the header, or part of the data. The other one is then damaged too.
     is_incomplete: bool,
 }
 
@@ -268,21 +268,26 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 };
                 let record_bytes = newest.header.length as usize;
                 // Each copy is tried, and then their splice. Only the newest header's hash counts, even if an
-                // older copy is intact: a load must never go back in time.
+                // older copy is intact: a load must never go back in time. A save cannot tell which copy of a
+                // splice is complete, so a single misread must not lead there.
                 let sources = match header {
                     None => 0,
-                    Some(_) => 2 + usize::from(record_bytes > SPLICE_AT),
+                    Some(_) => 2 + usize::from(attempt > 0 && record_bytes > SPLICE_AT),
                 };
                 for source in 0..sources {
                     let is_spliced = source == 2;
-                    let copy = if is_spliced { 0 } else { newest.copy ^ source };
+                    let copy = newest.copy ^ (source % 2);
                     let mut hash = FNV_BASIS;
                     let mut at: usize = 0;
                     while at < record_bytes {
                         let length = CHUNK_BYTES.min(record_bytes - at);
                         self.run_due_turns(elector).await?;
                         let operation = &mut self.new_operation();
-                        let from = copy ^ usize::from(is_spliced && at >= SPLICE_AT);
+                        let from = if is_spliced {
+                            usize::from(at >= SPLICE_AT)
+                        } else {
+                            copy
+                        };
                         let place = (area.settings_offset(from) + at as u32, length);
                         self.disk.chip.read(&self.clock, operation, place, proof).await?;
                         let chunk = self.disk.chip.received(length);

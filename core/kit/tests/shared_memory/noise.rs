@@ -11,6 +11,7 @@ use ostrakon_kit::shared_memory::Error;
 
 use crate::chip::{Chip, Node, RANGE};
 use crate::format::transfer;
+use crate::settings::COPIES;
 
 /// Runs `work` while `wire` may change the bytes and the result of each transfer. It receives the number of
 /// the transfer.
@@ -267,4 +268,36 @@ fn misread_does_not_complete_a_torn_header() {
             Ok(Some(b"old".to_vec()))
         );
     }
+}
+
+// In the next two tests, the first copy has only the start of the record. The splice then matches too, but a
+// save must not begin with the second copy.
+
+#[test]
+fn misread_does_not_select_the_splice() {
+    for at in 0..20 {
+        let chip = Chip::blank(0);
+        let mut leader = Node::leader(&chip, 1);
+        leader.save(&[1; 512]).unwrap();
+        chip.0.borrow_mut().bytes[COPIES[0] + 400] = 2;
+        with_glitch(&chip, at, FLIP, || chip.cut_after(400, || leader.save(&[3; 512]))).unwrap_err();
+        assert_eq!(leader.load(), Ok(Some(vec![1; 512])), "{at}");
+    }
+}
+
+#[test]
+fn save_over_a_splice_begins_with_the_uncommitted_copy() {
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
+    chip.cut_after(512 + 23 + 400, || leader.save(&[1; 512]))
+        .unwrap_err();
+    // A load on the leader would complete the first copy.
+    let interrupted = chip.bytes();
+    leader.load().unwrap();
+    chip.0.borrow_mut().bytes = interrupted;
+    // This bit is misread throughout the save.
+    chip.0.borrow_mut().bytes[COPIES[1]] ^= 1;
+    chip.cut_after(450, || leader.save(&[3; 512])).unwrap_err();
+    chip.0.borrow_mut().bytes[COPIES[1]] ^= 1;
+    assert_eq!(leader.load(), Ok(Some(vec![1; 512])));
 }
