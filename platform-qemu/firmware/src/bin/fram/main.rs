@@ -29,7 +29,8 @@ fn run(
     board: impl Board,
     control: &RefCell<ControlLine>,
 ) -> Result<Unmounted, Error> {
-    let area = Area::new(32 << 10, 256..32 << 10)?; // Inventory data has the first 256 bytes.
+    // Inventory data has the first 256 bytes. On a real I²C bus, begin a new area at 368 because of noise.
+    let area = Area::new(32 << 10, 256..32 << 10)?;
     let disk: MemoryDisk<'_, _> = MemoryDisk::open_or_format(fram, area, BUFFER.take())?;
     let mut kit: Kit<_, _, _> = Kit::new(hardware::now, disk, board, ());
     let elector = kit.start_elector(ELECTOR.uninit(), |config| {
