@@ -13,7 +13,6 @@ use super::MemoryDisk;
 use super::bus::Bus;
 use super::frame::{self, MARKER_AT, PAYLOAD_AT};
 use super::hash::{FNV_BASIS, extend_hash};
-use super::header::Header;
 use super::layout::{
     CHUNK_BYTES, HEADER_FRAME, LABEL_BYTES, Label, SETTINGS_BYTES_MAX, SMALL_FRAME_BYTES, SPLICE_AT,
     SUPER_FRAME,
@@ -83,10 +82,8 @@ const _: () = assert!(SETTINGS_BYTES_MAX <= CHUNK_BYTES * u32::BITS as usize);
 
 /// The progress of a comparison of both copies of the settings.
 pub(super) struct SettingsCheck {
-    /// The newest header, once it is read.
-    header: Option<Header>,
-    /// Whether each copy has that header.
-    has_header: [bool; 2],
+    /// The headers are read. Whatever else changes `Chip::commit` must drop this check.
+    has_begun: bool,
     /// The copy that is read first.
     source: u8,
     /// Neither copy is intact. Their parts from [`SPLICE_AT`] on therefore count as exchanged.
@@ -103,8 +100,7 @@ pub(super) struct SettingsCheck {
 
 impl SettingsCheck {
     pub(super) const NEW: Self = Self {
-        header: None,
-        has_header: [false; _],
+        has_begun: false,
         source: 0,
         is_spliced: false,
         is_copying: false,
@@ -115,7 +111,7 @@ impl SettingsCheck {
     };
 
     pub(super) const fn restart(&mut self) {
-        self.header = None;
+        self.has_begun = false;
     }
 }
 
@@ -199,11 +195,13 @@ impl<M: Bus> MemoryDisk<'_, M> {
         async move {
             let chip = &mut self.chip;
             let check = &mut self.scrub.settings;
-            if let Some(header) = &check.header {
+            if check.has_begun
+                && let Some(header) = chip.commit.header
+            {
                 let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
                 let has_source = is_intact[0] || is_intact[1];
                 // The first copy that may lack the header.
-                let copy = usize::from(check.has_header[0]);
+                let copy = usize::from(chip.commit.is_in_copy[0]);
                 if check.at < header.length {
                     let source = usize::from(check.source % 2);
                     let length = CHUNK_BYTES.min((header.length - check.at) as usize);
@@ -228,13 +226,13 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     check.hashes[source] = extend_hash(check.hashes[source], chunk);
                     check.hashes[1 - source] = extend_hash(check.hashes[1 - source], other);
                     check.at += CHUNK_BYTES as u32;
-                } else if is_intact[copy] && !check.is_spliced && !check.has_header[copy] {
+                } else if is_intact[copy] && !check.is_spliced && !chip.commit.is_in_copy[copy] {
                     // This copy's data has the right hash, so the header may commit it. A splice proves neither.
                     let frame = HEADER_FRAME + copy as u8;
                     let bytes = header.encode(frame);
                     self.block[..bytes.len()].copy_from_slice(&bytes);
                     (found.offset, found.length) = (chip.area.frame_offset(frame), bytes.len());
-                    check.has_header[copy] = true;
+                    chip.commit.is_in_copy[copy] = true;
                 } else if is_intact != [true; 2] && !check.is_copying && (has_source || !check.is_spliced) {
                     // Only the corrupt copy is rewritten, so a crash in the repair leaves the intact one. If
                     // neither is intact, their splice is compared first.
@@ -249,13 +247,12 @@ impl<M: Bus> MemoryDisk<'_, M> {
             } else {
                 chip.read_headers(clock, operation).await?;
                 *check = SettingsCheck {
-                    header: chip.commit.header,
-                    has_header: chip.commit.is_in_copy,
+                    has_begun: true,
                     ..SettingsCheck::NEW
                 };
             }
             check.has_written |= found.length > 0;
-            found.is_last = check.header.is_none();
+            found.is_last = chip.commit.header.is_none();
             Ok(())
         }
     }

@@ -31,6 +31,7 @@ const FIRST_LABEL: u8 = DOORBELL_FRAME + 1;
 const LAST_LABEL: u8 = DOORBELL_FRAME;
 const SETTINGS: u8 = u8::MAX;
 
+// This order keeps the flags within reach of short instructions.
 #[repr(C)]
 pub(super) struct Scrub {
     /// A load or a save is running.
@@ -40,9 +41,9 @@ pub(super) struct Scrub {
     step: u8,
     /// The last attempt at this step did not fit before the elector's deadline.
     needs_more_time: bool,
-    next_step_at: Instant,
     /// A vote block was damaged in this pass.
     has_damage: bool,
+    next_step_at: Instant,
     /// One bit for each vote block that was damaged when it was last read.
     damaged: [u8; SUPER_FRAME as usize / 8],
     pub(super) settings: SettingsCheck,
@@ -54,8 +55,8 @@ impl Scrub {
         leads: false,
         step: FIRST_LABEL,
         needs_more_time: false,
-        next_step_at: Instant(0),
         has_damage: false,
+        next_step_at: Instant(0),
         damaged: [0; _],
         settings: SettingsCheck::NEW,
     };

@@ -155,7 +155,6 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         record: (&Header, &[u8]),
     ) -> impl Future<Output = Result<(), Error>> {
         async move {
-            self.disk.scrub.skip_settings();
             let is_save = record.0.sequence != newest.header.sequence;
             for step in usize::from(!newest.is_incomplete)..2 + usize::from(is_save) {
                 let record = if step == 0 && is_save {
@@ -249,6 +248,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         buffer: &mut [u8],
     ) -> impl Future<Output = Result<Newest, Error>> {
         async move {
+            self.disk.scrub.skip_settings();
             let area = self.disk.chip.area;
             let mut failures = Streak::NEW;
             for attempt in 0..ATTEMPTS_MAX {
