@@ -157,6 +157,19 @@ fn repair_does_not_spread_damage_that_is_newer_than_its_comparison() {
     }
 }
 
+/// The save is cut in the repair's source, after it has committed the repair's target.
+#[test]
+fn repair_does_not_resume_after_a_save() {
+    for delay_ms in (0..5_000).step_by(250) {
+        let (chip, mut leader) = leader_with_record();
+        damage(&chip, &[COPIES[0] + 4_000]);
+        run_for(&mut leader, Duration::from_millis(delay_ms));
+        chip.cut_after(4_200, || leader.save(&[7; 4_048])).unwrap_err();
+        run(&mut leader, 25);
+        assert!(leader.load() == Ok(Some(vec![7; 4_048])), "{delay_ms}");
+    }
+}
+
 #[test]
 fn header_that_looks_unused_does_not_hide_the_record() {
     let (chip, mut leader) = leader_with_record();
