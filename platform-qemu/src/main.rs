@@ -169,7 +169,8 @@ fn random_bytes<const BYTES: usize>(entropy: &mut Entropy) -> Result<[u8; BYTES]
 }
 
 fn apply_settings(config: &mut Config, settings: &Settings, boot: BootId) {
-    (config.host, config.boot) = (settings.host, boot);
+    config.host = settings.host;
+    config.boot = boot;
     config.write_time_max = settings.write_time_max;
     config.silence_max = settings.silence_max;
     config.recovery_time = settings.recovery_time;

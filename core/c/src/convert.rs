@@ -26,10 +26,10 @@ pub(crate) fn check_pointer<T>(pointer: *const T) -> Outcome {
     if pointer.is_null() {
         return Err(ostrakon_error::NullPointer);
     }
-    pointer
-        .is_aligned()
-        .then_some(())
-        .ok_or(ostrakon_error::Misaligned)
+    if !pointer.is_aligned() {
+        return Err(ostrakon_error::Misaligned);
+    }
+    Ok(())
 }
 
 /// Writes a result through a pointer from C.

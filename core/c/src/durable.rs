@@ -214,7 +214,11 @@ impl Application for Callbacks {
                 (self.0.apply)(self.0.context, state, client, body.as_ptr(), body.len(), response)
             })
         });
-        (code == 0).then_some(()).ok_or(Error::Rejected(code))
+        if code == 0 {
+            Ok(())
+        } else {
+            Err(Error::Rejected(code))
+        }
     }
 
     fn reclaim(&self, state: &mut Buffer<'_>, client: Rid) {

@@ -146,11 +146,14 @@ pub unsafe extern "C" fn ostrakon_event_describe(
             (*event).count,
         )
     });
-    let by_count: &[&CStr] = match detail {
-        _ if kind == ostrakon_event_kind::Other as u32 => &STATUS_TEXTS,
-        _ if detail == ostrakon_detail::OtherFault as u32 => &FAULT_TEXTS,
-        _ if detail == ostrakon_detail::SuperDamaged as u32 => &SUPER_TEXTS,
-        _ => &[],
+    let by_count: &[&CStr] = if kind == ostrakon_event_kind::Other as u32 {
+        &STATUS_TEXTS
+    } else if detail == ostrakon_detail::OtherFault as u32 {
+        &FAULT_TEXTS
+    } else if detail == ostrakon_detail::SuperDamaged as u32 {
+        &SUPER_TEXTS
+    } else {
+        &[]
     };
     let empty = (detail == ostrakon_detail::None as u32).then_some(c"");
     // SAFETY: the caller guarantees the pointers; a null pointer is skipped.

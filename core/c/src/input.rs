@@ -80,8 +80,11 @@ pub unsafe extern "C" fn ostrakon_may_accept(mount: *mut ostrakon_mount, now_us:
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            let may = mount.may_accept(Instant(now_us));
-            may.then_some(()).ok_or(ostrakon_error::Nothing)
+            if mount.may_accept(Instant(now_us)) {
+                Ok(())
+            } else {
+                Err(ostrakon_error::Nothing)
+            }
         })
     }
 }

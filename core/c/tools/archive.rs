@@ -59,8 +59,12 @@ fn read_options(mut args: impl Iterator<Item = OsString>) -> Option<Options> {
             Some("--features") => features = features + "," + args.next()?.to_str()?,
             Some("--target-dir") => target_dir = args.next()?.into(),
             Some(word) if word.starts_with('-') => return None,
-            _ if output.is_some() => return None,
-            _ => output = Some(word.into()),
+            _ => {
+                if output.is_some() {
+                    return None;
+                }
+                output = Some(word.into());
+            }
         }
     }
     Some(Options {

@@ -217,7 +217,8 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         {
             self.guard = SwapGuard::new(write_time_max);
         }
-        (self.pending, self.failures) = (None, FailureTracker::new(write_time_max));
+        self.pending = None;
+        self.failures = FailureTracker::new(write_time_max);
     }
 
     #[cfg(feature = "kv")]

@@ -44,7 +44,8 @@ impl Diagnosis {
             if self.uses_second_copy {
                 return Some(DiskError::Failed);
             }
-            (self.attempts, self.uses_second_copy) = (0, true);
+            self.attempts = 0;
+            self.uses_second_copy = true;
         }
         self.attempts = match self.attempts {
             0 => ATTEMPTS,

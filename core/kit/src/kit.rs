@@ -179,10 +179,14 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
 
     /// The run's result after a turn that returned `how`, or `None` if the run continues.
     pub(crate) fn outcome(&self, how: Option<Unmounted>) -> Option<Result<Unmounted, Error>> {
+        if self.clock.has_failed() {
+            return Some(Err(Error::ClockLost));
+        }
+        #[cfg(feature = "shared-memory")]
+        if self.has_lost_chip {
+            return Some(Err(Error::DiskLost));
+        }
         match how {
-            _ if self.clock.has_failed() => Some(Err(Error::ClockLost)),
-            #[cfg(feature = "shared-memory")]
-            _ if self.has_lost_chip => Some(Err(Error::DiskLost)),
             Some(how) => Some(Ok(how)),
             None => self.disk.is_lost(&self.clock).then_some(Err(Error::DiskLost)),
         }

@@ -158,7 +158,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         self.begin_run(config)?;
         #[cfg(feature = "kv")]
         {
-            (self.is_unmounting, self.has_unmount_order) = (false, false);
+            self.is_unmounting = false;
+            self.has_unmount_order = false;
             self.listener.is_wanted = false;
         }
         // Peers can observe the network's seed, so use the public rid and not the secret seed.
@@ -253,7 +254,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                     if cfg!(feature = "voter") {
                         let is_up = self.is_reachable && self.network.cut_since().is_none();
                         #[cfg(feature = "kv")]
-                        let is_up = is_up && !self.listener.has_failed;
+                        let is_up = is_up && !self.listener.has_failed();
                         let health = self.debouncer.sample(now, is_up, LINK_GRACE);
                         // Only a leader gets a grace period, and not if the board itself reported the outage.
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();

@@ -50,7 +50,11 @@ impl<F: FnMut(&mut [u8]) -> bool> TryRng for RngFn<F> {
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
-        (self.0)(bytes).then_some(()).ok_or(Error::Entropy)
+        if (self.0)(bytes) {
+            Ok(())
+        } else {
+            Err(Error::Entropy)
+        }
     }
 }
 

@@ -131,7 +131,8 @@ impl PendingRequest {
     /// The transfer of the current attempt: the request itself, or a control read.
     pub(crate) fn attempt(mut self) -> Self {
         if let Some(control) = self.diagnosis.control() {
-            (self.first_block, self.blocks) = (control.0, 1);
+            self.first_block = control.0;
+            self.blocks = 1;
         }
         self
     }
@@ -217,9 +218,10 @@ impl PendingRequest {
 
     /// Detects a short read: fails if any of the fill pattern is still in the buffer.
     pub(crate) fn check_filled(&self, bytes: &[u8]) -> Result<(), DiskError> {
-        (!self.mark().remains_in(bytes))
-            .then_some(())
-            .ok_or(DiskError::Failed)
+        if self.mark().remains_in(bytes) {
+            return Err(DiskError::Failed);
+        }
+        Ok(())
     }
 
     /// The fill pattern. It varies by request, so that disk contents are unlikely to match it.

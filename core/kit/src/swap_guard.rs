@@ -111,7 +111,8 @@ impl SwapGuard {
                 .pause_after(DiskError::Failed, Effect::Harmless, left)
                 .ok()?;
         let mut probe = self.probe(start + self.write_time_max);
-        (probe.not_before, probe.is_early_probe) = (start, true);
+        probe.not_before = start;
+        probe.is_early_probe = true;
         Some(probe)
     }
 
@@ -166,8 +167,11 @@ impl SwapGuard {
         });
         self.is_write_cleared = is_confirmed && request.is_early_probe;
         if is_confirmed {
-            (self.confirmed_until, self.glitch_since) = (now() + IDLE_TIME_MAX, Instant::NEVER);
-            (self.retry, self.misses, self.is_swapped) = (Retry::NEW, 0, false);
+            self.confirmed_until = now() + IDLE_TIME_MAX;
+            self.glitch_since = Instant::NEVER;
+            self.retry = Retry::NEW;
+            self.misses = 0;
+            self.is_swapped = false;
         } else if request.action != DiskOp::Flush || result.is_err() {
             self.confirmed_until = Instant(0);
             if let Some(index) = ANCHORS.iter().position(|at| at.0 == request.first_block) {

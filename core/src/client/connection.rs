@@ -101,7 +101,8 @@ impl Client {
                 .min(late + self.config.silence_max.divided(8));
         }
         if self.is_due(Timer::Ping, now) {
-            (self.connection.last_ping_at, self.connection.ping_due) = (now, true);
+            self.connection.last_ping_at = now;
+            self.connection.ping_due = true;
         }
         self.connection.is_suspected = self.is_due(Timer::Suspect, now);
         if self.is_due(Timer::Disconnect, now) {
@@ -180,7 +181,8 @@ impl Client {
             (ConnPhase::Connected { .. }, Command::GREETING, true) => self.handle_later_welcome(message)?,
             (_, Command::PING, true) => {
                 let ping_ms = decode_pong(message.body).map_err(|_| Violation)?;
-                (self.connection.last_response_at, self.connection.paused) = (now, Duration::ZERO);
+                self.connection.last_response_at = now;
+                self.connection.paused = Duration::ZERO;
                 self.admission.set_ping_ms(ping_ms);
                 if self.config.voter.is_none() {
                     // A plain client's suspicion only causes a superblock read, so it can adopt the

@@ -264,10 +264,14 @@ impl Client {
             // The election has shared another read meanwhile.
             return;
         }
-        match result {
+        if self.phase != ConnPhase::Seeking {
             // The client still has a connection, and was only checking for a successor.
-            Ok(Some(view)) if self.phase != ConnPhase::Seeking => self.see_super(now, view),
-            _ if self.phase != ConnPhase::Seeking => {}
+            if let Ok(Some(view)) = result {
+                self.see_super(now, view);
+            }
+            return;
+        }
+        match result {
             Ok(Some(view)) => {
                 self.apply_view(now, view);
                 self.reconnect.read(now);

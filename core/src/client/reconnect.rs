@@ -96,7 +96,8 @@ impl Reconnect {
 
     /// Makes the next attempt due now, and resets the backoff.
     pub(super) const fn retry_now(&mut self, now: Instant) {
-        (self.next_try, self.pace_since) = (now, now);
+        self.next_try = now;
+        self.pace_since = now;
         self.wait = Duration::ZERO;
     }
 
@@ -185,7 +186,9 @@ impl Reconnect {
     /// A server of this volume answered, but does not admit this node. This is no reason for an
     /// election, because another server would do the same.
     pub(super) fn not_admitted(&mut self, now: Instant) {
-        (self.since, self.lost, self.failures) = (now, None, 0);
+        self.since = now;
+        self.lost = None;
+        self.failures = 0;
         self.parting = Parting::Broke;
         self.schedule_retry(now);
     }

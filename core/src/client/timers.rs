@@ -56,11 +56,11 @@ impl Client {
                 } else {
                     silence_max
                 };
-                silent_from + ping_times::doubt(setting, ping_ms)
+                silent_from + ping_times::suspicion_timeout(setting, ping_ms)
             }
             (ConnPhase::Connected { .. }, Timer::SuccessorCheck) => connection.check_at,
             (ConnPhase::Connected { .. }, Timer::Disconnect) => {
-                silent_from + ping_times::patience(silence_max, ping_ms)
+                silent_from + ping_times::idle_timeout(silence_max, ping_ms)
             }
             _ => Instant::NEVER,
         }

@@ -155,7 +155,7 @@ impl Batch<'_> {
             );
         }
         entry.client = sender.value().into();
-        let Some(client) = entry.decode().filter(|it| self.application.admits(it)) else {
+        let Some(client) = entry.decode().filter(|client| self.application.admits(client)) else {
             refuse(slot, Error::NotFenceable);
             return Ok(());
         };
@@ -180,7 +180,7 @@ impl Batch<'_> {
     fn of_earlier_boot(&self, client: &FencedClient) -> Option<Rid> {
         let mut all = self.image.view().fenced_clients();
         Some(
-            all.find(|it| it.stage != FenceStage::Confirmed && it.is_of_other_boot(client))?
+            all.find(|other| other.stage != FenceStage::Confirmed && other.is_of_other_boot(client))?
                 .rid,
         )
     }

@@ -96,7 +96,8 @@ impl Client {
         }
         self.marker = marker;
         self.keep(request);
-        (self.state, self.sequence) = (CallState::Unsent, self.sequence + 1);
+        self.state = CallState::Unsent;
+        self.sequence += 1;
         Ok(())
     }
 
@@ -152,8 +153,11 @@ impl Caller for Client {
         if head.marker != MARKER || body.len() > MESSAGE_BYTES_MAX {
             return Err(BadFrame);
         }
-        match decode_result(head.result.get()).ok_or(BadFrame)? {
-            _ if self.state != CallState::Sent || head.sequence.get() != self.sequence => {}
+        let result = decode_result(head.result.get()).ok_or(BadFrame)?;
+        if self.state != CallState::Sent || head.sequence.get() != self.sequence {
+            return Ok(());
+        }
+        match result {
             Err(Error::Unavailable(problem)) if problem.is_local() => self.problem = Some(problem),
             result => {
                 self.has_session = result.is_ok() || self.has_session && result != Err(Error::Evicted);

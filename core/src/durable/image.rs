@@ -116,7 +116,7 @@ impl<'a> View<'a> {
     pub(super) fn entry(self, client: Rid) -> Option<(u16, FenceStage)> {
         let (index, found) = (0..)
             .zip(self.fenced_clients())
-            .find(|(_, it)| it.rid == client)?;
+            .find(|(_, fenced)| fenced.rid == client)?;
         Some((index, found.stage))
     }
 

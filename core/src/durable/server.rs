@@ -106,7 +106,9 @@ impl Parts<'_> {
         }
         // This also finds the clients that left under an earlier leader.
         if let (Some(is_mounted), false) = (is_mounted, self.cursors.is_reclaimed || deadlines.is_holding()) {
-            let mut clients = view.sessions().filter_map(|it| Rid::new(it.head.client.get()));
+            let mut clients = view
+                .sessions()
+                .filter_map(|session| Rid::new(session.head.client.get()));
             match clients.find(|&client| !is_mounted(client)) {
                 Some(client) => return Some(Task::Missing(client)),
                 None => self.cursors.is_reclaimed = true,
@@ -116,7 +118,10 @@ impl Parts<'_> {
             return Some(Task::Confirmation(client));
         }
         if now >= deadlines.drained_at {
-            match view.fenced_clients().find(|it| it.stage == FenceStage::Confirmed) {
+            match view
+                .fenced_clients()
+                .find(|fenced| fenced.stage == FenceStage::Confirmed)
+            {
                 Some(client) => return Some(Task::Drained(client.rid)),
                 None => deadlines.drained_at = Instant::NEVER,
             }
@@ -254,8 +259,11 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
             has_table: self.spec.label.is_fenced(),
         };
         view.fenced_clients()
-            .filter(move |it| it.stage == FenceStage::Quarantined && Some(it.rid) != confirmed)
-            .map(move |it| FencedClient { is_fence_due, ..it })
+            .filter(move |fenced| fenced.stage == FenceStage::Quarantined && Some(fenced.rid) != confirmed)
+            .map(move |fenced| FencedClient {
+                is_fence_due,
+                ..fenced
+            })
     }
 
     /// Reports the outcome of a quarantined client's fence. Run a turn right afterwards. Unless the outcome is
@@ -264,7 +272,8 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
     /// # Errors
     /// [`Error::Busy`] until a turn has applied the previous confirmation.
     pub fn confirm_fence(&mut self, client: Rid, outcome: FenceOutcome) -> Result<(), Error> {
-        if outcome == FenceOutcome::Failed || !self.quarantined(Instant(0)).any(|it| it.rid == client) {
+        if outcome == FenceOutcome::Failed || !self.quarantined(Instant(0)).any(|fenced| fenced.rid == client)
+        {
             return Ok(());
         } else if self.cursors.confirmed.is_some() {
             return Err(Error::Busy);
@@ -349,7 +358,9 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
 
 impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
     fn start(&mut self, site: &Site) {
-        (self.problem, self.slots_used, self.cursors) = (None, 0, Cursors::default());
+        self.problem = None;
+        self.slots_used = 0;
+        self.cursors = Cursors::default();
         self.standby_problem = None;
         self.changes = 0;
         self.deadlines = Deadlines::UNKNOWN;
@@ -389,7 +400,8 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
     }
 
     fn stop(&mut self) {
-        (self.storage, self.problem) = (None, self.problem.filter(|problem| problem.makes_unfit()));
+        self.storage = None;
+        self.problem = self.problem.filter(|problem| problem.makes_unfit());
     }
 
     /// Never returns `Starting`, so that clients can join and leave during the wait for late writes.
@@ -397,7 +409,8 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         if self.is_serving() {
             self.problem = None;
         }
-        let (problem, Some(mut parts)) = (self.problem, self.parts()) else {
+        let problem = self.problem;
+        let Some(mut parts) = self.parts() else {
             return Phase::Off;
         };
         parts.storage.starts_at.take_if(|at| now >= *at);
@@ -452,7 +465,9 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         }
         let mut parts = self.parts().ok_or(BadFrame)?;
         let slot = parts.slots.claim(seat.0 as usize).ok_or(BadFrame)?;
-        (slot.client, slot.sequence, slot.flags) = (client.value().into(), head.sequence, flags);
+        slot.client = client.value().into();
+        slot.sequence = head.sequence;
+        slot.flags = flags;
         // A refusal is queued too: this leader may be the one at fault, or the request a duplicate.
         match refusal {
             Some(error) => slot.set(SlotState::QUEUED, error.number(), &[]),

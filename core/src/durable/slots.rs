@@ -53,7 +53,9 @@ impl Slot {
     }
 
     pub(super) fn set(&mut self, state: SlotState, result: u32, message: &[u8]) {
-        (self.state, self.result, self.length) = (state, result.into(), (message.len() as u16).into());
+        self.state = state;
+        self.result = result.into();
+        self.length = (message.len() as u16).into();
         self.memory[..message.len()].copy_from_slice(message);
     }
 }

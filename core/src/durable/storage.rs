@@ -232,7 +232,7 @@ impl Storage {
     ) -> Result<Option<Origin>, Problem> {
         let intact = match *content {
             Content::Intact(label, commit, payload)
-                if spec.is_none_or(|it| it.label.has_same_name(&label)) =>
+                if spec.is_none_or(|spec| spec.label.has_same_name(&label)) =>
             {
                 Some((label, commit, payload))
             }
@@ -291,7 +291,8 @@ impl Storage {
                 });
             }
             Some(commit) => {
-                (self.commit, *image.length) = (commit, commit.length.get() as usize);
+                self.commit = commit;
+                *image.length = commit.length.get() as usize;
                 Step::Load { index: 1 }
             }
             None if self.was_used => return Err(Problem::Corrupt),
@@ -306,13 +307,14 @@ impl Storage {
         at: u64,
         content: &Content<'_>,
     ) -> Result<Option<Origin>, Problem> {
-        match content {
-            _ if spec.is_none() => {}
-            Content::Blank => {}
-            Content::OtherVolume if self.was_reformatted => {}
-            Content::Corrupt | Content::Unknown if at == FIRST_WRITE => {}
-            Content::Unknown | Content::OtherVolume => return Err(Problem::Occupied),
-            _ => return Err(Problem::Corrupt),
+        if spec.is_some() {
+            match content {
+                Content::Blank => {}
+                Content::OtherVolume if self.was_reformatted => {}
+                Content::Corrupt | Content::Unknown if at == FIRST_WRITE => {}
+                Content::Unknown | Content::OtherVolume => return Err(Problem::Occupied),
+                _ => return Err(Problem::Corrupt),
+            }
         }
         if spec.is_some_and(|spec| at + 1 < spec.disk_blocks(self.site.clients)) {
             self.step = Step::Scan(at + 1);

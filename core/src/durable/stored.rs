@@ -89,8 +89,8 @@ impl<M: AsRef<[u8]>> Stored<M> {
         salt: u32,
         mut write: impl FnMut(BlockNo, &[u8; BLOCK_BYTES]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let source = replaced.map_or(0, |it| it.source);
-        let sequence = replaced.map_or(0, |it| it.commit.sequence.get());
+        let source = replaced.map_or(0, |old| old.source);
+        let sequence = replaced.map_or(0, |old| old.commit.sequence.get());
         let commit = Commit {
             length: (self.length as u32).into(),
             sequence: sequence.saturating_add(1 + u64::from(salt)).into(),

@@ -327,10 +327,13 @@ impl Election {
                 return Some(index);
             }
         }
-        let avoided = match self.voter.seen.blocks_to_purge() {
-            _ if spreads_void || is_careful => seal.carriers().complement(),
-            Some(holders) => holders.complement(),
-            None => seal.carriers(),
+        let avoided = if spreads_void || is_careful {
+            seal.carriers().complement()
+        } else {
+            match self.voter.seen.blocks_to_purge() {
+                Some(holders) => holders.complement(),
+                None => seal.carriers(),
+            }
         };
         let excluded = seal.refused().or(writable.complement());
         let index = crate::election::rules::block_choice::choose(avoided, damage, excluded, random);

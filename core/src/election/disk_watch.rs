@@ -51,7 +51,8 @@ impl Election {
     pub(crate) fn disk_begun(&mut self, now: Instant, request: &DiskRequest) {
         let watch = &mut self.disk_watch;
         if let (None, &DiskRequest::Read { id, count: 1, .. }) = (watch.sample, request) {
-            (watch.sample, watch.since) = (Some(id), now);
+            watch.sample = Some(id);
+            watch.since = now;
         }
     }
 
@@ -62,7 +63,8 @@ impl Election {
             return;
         }
         let took = now.since(watch.since);
-        (watch.sample, watch.since) = (None, now);
+        watch.sample = None;
+        watch.since = now;
         match outcome {
             DiskOutcome::Failed(DiskError::TimedOut) => self.note_trouble(now, DiskTrouble::Hangs),
             DiskOutcome::Failed(DiskError::Failed) => self.note_trouble(now, DiskTrouble::Fails),
@@ -88,7 +90,8 @@ impl Election {
 
     pub(crate) fn note_trouble(&mut self, now: Instant, trouble: DiskTrouble) {
         let watch = &mut self.disk_watch;
-        (watch.troubled_from, watch.troubled_at) = (watch.troubled_from.min(now), now);
+        watch.troubled_from = watch.troubled_from.min(now);
+        watch.troubled_at = now;
         if now.since(watch.troubled_from) >= RETRY_INTERVAL && watch.reported < Some(trouble) {
             watch.reported = Some(trouble);
             self.emit(Event::Fault(Fault::DiskTrouble(trouble)));

@@ -141,7 +141,8 @@ impl Election {
     pub fn set_wanted(&mut self, now: Instant, wanted: bool, lost: Option<Lost>) {
         let inputs = &mut self.voter.inputs;
         if (inputs.wanted, inputs.lost) != (wanted, lost) {
-            (inputs.wanted, inputs.lost) = (wanted, lost);
+            inputs.wanted = wanted;
+            inputs.lost = lost;
             self.wake(now);
         }
     }
@@ -162,7 +163,8 @@ impl Election {
     #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) fn raise_term(&mut self, term: crate::format::ids::Term) {
         if self.own().is_none() && self.voter.published.term < term {
-            (self.voter.published.term, self.voter.published.voted) = (term, None);
+            self.voter.published.term = term;
+            self.voter.published.voted = None;
         }
     }
 

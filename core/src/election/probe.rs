@@ -18,9 +18,10 @@ use crate::safety::{self, Rule};
 impl Election {
     /// The block to probe, unless this cycle needs a collect.
     pub(super) fn block_to_probe(&mut self, now: Instant) -> Option<usize> {
-        let (&VoterStage::Seal(ballot), voter) = (&self.stage, &mut self.voter) else {
+        let VoterStage::Seal(ballot) = self.stage else {
             return None;
         };
+        let voter = &mut self.voter;
         // If a collect takes a single request, prefer it: it also shows which blocks other voters have
         // already written for this seal.
         let collect_pays =

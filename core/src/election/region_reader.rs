@@ -91,10 +91,13 @@ impl Collect {
             return None;
         }
         let first = self.due.nth(0)?;
-        let longest = match self.suspects {
-            _ if self.unreadable.has(first) => 1,
-            0 => transfer,
-            suspects => transfer.min(suspects.div_ceil(2).into()),
+        let longest = if self.unreadable.has(first) {
+            1
+        } else {
+            match self.suspects {
+                0 => transfer,
+                suspects => transfer.min(suspects.div_ceil(2).into()),
+            }
         };
         let count = (first..REGION_BLOCKS)
             .take(longest)
@@ -217,14 +220,16 @@ impl Collect {
                     voter.emit(Event::Fault(Fault::AbsurdTerm(at)));
                 }
                 let merges = safety::holds(Rule::MergeAllTerms) || head.term >= voter.published.term;
-                let lists = match *newest {
-                    _ if !merges => LogSummary::default(),
-                    Some((_, lists)) if entries.repeats() => lists,
-                    _ => {
-                        let lists = voter.merge_all(entries);
-                        *newest = Some((entries, lists));
-                        lists
-                    }
+                let lists = if !merges {
+                    LogSummary::default()
+                } else if let Some((_, lists)) = *newest
+                    && entries.repeats()
+                {
+                    lists
+                } else {
+                    let lists = voter.merge_all(entries);
+                    *newest = Some((entries, lists));
+                    lists
                 };
                 if lists.purged {
                     voter.seen.note_holder(index);

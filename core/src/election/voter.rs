@@ -304,8 +304,10 @@ impl Voter {
 
     /// How soon this voter becomes a candidate.
     pub(super) const fn eagerness(&self) -> Eagerness {
+        if self.inputs.disk_is_clone {
+            return Eagerness::Unwilling;
+        }
         match self.inputs.eagerness {
-            _ if self.inputs.disk_is_clone => Eagerness::Unwilling,
             Eagerness::Usual if self.inputs.is_cut_off || self.inputs.cannot_serve => Eagerness::Reluctant,
             requested => requested,
         }
@@ -413,7 +415,9 @@ impl Voter {
         } else {
             others.fold(yielded.next_doublings(now), u8::max)
         };
-        (yielded.voters, yielded.at, yielded.has_helped) = (Some(voters), now, false);
+        yielded.voters = Some(voters);
+        yielded.at = now;
+        yielded.has_helped = false;
     }
 
     /// Begins the stop of a leader. `by` is the successor that deposed it, if any.
@@ -450,7 +454,9 @@ impl Yielded {
     /// within the last minute still counts.
     pub(super) fn network_changed(&mut self, now: Instant) {
         if now.since(self.at) >= YIELD_MEMORY_TIME {
-            (self.at, self.doublings, self.for_quorum) = (Instant(0), 0, false);
+            self.at = Instant(0);
+            self.doublings = 0;
+            self.for_quorum = false;
         }
     }
 
@@ -477,7 +483,8 @@ impl Yielded {
     /// Forgets `voters` after the retention period, because the network may have recovered.
     pub(super) fn expire(&mut self, now: Instant) {
         if self.voters.is_some() && now.since(self.at) >= self.retention() {
-            (self.voters, self.to) = (None, None);
+            self.voters = None;
+            self.to = None;
         }
     }
 
@@ -532,7 +539,9 @@ impl Holdoff {
     /// Ends the holdoff unless it is permanent, and resets the backoff.
     pub(super) fn end(&mut self) {
         if self.until != Instant::NEVER {
-            (self.in_a_row, self.until, self.turns_until) = (0, Instant(0), Instant(0));
+            self.in_a_row = 0;
+            self.until = Instant(0);
+            self.turns_until = Instant(0);
         }
     }
 

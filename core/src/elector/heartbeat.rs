@@ -166,7 +166,10 @@ impl Heartbeat {
     pub(super) const fn raise_alarm(&mut self) {
         if self.live_leader().is_some() {
             let watch = &mut self.watch;
-            (watch.is_alarmed, watch.is_slow, watch.missed, watch.rings_due) = (true, false, 0, 2);
+            watch.is_alarmed = true;
+            watch.is_slow = false;
+            watch.missed = 0;
+            watch.rings_due = 2;
             self.wake();
         }
     }
@@ -329,11 +332,14 @@ impl Heartbeat {
             return None;
         }
         let bell = usize::from(self.is_second_bell);
-        let error = match outcome {
-            _ if write => outcome.write_error(),
-            DiskOutcome::Read(_) => None,
-            DiskOutcome::Failed(error) => Some(error),
-            DiskOutcome::Done => Some(DiskError::Failed),
+        let error = if write {
+            outcome.write_error()
+        } else {
+            match outcome {
+                DiskOutcome::Read(_) => None,
+                DiskOutcome::Failed(error) => Some(error),
+                DiskOutcome::Done => Some(DiskError::Failed),
+            }
         };
         let took = now.since(self.began);
         let found = match outcome {
@@ -356,7 +362,8 @@ impl Heartbeat {
                 self.handle_follower_read(leader, found, config.rid);
             }
             Role::Beats(own) if !write => {
-                (self.has_read_bell, self.read_took) = (self.handle_leader_read(now, own, found), took);
+                self.has_read_bell = self.handle_leader_read(now, own, found);
+                self.read_took = took;
             }
             Role::Beats(_) if !self.is_second_bell => {
                 self.slow_beat_at = now + SLOW_INTERVAL;
@@ -434,8 +441,11 @@ impl Heartbeat {
                 (Verdict::Dead, false) => Verdict::Unknown,
                 (verdict, false) => verdict,
             };
-            (watch.missed, watch.rung, watch.is_alarmed) = (0, [false; 2], false);
-            (watch.announced, watch.is_slow) = (Detection::announced_in(ring.get()), ring.get() & SLOW != 0);
+            watch.missed = 0;
+            watch.rung = [false; 2];
+            watch.is_alarmed = false;
+            watch.announced = Detection::announced_in(ring.get());
+            watch.is_slow = ring.get() & SLOW != 0;
         }
         // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
         if new_beat.is_some() || watch.is_slow && ring.is_some() {
@@ -448,8 +458,8 @@ impl Heartbeat {
                 } else {
                     1
                 };
-                (watch.rings_due, watch.report_after) =
-                    (1, factor * followers::rounds_to_report(own, self.written));
+                watch.rings_due = 1;
+                watch.report_after = factor * followers::rounds_to_report(own, self.written);
             }
         }
         if new_beat.is_some() {
@@ -463,9 +473,14 @@ impl Heartbeat {
         // One more read is allowed, because the last one may be of a bad doorbell.
         match (missed_max + 1).saturating_sub(watch.missed) {
             0 | 1 if found.is_some() && watch.rung[bell] => {
-                (watch.verdict, watch.is_alarmed) = (Verdict::Dead, false);
+                watch.verdict = Verdict::Dead;
+                watch.is_alarmed = false;
             }
-            0 => (watch.missed, watch.verdict, watch.is_alarmed) = (0, Verdict::Unknown, false),
+            0 => {
+                watch.missed = 0;
+                watch.verdict = Verdict::Unknown;
+                watch.is_alarmed = false;
+            }
             3 | 4 if !watch.is_alarmed => watch.rings_due = 1,
             _ => {}
         }

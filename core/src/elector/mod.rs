@@ -305,7 +305,8 @@ impl Elector {
 
     /// Acts on inputs, and on the deadlines that have passed.
     fn poll(&mut self, now: Instant) {
-        (self.polled_at, self.has_input) = (now, false);
+        self.polled_at = now;
+        self.has_input = false;
         if !self.has_ended() {
             // An elector is never idle, so it needs no further read.
             self.election.watch_disk(now);

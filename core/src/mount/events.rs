@@ -21,7 +21,8 @@ pub(super) struct MountEvents {
 impl MountEvents {
     /// The volume is for electors, so this node never starts.
     pub(super) const fn refuse_volume(&mut self) {
-        (self.refusal_due, self.started_emitted) = (true, true);
+        self.refusal_due = true;
+        self.started_emitted = true;
     }
 
     pub(super) const fn note_breach(&mut self, breach: ContractBreach) {

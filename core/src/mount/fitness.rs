@@ -91,7 +91,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             &mut self.election,
         ) {
             fitness.cut_off_at = if reachable { Instant::NEVER } else { now };
-            (fitness.hand_over_at, fitness.hand_overs) = (Instant(0), 0);
+            fitness.hand_over_at = Instant(0);
+            fitness.hand_overs = 0;
             election.set_cut_off(now, !reachable);
             self.has_input = true;
         }
@@ -200,8 +201,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 backend.recheck_fitness();
             }
             self.fitness.is_backend_required = backend.is_required();
-            (self.fitness.is_backend_unfit, self.fitness.recheck_at) =
-                (backend.is_unfit(), now + RECHECK_INTERVAL);
+            self.fitness.is_backend_unfit = backend.is_unfit();
+            self.fitness.recheck_at = now + RECHECK_INTERVAL;
         }
         let sharing = &mut self.fitness.shared_disk;
         let own = self.client.config().rid;
@@ -219,7 +220,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         election.set_cannot_serve(self.fitness.lacks_backend || self.fitness.is_backend_unfit());
         self.client.readiness = self.readiness(now);
         if self.other_server().is_some() {
-            (self.fitness.hand_over_at, self.fitness.hand_overs) = (Instant(0), 0);
+            self.fitness.hand_over_at = Instant(0);
+            self.fitness.hand_overs = 0;
         }
     }
 
@@ -298,7 +300,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let state = &self.supers.view()?.state;
         // An election reads the region anyway, and must not wait for the scan.
         #[cfg(all(feature = "store", feature = "voter"))]
-        if self.fitness.region_scan.is_due() && self.election.as_ref().is_some_and(|it| it.is_off()) {
+        if self.fitness.region_scan.is_due()
+            && self.election.as_ref().is_some_and(|election| election.is_off())
+        {
             let id = self.reader_ids.next_id();
             let scan = &mut self.fitness.region_scan;
             return Some(scan.read(id, state.geometry.region, config.write_time_max));

@@ -47,7 +47,8 @@ impl RegionScan {
     }
 
     pub(super) const fn read(&mut self, id: IoId, region: BlockNo, limit: Duration) -> DiskRequest {
-        (self.issued, self.left) = (Some(id), self.left - 1);
+        self.issued = Some(id);
+        self.left = self.left - 1;
         DiskRequest::Read {
             id,
             first: BlockNo(region.0 + self.next as u64),

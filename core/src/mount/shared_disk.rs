@@ -106,7 +106,8 @@ impl SharedDiskCheck {
             DiskOutcome::Failed(DiskError::Medium) => &[],
             DiskOutcome::Failed(_) | DiskOutcome::Done => {
                 self.search_at = again;
-                (self.next, self.is_unsure) = (0, false);
+                self.next = 0;
+                self.is_unsure = false;
                 return None;
             }
         };
@@ -114,7 +115,8 @@ impl SharedDiskCheck {
             Ok(block) => {
                 if let Some(is_evicted) = block.is_evicted(config.rid) {
                     // The server may be able to write only one of the copies.
-                    (self.next, self.search_at) = (self.next ^ 1, again);
+                    self.next ^= 1;
+                    self.search_at = again;
                     return if is_evicted {
                         Some(Event::Evicted)
                     } else {
@@ -128,7 +130,8 @@ impl SharedDiskCheck {
         if self.next < 2 * state.geometry.clients_max.div_ceil(CLIENTS_PER_BLOCK as u32) {
             return None;
         }
-        (self.next, self.search_at) = (0, again);
+        self.next = 0;
+        self.search_at = again;
         // A false alarm would leave the cluster without a standby, so report only a certain result.
         let is_unsure = core::mem::take(&mut self.is_unsure);
         if is_unsure || self.is_shared.is_some() {

@@ -80,7 +80,9 @@ impl LinkDebouncer {
         } else if step_us < self.memory_us {
             self.memory_us -= step_us;
         } else {
-            (self.downtime, self.memory_us, self.is_flapping) = (Duration::ZERO, 0, false);
+            self.downtime = Duration::ZERO;
+            self.memory_us = 0;
+            self.is_flapping = false;
         }
         let was_lost = self.downtime.0 >= grace.0.max(1);
         if !is_up {

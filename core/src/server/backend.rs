@@ -116,7 +116,9 @@ impl<M: Memory, S: Service> Server<M, S> {
         };
         backend.handle_membership(Membership::Started(now, timeouts));
         let run = &mut parts.run.backend;
-        (run.state, run.first, run.blocks) = (BackendState::Starting, first.0, blocks);
+        run.state = BackendState::Starting;
+        run.first = first.0;
+        run.blocks = blocks;
     }
 
     /// Stops the backend, after its last writes if the leader still has the right to make them.

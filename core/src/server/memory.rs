@@ -137,7 +137,7 @@ impl ClientSlot {
     /// Whether the client takes part in an election when it loses this server. A voter that was denied a
     /// voter slot does so too, after a delay.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn is_elector(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         self.record
             .is_some_and(|record| record.voter || record.addr.is_some())
     }
@@ -340,9 +340,9 @@ mod tests {
             (true, true, true),
             (false, true, true),
         ] {
-            assert_eq!(client(wants, voter).is_elector(), elects, "{wants} {voter}");
+            assert_eq!(client(wants, voter).is_voter(), elects, "{wants} {voter}");
         }
-        assert!(!ClientSlot::default().is_elector());
+        assert!(!ClientSlot::default().is_voter());
     }
 
     #[test]

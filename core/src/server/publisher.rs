@@ -70,7 +70,8 @@ impl Publisher {
     /// Requests an update. Does nothing while another one is in progress.
     pub(super) fn begin(&mut self, update: Update) {
         if self.update.is_none() {
-            (self.update, self.begun) = (Some(update), false);
+            self.update = Some(update);
+            self.begun = false;
             self.barrier += u64::from(update == Update::Barrier);
         }
     }
@@ -82,7 +83,8 @@ impl Publisher {
         }
         if self.update.is_some() && !core::mem::replace(&mut self.begun, true) {
             writer.start(|state| {
-                (state.server_addr, state.server_fingerprint) = (Some(self.addr), self.fingerprint);
+                state.server_addr = Some(self.addr);
+                state.server_fingerprint = self.fingerprint;
                 state.unmount_barrier = self.barrier;
             });
         }

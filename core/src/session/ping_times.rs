@@ -19,8 +19,8 @@ const fn shortest(silence_max: Duration) -> Duration {
 /// often, to detect a dead leader quickly. Plain clients ping less often the more of them there are,
 /// which limits the server's load.
 #[inline(never)]
-pub fn ping_ms(silence_max: Duration, clients: u32, elector: bool) -> u16 {
-    let span = if elector {
+pub fn ping_ms(silence_max: Duration, clients: u32, is_voter: bool) -> u16 {
+    let span = if is_voter {
         silence_max.divided(VOTER_PINGS_PER_SILENCE)
     } else {
         PING_INTERVAL_PER_CLIENT
@@ -32,9 +32,8 @@ pub fn ping_ms(silence_max: Duration, clients: u32, elector: bool) -> u16 {
 }
 
 /// The suspicion timeout: after this much silence the peer may be dead, but the connection stays open.
-#[doc(alias = "suspicion timeout")]
 #[inline(never)]
-pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
+pub fn suspicion_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
     let late = silence_max.divided(VOTER_PINGS_PER_SILENCE);
     let ping = Duration::from_millis(ping_ms.into());
     // A server with a longer setting asks for fewer pings, and gets more time for each.
@@ -46,9 +45,8 @@ pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
 
 /// The idle timeout, after which either side disconnects. It grows somewhat faster than the ping
 /// interval, because many clients also delay responses.
-#[doc(alias = "idle timeout")]
 #[inline(never)]
-pub fn patience(silence_max: Duration, ping_ms: u16) -> Duration {
+pub fn idle_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
     let silence_max = silence_max.max(DISCONNECT_MIN);
     // The difference is zero if `ping_ms` is below the shortest interval.
     let longer = Duration::from_millis(u64::from(ping_ms)) - shortest(silence_max);
@@ -76,24 +74,26 @@ mod tests {
         for crowd in [0, 1, 16, 400] {
             assert_eq!(ping_ms(SILENCE, crowd, false), 1_000);
         }
-        assert_eq!(patience(SILENCE, 1_000), SILENCE);
+        assert_eq!(idle_timeout(SILENCE, 1_000), SILENCE);
         assert_eq!(ping_ms(Duration(1), 0, false), 1);
     }
 
     #[test]
     fn peer_is_suspected_well_before_timeout() {
-        for elector in [true, false] {
-            let ping_ms = ping_ms(SILENCE, 3, elector);
+        for is_voter in [true, false] {
+            let ping_ms = ping_ms(SILENCE, 3, is_voter);
             let ping = Duration::from_millis(ping_ms.into());
-            let doubted = doubt(SILENCE, ping_ms);
-            assert!(doubted > ping + ROUND_TRIP_MAX && doubted < patience(SILENCE, ping_ms).divided(2));
+            let suspected = suspicion_timeout(SILENCE, ping_ms);
+            assert!(
+                suspected > ping + ROUND_TRIP_MAX && suspected < idle_timeout(SILENCE, ping_ms).divided(2)
+            );
         }
     }
 
     #[test]
     fn timeout_grows_with_ping_interval() {
         let rarer = Duration::from_millis(1_000);
-        assert_eq!(patience(SILENCE, 2_000), SILENCE + rarer + rarer.divided(4));
+        assert_eq!(idle_timeout(SILENCE, 2_000), SILENCE + rarer + rarer.divided(4));
     }
 
     #[test]
@@ -119,7 +119,10 @@ mod tests {
             for crowd in [0, 700, 10_000, u32::MAX] {
                 let ping = ping_ms(silence, crowd, false);
                 let due = Duration::from_millis(u64::from(ping));
-                assert!(patience(silence, ping) >= due.max(silence), "{silence:?} {crowd}");
+                assert!(
+                    idle_timeout(silence, ping) >= due.max(silence),
+                    "{silence:?} {crowd}"
+                );
             }
         }
     }
@@ -128,7 +131,7 @@ mod tests {
     fn recovery_time_covers_slowest_reconnect() {
         // Clients are admitted at 500 per second or more.
         for crowd in [0, 1_000, 10_000, 30_000] {
-            let notices = patience(SILENCE, ping_ms(SILENCE, crowd, false));
+            let notices = idle_timeout(SILENCE, ping_ms(SILENCE, crowd, false));
             let comes_in = Duration::from_millis(2).times(u64::from(crowd));
             let waits = return_time(RECOVERY, crowd);
             assert!(waits >= notices + comes_in, "{crowd}: {waits:?}");

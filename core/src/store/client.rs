@@ -180,12 +180,10 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             self.session = Session::Open(number);
         }
         let state = self.touch_lane(lane);
-        (
-            state.opens_session,
-            state.ticket,
-            state.sent,
-            state.is_requested_resend,
-        ) = (false, state.ticket + 1, None, false);
+        state.opens_session = false;
+        state.ticket += 1;
+        state.sent = None;
+        state.is_requested_resend = false;
     }
 
     fn end(&mut self, lane: Lane, result: Result<(), Failure>) {
@@ -263,7 +261,9 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             let state = self.touch_lane(Lane(lane));
             // The old connection may have delivered the request, and lost only the response.
             state.may_be_applied |= state.session != 0;
-            (state.sent, state.is_requested_resend, state.cancel_due) = (None, false, false);
+            state.sent = None;
+            state.is_requested_resend = false;
+            state.cancel_due = false;
             if let Some(block) = state.skipped_block
                 && state.is_busy
             {
@@ -331,8 +331,10 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                     self.end(lane, Err(Failure::NoStore));
                 } else {
                     let state = self.touch_lane(lane);
-                    (state.session, state.ticket, state.sent, state.is_requested_resend) =
-                        (0, ticket + 1, None, false);
+                    state.session = 0;
+                    state.ticket = ticket + 1;
+                    state.sent = None;
+                    state.is_requested_resend = false;
                 }
             }
             ServerFrame::Failed {

@@ -50,7 +50,8 @@ impl Counters {
     /// `index` are upper bounds for those records.
     #[doc(hidden)]
     pub fn skip_to(&mut self, revision: u64, index: u64) {
-        (self.revision, self.applied) = (self.revision.max(revision), self.applied.max(index));
+        self.revision = self.revision.max(revision);
+        self.applied = self.applied.max(index);
         if self.last_lease > 0 || self.clock > 0 {
             let after_advance = self.revision.saturating_mul(LEASES_PER_REVISION);
             self.last_lease = (self.last_lease + LOG_RECORDS_MAX)
@@ -64,7 +65,8 @@ impl Counters {
     #[doc(hidden)]
     pub const fn give_up_history(&mut self, has_private_values: bool) {
         self.revision += 1;
-        (self.compacted, self.swept) = (self.revision, self.revision);
+        self.compacted = self.revision;
+        self.swept = self.revision;
         if has_private_values {
             self.applied += 1;
             self.private_version = self.applied;

@@ -106,7 +106,9 @@ impl Growth {
     pub(super) const fn cancel(&mut self) -> bool {
         let serves = !self.pauses();
         if serves {
-            (self.step, self.label, self.due_at) = (Step::Idle, None, None);
+            self.step = Step::Idle;
+            self.label = None;
+            self.due_at = None;
         }
         serves
     }
@@ -140,7 +142,8 @@ impl<M: StoreMemory> Store<M> {
         } else if !self.rules.may_announce(present.planned, new) {
             return Err(GrowthRefusal::Unfinished);
         }
-        (growth.step, growth.due_at) = (Step::Announce(new), Some(Instant(0)));
+        growth.step = Step::Announce(new);
+        growth.due_at = Some(Instant(0));
         growth.blocks = growth.blocks.max(new.blocks());
         Ok(())
     }
@@ -176,7 +179,8 @@ impl<M: StoreMemory> Store<M> {
                 ..*engine.disk.context
             };
             let opening = Opening::new(&growth.site, self.seat);
-            (growth.step, growth.due_at) = (Step::Recover, Some(now));
+            growth.step = Step::Recover;
+            growth.due_at = Some(now);
             self.memory.release();
             self.run(now, context, Recovery::after_epoch_record(), &opening);
             return self.poll_growth(now);
@@ -235,7 +239,8 @@ impl<M: StoreMemory> Store<M> {
             (Step::Commit(new, written), _, None) => {
                 growth.issued = engine.disk.commit_write(new, *written, out);
                 if growth.issued.is_none() {
-                    (growth.step, growth.due_at) = (Step::Reopen, Some(now));
+                    growth.step = Step::Reopen;
+                    growth.due_at = Some(now);
                 }
                 growth.issued
             }

@@ -61,7 +61,8 @@ impl Ages {
         let old_from = now.0 / INTERVAL.0 + YOUNG_INTERVALS as u64;
         let sample = &mut self.0[(old_from % YOUNG_INTERVALS as u64) as usize];
         if sample.old_from != old_from {
-            (sample.old_from, sample.revision) = (old_from.into(), revision.into());
+            sample.old_from = old_from.into();
+            sample.revision = revision.into();
         }
     }
 

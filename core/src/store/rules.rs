@@ -442,11 +442,14 @@ impl Rules {
         let number = |block_set: u64| self.marker_number(&records[block_set as usize]);
         let next = (0..TURNS).try_fold(0, |highest, block_set| Some(number(block_set)?.max(highest)))? + 1;
         let first = seat * SEAT_TURNS;
-        let block_set = match before {
-            _ if !self.hold(Rule::OwnSeat) => next % TURNS,
-            Some(before) => first + (before + 1) % SEAT_TURNS,
-            // The less recently used block set rarely holds the newest checkpoint record.
-            None => first + u64::from(number(first + 1) <= number(first)),
+        let block_set = if !self.hold(Rule::OwnSeat) {
+            next % TURNS
+        } else {
+            match before {
+                Some(before) => first + (before + 1) % SEAT_TURNS,
+                // The less recently used block set rarely holds the newest checkpoint record.
+                None => first + u64::from(number(first + 1) <= number(first)),
+            }
         };
         // The first number from `next` on that maps to this block set.
         Some(next + (block_set + TURNS - next % TURNS) % TURNS)

@@ -37,9 +37,9 @@ impl<M: StoreMemory> Store<M> {
         }
         // Without any epoch record either, the volume simply has no store, which needs no notice.
         let Some(layout) = opening.layout else {
-            opening
-                .last_generation
-                .inspect(|_| self.notices.emit(Notice::NoLabel));
+            if opening.last_generation.is_some() {
+                self.notices.emit(Notice::NoLabel);
+            }
             self.lifecycle = Lifecycle::Off;
             return;
         };
@@ -94,7 +94,8 @@ impl<M: StoreMemory> Store<M> {
         let layout = context.layout;
         self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
         if self.unsupported_format.is_some() {
-            (self.is_unfit, self.lacks_memory_for) = (true, None);
+            self.is_unfit = true;
+            self.lacks_memory_for = None;
             self.notices.emit(Notice::NoLabel);
             self.lifecycle = Lifecycle::Off;
             return;

@@ -117,13 +117,16 @@ impl SuperReader {
 
     /// Begins a read; forgets an earlier one, whose completions are ignored from now on.
     pub const fn start(&mut self) {
-        (self.running, self.passes) = (true, 0);
-        (self.reads, self.repeats) = ([Read::Due, Read::Due], false);
+        self.running = true;
+        self.passes = 0;
+        self.reads = [Read::Due, Read::Due];
+        self.repeats = false;
     }
 
     /// Drops the read that is in progress.
     pub(super) const fn stop(&mut self) {
-        (self.running, self.reads) = (false, [Read::Due, Read::Due]);
+        self.running = false;
+        self.reads = [Read::Due, Read::Due];
     }
 
     /// Whether a read is in progress.
@@ -201,12 +204,14 @@ impl SuperReader {
     fn finish_pass(&mut self) -> Option<Result<Reading, SuperError>> {
         let [a, b] = &self.found;
         if let Some(view) = belief([valid(a), valid(b)], self.repeats) {
-            (self.running, self.volume) = (false, Some(view.state.volume));
+            self.running = false;
+            self.volume = Some(view.state.volume);
             return Some(Ok(Reading::new(view)));
         }
         self.passes += 1;
         if self.passes < PASSES_MAX {
-            (self.reads, self.repeats) = ([Read::Due, Read::Due], true);
+            self.reads = [Read::Due, Read::Due];
+            self.repeats = true;
             return None;
         }
         self.fail(match (a, b) {

@@ -56,7 +56,8 @@ impl SuperStore {
     pub(crate) fn cache_view(&mut self, view: &SuperView) {
         let rank = |view: &SuperView| Mark::of(view.state.server);
         if view.state.geometry.has_seats() || self.view().is_none_or(|kept| rank(view) >= rank(kept)) {
-            (self.view, self.has_new_view) = (Some(*view), true);
+            self.view = Some(*view);
+            self.has_new_view = true;
         }
     }
 

@@ -61,8 +61,10 @@ impl SuperView {
     /// The copy that an update goes to first: never the one that holds the newest valid state (rule
     /// R8).
     pub fn first_to_write(&self) -> usize {
+        if safety::left_out(Rule::CopyOrder) {
+            return 0;
+        }
         match self.copies {
-            _ if safety::left_out(Rule::CopyOrder) => 0,
             Copies::Equal => 0,
             Copies::Newer(newest) | Copies::Only(newest) => 1 - newest,
         }

@@ -74,7 +74,8 @@ impl SuperWriter {
 
     /// Leaves out a copy to which a write failed, until the next leader tries both again.
     pub fn leave_out(&mut self, copy: usize) {
-        (self.first, self.first_failed) = (copy, safety::holds(Rule::OneCopyIsEnough));
+        self.first = copy;
+        self.first_failed = safety::holds(Rule::OneCopyIsEnough);
     }
 
     /// The state that was read, or that of the newest update, even if this update has not
@@ -119,7 +120,9 @@ impl SuperWriter {
     /// The part of [`start`](Self::start) that is not generic.
     fn begin(&mut self, seq: u64) {
         assert!(self.update.is_none(), "one superblock update at a time");
-        (self.state.seq, self.idle_since_read, self.undone) = (seq, false, false);
+        self.state.seq = seq;
+        self.idle_since_read = false;
+        self.undone = false;
         self.state.alone |= self.first_failed;
         self.second_due = !self.state.alone;
         self.update = Some(Step::Due(if self.state.alone {

@@ -137,9 +137,11 @@ impl Lock {
     }
 
     pub(super) fn encode(&mut self, geometry: Geometry, checksum: Checksum, block: &mut [u8]) {
-        (self.seq, self.is_stale) = (self.seq + 1, false);
+        self.seq += 1;
+        self.is_stale = false;
         let mut state = SuperBlock::of_new_volume(VolumeId([0; 16]), VolumeKey([0; 32]), 1, geometry);
-        (state.seq, state.server) = (self.seq, self.is_wanted.then_some(self.own.ballot));
+        state.seq = self.seq;
+        state.server = self.is_wanted.then_some(self.own.ballot);
         state.encode_led(Some(&(&self.own).into()), self.slot.block(), checksum, block);
         self.head = block.first_chunk().copied().unwrap_or_default();
     }
@@ -160,13 +162,19 @@ impl Lock {
         // A renewal waits for one request, and then takes a read and a write.
         let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
         let clear_readings = core::mem::take(&mut self.clear_readings) + 1;
+        if self.is_stale {
+            return LockAction::Want(true);
+        }
         match other {
-            _ if self.is_stale => LockAction::Want(true),
-            LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => match self.slot {
-                Slot::Second if self.is_wanted => LockAction::Want(false),
-                _ if has_stalled => LockAction::Fence(by),
-                _ => LockAction::Wait,
-            },
+            LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => {
+                if self.slot == Slot::Second && self.is_wanted {
+                    LockAction::Want(false)
+                } else if has_stalled {
+                    LockAction::Fence(by)
+                } else {
+                    LockAction::Wait
+                }
+            }
             _ if !self.is_wanted => LockAction::Want(true),
             // No write takes longer, so the writer of a block that stays invalid has died (R10).
             LockBlock::Invalid if !has_stalled => LockAction::Wait,

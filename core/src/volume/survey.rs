@@ -94,12 +94,15 @@ impl Survey {
         let is_only_torn = self.suspect_blocks <= TORN_BLOCKS_MAX
             && !self.has_suspect_start
             && (self.has_own_blocks || self.foreign.is_none() && self.suspect_blocks <= 1);
-        match (self.unreadable, self.foreign) {
-            _ if self.locks.contains(&true) && !self.was_used && is_only_torn => OpenError::Unfinished,
-            (Some(at), _) => OpenError::Unreadable(at, DiskError::Medium),
-            _ if self.has_own_blocks => OpenError::Corrupt,
-            (None, Some(at)) => OpenError::Foreign(at),
-            (None, None) => OpenError::Blank,
+        if self.locks.contains(&true) && !self.was_used && is_only_torn {
+            return OpenError::Unfinished;
+        }
+        if let Some(at) = self.unreadable {
+            OpenError::Unreadable(at, DiskError::Medium)
+        } else if self.has_own_blocks {
+            OpenError::Corrupt
+        } else {
+            self.foreign.map_or(OpenError::Blank, OpenError::Foreign)
         }
     }
 }

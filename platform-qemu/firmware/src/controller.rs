@@ -128,8 +128,10 @@ impl Board for Controller {
     }
 
     fn hear(&mut self, leader: Option<Ballot>) {
+        if core::mem::replace(&mut self.follows, leader) == leader {
+            return;
+        }
         match leader {
-            _ if core::mem::replace(&mut self.follows, leader) == leader => {}
             Some(Ballot { term, rid }) => write_line(format_args!("event following {term} {rid}")),
             None => write_line(format_args!("event no_heartbeat")),
         }

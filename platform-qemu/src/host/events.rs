@@ -13,7 +13,10 @@ struct Fields<'a>(&'a [&'a dyn Display]);
 
 impl Display for Fields<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|field| write!(f, " {field}"))
+        for field in &self.0 {
+            write!(f, " {field}")?;
+        }
+        Ok(())
     }
 }
 

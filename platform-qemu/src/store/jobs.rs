@@ -264,7 +264,10 @@ struct Printable<'a>(&'a [u8]);
 impl Display for Printable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |&byte: &u8| if byte.is_ascii_graphic() { byte.into() } else { '?' };
-        let mut letters = self.0.iter().take(WORD_BYTES).map(shown);
-        letters.try_for_each(|letter| f.write_char(letter))
+        let letters = self.0.iter().take(WORD_BYTES).map(shown);
+        for letter in letters {
+            f.write_char(letter)?;
+        }
+        Ok(())
     }
 }

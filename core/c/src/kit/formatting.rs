@@ -47,7 +47,8 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
             .start_opener(self.slot, |config| apply_config(config, wanted))?;
         // SAFETY: the caller guarantees the configuration.
         unsafe { self.inner.start(config) }?;
-        (self.opening, self.is_stopping) = (Some(opener), false);
+        self.opening = Some(opener);
+        self.is_stopping = false;
         Ok(())
     }
 

@@ -176,7 +176,8 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
     }
 
     fn end(&mut self, transferred: Result<usize, DiskError>, buffer: &'a mut [u8], needs_flush: bool) {
-        (self.buffer, self.needs_flush) = (Some(buffer), needs_flush);
+        self.buffer = Some(buffer);
+        self.needs_flush = needs_flush;
         self.state = match self.state {
             RequestState::InFlight(request) => RequestState::Completed(request, transferred),
             _ => RequestState::Idle,

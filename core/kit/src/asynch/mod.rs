@@ -194,6 +194,12 @@ async fn poll_until<T>(mut check: impl FnMut() -> Option<T>) -> T {
     poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
 }
 
+/// Like [`poll_until`], for a condition without a result.
+#[cfg(feature = "async-link")]
+async fn wait_until(mut is_met: impl FnMut() -> bool) {
+    poll_fn(|_| if is_met() { Poll::Ready(()) } else { Poll::Pending }).await;
+}
+
 /// Runs a closure when dropped, for cleanup that must also happen if a future is cancelled.
 pub(crate) struct OnDrop<F: FnMut()>(pub(crate) F);
 

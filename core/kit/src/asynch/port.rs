@@ -14,7 +14,7 @@ use embedded_io_async::{Read, Write};
 use heapless::Deque;
 use ostrakon_core::{Duration, Instant, Memory, Mount, Service, Unmounted};
 
-use super::{AsyncDisk, AsyncDriver, RunState, poll_until};
+use super::{AsyncDisk, AsyncDriver, RunState, wait_until};
 use crate::link::Link;
 use crate::{Board, Clock, Error, Kit};
 
@@ -122,8 +122,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         let mut bytes = [0; CHUNK_BYTES];
         let mut has_failed = false;
         loop {
-            poll_until(|| self.port(|port| (port.incoming.len() + CHUNK_BYTES <= QUEUE_BYTES).then_some(())))
-                .await;
+            wait_until(|| self.port(|port| port.incoming.len() + CHUNK_BYTES <= QUEUE_BYTES)).await;
             let error = match receiver.read(&mut bytes).await {
                 Ok(0) => ErrorKind::BrokenPipe,
                 Ok(length) => {
@@ -138,7 +137,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             // After repeated errors, retry only once per event loop iteration. A broken port that fails
             // immediately would otherwise keep the task spinning.
             if core::mem::replace(&mut has_failed, true) {
-                poll_until(|| self.port(|port| port.error.is_none().then_some(()))).await;
+                wait_until(|| self.port(|port| port.error.is_none())).await;
             }
         }
     }
@@ -146,8 +145,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     async fn send(&self, sender: &mut W) -> Infallible {
         let mut bytes = [0; CHUNK_BYTES];
         loop {
-            poll_until(|| self.port(|port| (!port.outgoing.is_empty()).then(|| port.is_sending = true)))
-                .await;
+            wait_until(|| self.port(|port| !port.outgoing.is_empty())).await;
+            self.port(|port| port.is_sending = true);
             let mut sent = Ok(());
             // The link retransmits any bytes that an error loses.
             while let length @ 1.. = self.port(|port| dequeue(&mut port.outgoing, &mut bytes)) {
@@ -159,7 +158,10 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
                     .await
                     .map_err(|error| embedded_io::Error::kind(&error)),
             );
-            self.port(|port| (port.is_sending, port.error) = (false, port.error.or(sent.err())));
+            self.port(|port| {
+                port.is_sending = false;
+                port.error = port.error.or(sent.err());
+            });
         }
     }
 }
@@ -232,7 +234,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         };
         let outcome = shared.drive(turns, port).await;
         let port = self.network.port();
-        (port.halves, port.is_sending) = (Some((receiver, sender)), false);
+        port.halves = Some((receiver, sender));
+        port.is_sending = false;
         outcome
     }
 }

@@ -86,7 +86,8 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
             let (data, rest) = bytes.split_at_mut(part.length);
             let received = self.bus.write_read(part.address, &part.offset, data);
             self.end(received)?;
-            (offset, bytes) = (offset + part.length as u32, rest);
+            offset += part.length as u32;
+            bytes = rest;
         }
         Ok(())
     }
@@ -101,7 +102,8 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
             let received = self.bus.read(part.address, &mut [0]);
             self.end(received)?;
             sent.map_err(classify)?;
-            (offset, bytes) = (offset + part.length as u32, rest);
+            offset += part.length as u32;
+            bytes = rest;
         }
         Ok(())
     }
@@ -117,7 +119,8 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
             let (data, rest) = bytes.split_at_mut(part.length);
             let received = self.bus.write_read(part.address, &part.offset, data).await;
             self.end(received)?;
-            (offset, bytes) = (offset + part.length as u32, rest);
+            offset += part.length as u32;
+            bytes = rest;
         }
         Ok(())
     }
@@ -137,7 +140,8 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
             };
             self.end(received)?;
             sent.map_err(classify)?;
-            (offset, bytes) = (offset + part.length as u32, rest);
+            offset += part.length as u32;
+            bytes = rest;
         }
         Ok(())
     }

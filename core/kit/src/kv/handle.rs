@@ -132,7 +132,9 @@ impl SharedEngine {
         calls.retain(|call| call.0 != ticket);
         if had_lane {
             self.abandon(CALL);
-            calls.first().inspect(|(_, waker)| waker.wake_by_ref());
+            if let Some((_, waker)) = calls.first() {
+                waker.wake_by_ref();
+            }
         }
     }
 

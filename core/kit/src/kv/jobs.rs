@@ -65,10 +65,13 @@ impl Jobs {
             return Err(Error::KeyLength { found: key.len() });
         }
         let max = self.value_bytes;
-        (value_length <= max).then_some(()).ok_or(Error::ValueLength {
-            found: value_length,
-            max,
-        })
+        if value_length > max {
+            return Err(Error::ValueLength {
+                found: value_length,
+                max,
+            });
+        }
+        Ok(())
     }
 
     /// Starts a call that has passed `check`.

@@ -81,7 +81,8 @@ impl ResultQueue {
         record[1..3].copy_from_slice(&(key.len() as u16).to_le_bytes());
         record[3..HEADER_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
         record[HEADER_BYTES..][..key.len()].copy_from_slice(key);
-        (self.end, self.missing) = (self.complete + HEADER_BYTES + key.len() + 1, value_bytes as usize);
+        self.end = self.complete + HEADER_BYTES + key.len() + 1;
+        self.missing = value_bytes as usize;
         Some(())
     }
 
@@ -89,9 +90,11 @@ impl ResultQueue {
     pub(super) fn extend(&mut self, buffer: &mut [u8], bytes: &[u8]) -> bool {
         let length = bytes.len().min(self.missing);
         buffer[self.end..][..length].copy_from_slice(&bytes[..length]);
-        (self.end, self.missing) = (self.end + length, self.missing - length);
+        self.end += length;
+        self.missing -= length;
         if self.missing == 0 {
-            (self.last, self.complete) = (self.complete, self.end + 1);
+            self.last = self.complete;
+            self.complete = self.end + 1;
         }
         self.missing == 0
     }

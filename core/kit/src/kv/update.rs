@@ -99,9 +99,10 @@ impl<'a, I: Iterator<Item = Step<'a>> + Clone> Update for Transaction<I> {
         self.0.clone().try_for_each(|step| step.check(jobs))?;
         let found = self.encode(&mut []);
         let max = jobs.lanes[CALL].request_bytes_max();
-        (found <= max)
-            .then_some(())
-            .ok_or(Error::TransactionLength { found, max })
+        if found > max {
+            return Err(Error::TransactionLength { found, max });
+        }
+        Ok(())
     }
 
     fn begin(&self, jobs: &mut Jobs) {

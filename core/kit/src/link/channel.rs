@@ -125,8 +125,13 @@ impl<'a> Channel<'a> {
     }
 
     fn begin(&mut self, state: State, number: u32) {
-        (self.state, self.number, self.frame_pending) = (state, number, true);
-        (self.acknowledged, self.sent, self.received, self.retransmit_at) = (0, 0, 0, None);
+        self.state = state;
+        self.number = number;
+        self.frame_pending = true;
+        self.acknowledged = 0;
+        self.sent = 0;
+        self.received = 0;
+        self.retransmit_at = None;
         self.buffers.incoming.clear();
         self.buffers.outgoing.clear();
     }
@@ -215,14 +220,16 @@ impl<'a> Channel<'a> {
 
     fn handle_data(&mut self, now: Instant, frame: &Frame<'_>, sink: &mut impl NetSink) {
         if let State::Connecting(conn) = self.state {
-            (self.state, self.retransmit_at) = (State::Open(conn), None);
+            self.state = State::Open(conn);
+            self.retransmit_at = None;
             sink.connected(now, conn);
         }
         let Buffers { incoming, outgoing } = &mut *self.buffers;
         let newly_acked = usize::from(frame.received.wrapping_sub(self.acknowledged));
         if (1..=outgoing.len().min(WINDOW_BYTES)).contains(&newly_acked) {
             outgoing.drain(..newly_acked);
-            (self.acknowledged, self.sent) = (frame.received, self.sent.saturating_sub(newly_acked));
+            self.acknowledged = frame.received;
+            self.sent = self.sent.saturating_sub(newly_acked);
             self.progress_at = now;
             self.retransmit_at = (self.sent > 0).then(|| now + self.ack_timeout);
         }
@@ -288,7 +295,9 @@ impl<'a> Channel<'a> {
             State::Open(_) | State::Closing => FrameKind::Data,
         };
         if self.retransmit_at.is_some_and(|at| now >= at) {
-            (self.sent, self.frame_pending, self.retransmit_at) = (0, true, Some(now + self.ack_timeout));
+            self.sent = 0;
+            self.frame_pending = true;
+            self.retransmit_at = Some(now + self.ack_timeout);
             self.retransmissions = self.retransmissions.wrapping_add(1);
         }
         debug_assert!(
@@ -307,7 +316,9 @@ impl<'a> Channel<'a> {
         if kind == FrameKind::Open || !payload.is_empty() {
             self.retransmit_at = Some(now + self.ack_timeout);
         }
-        (self.sent, self.frame_pending, self.sent_at) = (self.sent + payload.len(), false, now);
+        self.sent += payload.len();
+        self.frame_pending = false;
+        self.sent_at = now;
         Some(wire)
     }
 

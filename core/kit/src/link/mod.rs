@@ -73,6 +73,15 @@ pub struct Counters {
     pub echoed_frames: u32,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flush {
+    /// The port needs no `flush`.
+    Disabled,
+    Done,
+    /// The port holds unflushed bytes.
+    Due,
+}
+
 /// A [`Network`] over a byte stream to the other controller. A received byte must wake
 /// [`Board::sleep`](crate::Board::sleep).
 ///
@@ -94,9 +103,7 @@ pub struct Link<'a, P> {
     read_at: Option<Instant>,
     /// Round-robin state: whether the server channel was the last one polled for a frame.
     server_polled_last: bool,
-    /// Whether the port needs `flush` at all, and whether it holds unflushed bytes.
-    is_flush_enabled: bool,
-    needs_flush: bool,
+    flush: Flush,
     /// The current backoff for a full or failing port.
     retry: Duration,
     byte_time: Duration,
@@ -132,8 +139,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             outgoing: EncodedFrame::new(),
             read_at: None,
             server_polled_last: false,
-            is_flush_enabled: true,
-            needs_flush: false,
+            flush: Flush::Done,
             retry: Duration::ZERO,
             byte_time,
             monitor: LinkMonitor::NEW,
@@ -145,7 +151,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
     /// long, for example because of flow control.
     #[must_use]
     pub const fn without_flush(mut self) -> Self {
-        self.is_flush_enabled = false;
+        self.flush = Flush::Disabled;
         self
     }
 
@@ -241,7 +247,10 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         });
         self.outgoing.drain(..length.min(self.outgoing.len()));
         if length > 0 {
-            (self.needs_flush, self.retry) = (self.is_flush_enabled, Duration::ZERO);
+            if self.flush == Flush::Done {
+                self.flush = Flush::Due;
+            }
+            self.retry = Duration::ZERO;
         }
         length > 0
     }
@@ -285,7 +294,8 @@ const fn increment(counter: &mut u32) {
 
 impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     fn restart(&mut self, seed: u64) {
-        (self.is_listening, self.conn_number) = (false, seed as u32);
+        self.is_listening = false;
+        self.conn_number = seed as u32;
         self.monitor.restart(self.conn_number);
         for channel in &mut self.channels {
             channel.restart();
@@ -331,13 +341,13 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
         let more = self.read_at;
         let is_written = self.write_frames(now);
         // Flush even after a partial frame, because a full port may drain only in `flush`.
-        if self.needs_flush {
-            self.needs_flush = self.port.flush().is_err();
-            if self.needs_flush {
-                increment(&mut self.counters.port_errors);
+        if self.flush == Flush::Due {
+            match self.port.flush() {
+                Ok(()) => self.flush = Flush::Done,
+                Err(_) => increment(&mut self.counters.port_errors),
             }
         }
-        if !is_written || self.needs_flush {
+        if !is_written || self.flush == Flush::Due {
             return more.or_else(|| Some(self.retry_at(now)));
         }
         let [client, server] = &self.channels;

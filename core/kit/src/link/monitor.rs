@@ -47,7 +47,8 @@ impl LinkMonitor {
     }
 
     pub(super) fn record_response(&mut self, now: Instant) {
-        (self.missed_intervals, self.probe_at) = (0, now + PROBE_INTERVAL);
+        self.missed_intervals = 0;
+        self.probe_at = now + PROBE_INTERVAL;
         if now >= self.echoes_until {
             self.state = Some(LinkState::Up);
         }
@@ -63,7 +64,8 @@ impl LinkMonitor {
         if now < self.probe_at {
             return;
         }
-        (self.probe_pending, self.probe_at) = (true, now + PROBE_INTERVAL);
+        self.probe_pending = true;
+        self.probe_at = now + PROBE_INTERVAL;
         self.missed_intervals = self.missed_intervals.saturating_add(1);
         if self.missed_intervals >= INTERVALS_MAX && now >= self.echoes_until {
             self.state = Some(LinkState::Down);

@@ -279,7 +279,8 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         let is_requested = self.peer.request.is_high().map_err(transfer_failed);
         self.is_stuck = (self.is_stuck || is_reset) && is_requested != Ok(false);
         if !is_reset || self.is_stuck {
-            (self.hangs, self.transfers_left) = (0, 0);
+            self.hangs = 0;
+            self.transfers_left = 0;
         } else if !self.is_peer_suspended() {
             self.hangs = self.hangs.saturating_add(1);
             self.transfers_left = PROBATION_TRANSFERS;

@@ -67,7 +67,8 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
     /// Sets [`Board::tell`] and [`Board::warn`]. With the feature `defmt`, both are logged anyway.
     #[must_use]
     pub const fn with_log(mut self, on_event: fn(&Event), on_warning: fn(Error)) -> Self {
-        (self.on_event, self.on_warning) = (on_event, on_warning);
+        self.on_event = on_event;
+        self.on_warning = on_warning;
         self
     }
 

@@ -67,11 +67,14 @@ const fn locate(block: u64) -> Option<(BlockKind, u8)> {
 
 /// A frame that was never written stands for the block of a new volume.
 fn decode(kind: BlockKind, at: BlockNo, payload: &[u8], block: &mut [u8]) -> Result<(), DiskError> {
-    match kind {
-        _ if !payload.is_empty() => unpack(payload, block).ok_or(DiskError::Medium)?,
-        BlockKind::Region => encode_empty(at, VOLUME, checksum::compact, block),
-        BlockKind::Super => NEW_SUPERBLOCK.encode(at, checksum::compact, block),
-        BlockKind::Doorbell => Doorbell::SILENT.encode(at, VOLUME, checksum::compact, block),
+    if !payload.is_empty() {
+        unpack(payload, block).ok_or(DiskError::Medium)?
+    } else {
+        match kind {
+            BlockKind::Region => encode_empty(at, VOLUME, checksum::compact, block),
+            BlockKind::Super => NEW_SUPERBLOCK.encode(at, checksum::compact, block),
+            BlockKind::Doorbell => Doorbell::SILENT.encode(at, VOLUME, checksum::compact, block),
+        }
     }
     Ok(())
 }
@@ -117,12 +120,13 @@ impl<M: Bus> Chip<'_, M> {
             let (frames, frame_bytes) = kind.frames();
             // The length of the next read, if the first frame is not valid in `bytes`.
             let longer = move |bytes: &[u8]| -> Option<usize> {
-                let length = match frame::claimed_length(bytes) {
-                    claimed if claimed > bytes.len() && claimed <= frame_bytes => claimed,
-                    _ if kind == BlockKind::Super && frame::payload(first, bytes).is_none() => {
-                        2 * frame_bytes
-                    }
-                    _ => 0,
+                let claimed = frame::claimed_length(bytes);
+                let length = if claimed > bytes.len() && claimed <= frame_bytes {
+                    claimed
+                } else if kind == BlockKind::Super && frame::payload(first, bytes).is_none() {
+                    2 * frame_bytes
+                } else {
+                    0
                 };
                 (length > bytes.len()).then_some(length)
             };
@@ -221,20 +225,22 @@ impl<M: Bus> Chip<'_, M> {
             if kind == BlockKind::Super {
                 let old = self.hash_of(current).unwrap_or(0);
                 let new = hash(&bytes[PAYLOAD_AT..]);
-                (swap.claim, claim) = (
-                    None,
-                    is_claim(at, block).then_some(Claim {
-                        frame: first,
-                        hash: new,
-                    }),
-                );
+                swap.claim = None;
+                claim = is_claim(at, block).then_some(Claim {
+                    frame: first,
+                    hash: new,
+                });
                 // Once a clean stop is visible, the peer may claim without a fence (R9). So each attempt
                 // first checks that none before it has changed what readers see.
                 if claim.is_none() {
                     effect = Effect::Unknown;
                     if *pending.replaces.get_or_insert(old) != old {
                         pending.effect = Effect::Unknown;
-                        return (old == new).then_some(()).ok_or(DiskError::Failed);
+                        return if old == new {
+                            Ok(())
+                        } else {
+                            Err(DiskError::Failed)
+                        };
                     }
                 }
             }

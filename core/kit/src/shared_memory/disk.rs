@@ -163,7 +163,9 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         if self.swap.is_swapped {
             self.known_sequence = 0;
         }
-        (self.pending, self.swap, self.has_reported_swap) = (None, SwapDetector::NEW, false);
+        self.pending = None;
+        self.swap = SwapDetector::NEW;
+        self.has_reported_swap = false;
         self.failures = FailureTracker::new(write_time_max.max(LOSS_TIME_MIN));
         self.write_time_max = write_time_max;
     }
@@ -187,13 +189,16 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         else {
             return;
         };
-        let result = match self.progress {
+        let result = if self.swap.is_swapped {
             // Core must not act on another chip's content.
-            _ if self.swap.is_swapped => Err(DiskError::Failed),
-            Progress::Done(result) => result,
-            Progress::Paused(_) if operation.time_left(clock).is_ok() => return,
-            // A blocking call cannot execute the request of an async driver.
-            Progress::Paused(_) | Progress::Submitted => Err(DiskError::Failed),
+            Err(DiskError::Failed)
+        } else {
+            match self.progress {
+                Progress::Done(result) => result,
+                Progress::Paused(_) if operation.time_left(clock).is_ok() => return,
+                // A blocking call cannot execute the request of an async driver.
+                Progress::Paused(_) | Progress::Submitted => Err(DiskError::Failed),
+            }
         };
         self.has_refused |= request.action != DiskOp::Read && result == Err(DiskError::Medium);
         on_complete(request.id, request.outcome(result.map(|()| &*self.block)));

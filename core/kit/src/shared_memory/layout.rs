@@ -67,18 +67,21 @@ impl Area {
     /// If the range is shorter than [`AREA_BYTES_MIN`], or ends beyond the chip.
     pub const fn new(chip_bytes: u32, range: Range<u32>) -> Result<Self, Error> {
         let Range { start, end } = range;
-        match end.saturating_sub(start) {
-            found @ ..AREA_BYTES_MIN => Err(Error::AreaTooSmall { found }),
-            _ if end > chip_bytes => Err(Error::ChipTooSmall {
+        let found = end.saturating_sub(start);
+        if found < AREA_BYTES_MIN {
+            return Err(Error::AreaTooSmall { found });
+        }
+        if end > chip_bytes {
+            return Err(Error::ChipTooSmall {
                 found: chip_bytes,
                 needed: end,
-            }),
-            _ => Ok(Self {
-                chip_bytes,
-                start,
-                end,
-            }),
+            });
         }
+        Ok(Self {
+            chip_bytes,
+            start,
+            end,
+        })
     }
 
     /// The longest settings record that fits.

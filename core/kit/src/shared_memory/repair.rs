@@ -52,7 +52,8 @@ impl Finding {
     }
 
     const fn repair(&mut self, offset: u32, length: usize) {
-        (self.offset, self.length) = (offset, length);
+        self.offset = offset;
+        self.length = length;
         self.is_repaired = true;
     }
 }
@@ -80,16 +81,23 @@ fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
 
 const _: () = assert!(SETTINGS_BYTES_MAX <= CHUNK_BYTES * u32::BITS as usize);
 
+/// What a [`SettingsCheck`] does next. A check passes through these in order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CheckStage {
+    /// Whatever else changes `Chip::commit` must return the check to this stage.
+    ReadHeaders,
+    Compare,
+    /// Only the source is intact, and the other copy is being rewritten from it.
+    Copy,
+}
+
 /// The progress of a comparison of both copies of the settings.
 pub(super) struct SettingsCheck {
-    /// The headers are read. Whatever else changes `Chip::commit` must drop this check.
-    has_begun: bool,
+    stage: CheckStage,
     /// The copy that is read first.
     source: u8,
     /// Neither copy is intact. Their parts from [`SPLICE_AT`] on therefore count as exchanged.
     is_spliced: bool,
-    /// Only that copy is intact, and the other one is being rewritten from it.
-    is_copying: bool,
     has_written: bool,
     /// One bit for each chunk in which the copies have differed.
     differing_chunks: u32,
@@ -100,10 +108,9 @@ pub(super) struct SettingsCheck {
 
 impl SettingsCheck {
     pub(super) const NEW: Self = Self {
-        has_begun: false,
+        stage: CheckStage::ReadHeaders,
         source: 0,
         is_spliced: false,
-        is_copying: false,
         has_written: false,
         differing_chunks: 0,
         at: 0,
@@ -111,7 +118,7 @@ impl SettingsCheck {
     };
 
     pub(super) const fn restart(&mut self) {
-        self.has_begun = false;
+        self.stage = CheckStage::ReadHeaders;
     }
 }
 
@@ -195,7 +202,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
         async move {
             let chip = &mut self.chip;
             let check = &mut self.scrub.settings;
-            if check.has_begun
+            if check.stage != CheckStage::ReadHeaders
                 && let Some(header) = chip.commit.header
             {
                 let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
@@ -216,7 +223,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     if chip.differs(clock, operation, (found.offset, chunk)).await? {
                         // A new difference may be damage to the source, since its hash was verified.
                         let bit = 1 << (check.at / CHUNK_BYTES as u32 % u32::BITS);
-                        if check.is_copying && check.differing_chunks & bit != 0 {
+                        if check.stage == CheckStage::Copy && check.differing_chunks & bit != 0 {
                             found.length = length;
                         } else {
                             other = &chip.buffer[..length];
@@ -231,15 +238,23 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     let frame = HEADER_FRAME + copy as u8;
                     let bytes = header.encode(frame);
                     self.block[..bytes.len()].copy_from_slice(&bytes);
-                    (found.offset, found.length) = (chip.area.frame_offset(frame), bytes.len());
+                    found.offset = chip.area.frame_offset(frame);
+                    found.length = bytes.len();
                     chip.commit.is_in_copy[copy] = true;
-                } else if is_intact != [true; 2] && !check.is_copying && (has_source || !check.is_spliced) {
+                } else if is_intact != [true; 2]
+                    && check.stage == CheckStage::Compare
+                    && (has_source || !check.is_spliced)
+                {
                     // Only the corrupt copy is rewritten, so a crash in the repair leaves the intact one. If
                     // neither is intact, their splice is compared first.
-                    check.is_copying = has_source;
-                    check.is_spliced |= !has_source;
+                    if has_source {
+                        check.stage = CheckStage::Copy;
+                    } else {
+                        check.is_spliced = true;
+                    }
                     check.source = is_intact[1].into();
-                    (check.at, check.hashes) = (0, [FNV_BASIS; _]);
+                    check.at = 0;
+                    check.hashes = [FNV_BASIS; _];
                 } else {
                     found.is_repaired = check.has_written && is_intact[0] && is_intact[1];
                     return Ok(());
@@ -247,7 +262,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
             } else {
                 chip.read_headers(clock, operation).await?;
                 *check = SettingsCheck {
-                    has_begun: true,
+                    stage: CheckStage::Compare,
                     ..SettingsCheck::NEW
                 };
             }

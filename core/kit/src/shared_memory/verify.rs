@@ -45,7 +45,8 @@ impl Streak {
     /// Returns the streak's new length.
     pub(super) const fn extend(&mut self, hash: u32) -> u8 {
         let before = if hash == self.hash { self.length } else { 0 };
-        (self.hash, self.length) = (hash, before.saturating_add(1));
+        self.hash = hash;
+        self.length = before.saturating_add(1);
         self.length
     }
 }

@@ -324,7 +324,11 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         match request {
             NetRequest::Listen(addr) => {
                 self.table.listen = Some(addr);
-                return self.keep_listening().then_some(()).ok_or(Closed);
+                return if self.keep_listening() {
+                    Ok(())
+                } else {
+                    Err(Closed)
+                };
             }
             NetRequest::Unlisten => {
                 self.table.listen = None;

@@ -73,7 +73,8 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     /// unplugged. A leader hands over earlier if another voter has a link.
     #[doc(alias = "monitor_link")]
     pub fn watch(&mut self, is_link_up: fn(&mut D) -> bool, down_time_max: Duration) {
-        (self.link_check, self.down_time_max) = (Some(is_link_up), down_time_max);
+        self.link_check = Some(is_link_up);
+        self.down_time_max = down_time_max;
     }
 
     /// The device.

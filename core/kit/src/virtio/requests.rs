@@ -72,7 +72,8 @@ impl<D: Device> Requests<D> {
     }
 
     pub(super) fn restart(&mut self, write_time_max: Duration) {
-        (self.grace_period, self.failing) = (write_time_max, None);
+        self.grace_period = write_time_max;
+        self.failing = None;
         for slot in &mut self.slots {
             match slot {
                 Slot::InFlight(id, ..) => *id = None,

@@ -262,13 +262,13 @@ fn unmount_deadline_depends_on_admission_state() {
         view.state.silent_up_to = Mark::at(ballot(2));
         view
     };
-    let patience = Config::client(rid(0)).recovery_time;
+    let recovery_time = Config::client(rid(0)).recovery_time;
     // Each case: whether the client was welcomed, the superblock, and how long the client waits.
     for (welcomed, view, waits) in [
         (true, serves, None),
         (true, gone, None),
         (false, serves, None),
-        (false, gone, Some(patience)),
+        (false, gone, Some(recovery_time)),
     ] {
         let mut pair = Pair::new();
         pair.begin(1);

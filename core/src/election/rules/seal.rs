@@ -165,8 +165,11 @@ impl SealCheck {
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn forget(&mut self) {
         self.seen.pairs.fill((0, 0));
-        (self.seen.written, self.seen.bad) = (Blocks::NONE, Blocks::NONE);
-        (self.carries, self.damaged, self.target) = (Blocks::NONE, Blocks::NONE, None);
+        self.seen.written = Blocks::NONE;
+        self.seen.bad = Blocks::NONE;
+        self.carries = Blocks::NONE;
+        self.damaged = Blocks::NONE;
+        self.target = None;
         self.fail();
     }
 

@@ -50,10 +50,12 @@ impl Pace {
     pub fn io_took(&mut self, now: Instant, span: Duration) {
         if now.since(self.bucket) > BUCKET.times(2) {
             // This voter was idle, so its measurements are stale.
-            (self.cycle, self.longest[0]) = (Duration::ZERO, Duration::ZERO);
+            self.cycle = Duration::ZERO;
+            self.longest[0] = Duration::ZERO;
         }
         if now.since(self.bucket) > BUCKET {
-            (self.longest, self.bucket) = ([Duration::ZERO, self.longest[0]], now);
+            self.longest = [Duration::ZERO, self.longest[0]];
+            self.bucket = now;
         }
         self.longest[0] = self.longest[0].max(span.min(self.write_time_max));
     }

@@ -173,7 +173,8 @@ impl Lead {
         let tolerance = HIGH_LATENCY.min(voter.detection.scale(BELL_INTERVAL));
         let is_current = Duration(self.refreshed_us.into()) <= voter.latency.cycle().times(2) + tolerance;
         if self.refresh_at <= now && is_current && !voter.inputs.is_cut_off {
-            (self.refresh, self.refresh_at) = (Refresh::Waits, self.checked_at + LOOK_INTERVAL);
+            self.refresh = Refresh::Waits;
+            self.refresh_at = self.checked_at + LOOK_INTERVAL;
         }
     }
 
@@ -224,7 +225,8 @@ impl Lead {
     /// Decides after a read of the whole region. Reasons to stop come first. A lease is renewed only
     /// after the superblock was read too, because a successor's claim may be visible only there.
     pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter) -> Transition {
-        (self.reads_failed, self.check_due) = (0, false);
+        self.reads_failed = 0;
+        self.check_due = false;
         let ballot = self.ballot;
         if let Some(by) = voter.successor(now, ballot) {
             if let Some(answer) = self.answer(voter) {
@@ -362,7 +364,8 @@ impl Lead {
             if self.ringing_until <= now || ring.map(|(rid, _)| rid) != self.bell.map(|(rid, _)| rid) {
                 self.ringer_since = now;
             }
-            (self.bell, self.owes_answer) = (ring, true);
+            self.bell = ring;
+            self.owes_answer = true;
             self.bell_since.get_or_insert(now);
             self.ringing_until = now + RINGING_TIME;
             // Show at once that this leader is alive. The number of voters follows when they have had

@@ -181,14 +181,17 @@ impl VoterStage {
             };
             return (Some(voter.stop_leading(now, own, by)), Next::AT_ONCE);
         }
-        let why = match higher {
-            _ if fenced => Some(GaveUp::Overtaken),
-            Some(higher) => Some(GaveUp::Higher(higher)),
-            None if is_partial => Some(GaveUp::Overtaken),
-            None if voter.inputs.wanted => None,
-            None if voter.inputs.is_leaving => Some(GaveUp::Unmounting),
-            None if matches!(self, Self::Silence(silence) if silence.is_committed) => None,
-            None => Some(GaveUp::ServerReached),
+        let why = if fenced {
+            Some(GaveUp::Overtaken)
+        } else {
+            match higher {
+                Some(higher) => Some(GaveUp::Higher(higher)),
+                None if is_partial => Some(GaveUp::Overtaken),
+                None if voter.inputs.wanted => None,
+                None if voter.inputs.is_leaving => Some(GaveUp::Unmounting),
+                None if matches!(self, Self::Silence(silence) if silence.is_committed) => None,
+                None => Some(GaveUp::ServerReached),
+            }
         };
         if let Some(why) = why {
             self.withdraw(now, voter, why);
@@ -260,7 +263,8 @@ impl VoterStage {
     ) -> Transition {
         match self {
             Self::Seal(ballot) if voter.seen.has_seats() => {
-                let (ballot, claim) = (*ballot, Claim::begin(*ballot));
+                let ballot = *ballot;
+                let claim = Claim::begin(ballot);
                 *self = Self::Claim(claim);
                 voter.emit(Event::Sealed(ballot));
                 claim.advance(now, reading, voter)

@@ -180,11 +180,16 @@ impl PreVote {
             .peers
             .active(recently.max(self.since))
             .filter(|peer| peer.kind == VoteKind::Ask)
-            .any(|peer| match peer.cycle() {
-                _ if peer.unreachable() != is_unreachable => is_unreachable,
-                theirs if own > theirs.times(MUCH_SLOWER) => true,
-                theirs if theirs > own.times(MUCH_SLOWER) => false,
-                _ => peer.rid > voter.config.rid,
+            .any(|peer| {
+                if peer.unreachable() != is_unreachable {
+                    is_unreachable
+                } else if own > peer.cycle().times(MUCH_SLOWER) {
+                    true
+                } else if peer.cycle() > own.times(MUCH_SLOWER) {
+                    false
+                } else {
+                    peer.rid > voter.config.rid
+                }
             });
         let since = *self.passed.get_or_insert(now);
         higher && now.since(since) < timeout

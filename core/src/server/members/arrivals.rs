@@ -236,7 +236,9 @@ impl<S: Service> Parts<'_, S> {
             self.conns.close(self.slots, older);
         }
         let conn = &mut self.slots[slot as usize];
-        (conn.role, conn.client, conn.last_seen) = (Role::Client, client, now);
+        conn.role = Role::Client;
+        conn.client = client;
+        conn.last_seen = now;
         conn.readiness = Readiness::Unfit;
         self.run.farewells.changed = true;
     }
@@ -268,7 +270,7 @@ impl<S: Service> Parts<'_, S> {
                 if message.answer {
                     self.run.farewells.changed = true;
                 } else {
-                    let stays = client.is_elector() && client.farewell == RequestId(0);
+                    let stays = client.is_voter() && client.farewell == RequestId(0);
                     conn.readiness = Readiness::decode(if stays { message.body } else { &[0] });
                     self.run.has_backend_offer |= conn.readiness == Readiness::Serves;
                     self.conns.mark(self.slots, slot, |due| due.pong = true);
@@ -290,9 +292,10 @@ impl<S: Service> Parts<'_, S> {
         if message.command == Command::FAREWELL {
             if client.window.admits(message.id).map_err(|_| Violation)? {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
-                (self.run.farewells.changed, self.run.farewells.waiting) = (true, true);
+                self.run.farewells.changed = true;
+                self.run.farewells.waiting = true;
                 // `probe_voters` visits every client, so skip it for repeated and simultaneous farewells.
-                if is_first && client.is_elector() && self.run.farewells.probed_at != now {
+                if is_first && client.is_voter() && self.run.farewells.probed_at != now {
                     self.probe_voters(now);
                 }
             }

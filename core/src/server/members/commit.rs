@@ -99,7 +99,8 @@ impl Committer {
         for block in 0..self.layout.blocks() {
             let slots = self.layout.slots(clients, block);
             if slots.iter().any(|client| client.record.is_some()) {
-                (slots[0].block.in_next_group, self.waiting) = (true, true);
+                slots[0].block.in_next_group = true;
+                self.waiting = true;
             }
         }
     }
@@ -191,7 +192,8 @@ impl Committer {
                     self.waiting = true;
                     continue;
                 }
-                (marks.in_next_group, marks.in_this_group) = (false, true);
+                marks.in_next_group = false;
+                marks.in_this_group = true;
                 any = true;
                 for client in slots {
                     client.in_this_group = core::mem::take(&mut client.in_next_group);
@@ -314,7 +316,9 @@ impl Committer {
                     client.in_next_group |= client.in_this_group;
                 }
                 let marks = &mut slots[0].block;
-                (marks.in_doubt, marks.in_next_group, self.waiting) = (true, true, true);
+                marks.in_doubt = true;
+                marks.in_next_group = true;
+                self.waiting = true;
             }
             let marks = &mut slots[0].block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass);
@@ -350,7 +354,8 @@ impl Committer {
         for block in 0..self.layout.blocks() {
             let marks = &mut self.layout.first_slot(clients, block).block;
             marks.in_doubt &= marks.in_next_group;
-            (marks.in_this_group, marks.after_failure) = (false, None);
+            marks.in_this_group = false;
+            marks.after_failure = None;
         }
     }
 }

@@ -75,7 +75,7 @@ impl<S: Service> Parts<'_, S> {
     pub(crate) fn probe_voters(&mut self, now: Instant) {
         self.run.farewells.probed_at = now;
         for client in &*self.clients {
-            if client.conn != NONE && client.is_elector() {
+            if client.conn != NONE && client.is_voter() {
                 self.conns.mark(self.slots, client.conn, |due| due.ping = true);
             }
         }
@@ -108,7 +108,7 @@ impl<S: Service> Parts<'_, S> {
             // Only voters that have been active since the last probe count towards a quorum.
             let is_active = self.is_active_since(client.conn, self.run.farewells.probed_at);
             // A voter that was not welcomed yet does not know of its record, and may just leave.
-            let votes = is_active && client.is_elector() && client.state == MemberState::Mounted;
+            let votes = is_active && client.is_voter() && client.state == MemberState::Mounted;
             counts.voters_connected += u32::from(votes);
             counts.voters_staying += u32::from(votes && !leaving);
         }
@@ -129,7 +129,7 @@ impl<S: Service> Parts<'_, S> {
             let client = &self.clients[slot];
             let who = match client.state {
                 MemberState::EvictedVoter => ClientKind::Evicted,
-                MemberState::Mounted if client.is_elector() => ClientKind::Voter,
+                MemberState::Mounted if client.is_voter() => ClientKind::Voter,
                 MemberState::Mounted => ClientKind::Plain,
                 MemberState::Free | MemberState::Arriving | MemberState::Leaving => continue,
             };

@@ -25,7 +25,7 @@ impl<M: crate::server::Memory, S: Service> crate::server::Server<M, S> {
         let (id, conn) = parts.conns.peek_closing(parts.slots)?;
         let timeout = match conn.ping_ms {
             0 => GREETING_TIMEOUT,
-            ping_ms => ping_times::patience(parts.config.silence_max, ping_ms),
+            ping_ms => ping_times::idle_timeout(parts.config.silence_max, ping_ms),
         };
         (now.since(conn.last_seen) >= timeout).then_some(id)
     }
@@ -61,11 +61,11 @@ impl<S: Service> Parts<'_, S> {
 
     /// Chooses the ping interval to send on this connection, and remembers it.
     pub(crate) fn next_ping(&mut self, slot: u32) -> u16 {
-        let elector = match self.slots[slot as usize].client {
+        let is_voter = match self.slots[slot as usize].client {
             NONE => false,
-            client => self.clients[client as usize].is_elector(),
+            client => self.clients[client as usize].is_voter(),
         };
-        let ping_ms = ping_times::ping_ms(self.config.silence_max, self.run.client_counts.current, elector);
+        let ping_ms = ping_times::ping_ms(self.config.silence_max, self.run.client_counts.current, is_voter);
         self.slots[slot as usize].ping_ms = ping_ms;
         ping_ms
     }
@@ -140,7 +140,7 @@ impl<S: Service> Parts<'_, S> {
             let timeout = match conn.role {
                 // The client is waiting for the server to commit its record.
                 Role::Client if self.is_arriving(conn.client) => continue,
-                Role::Client => ping_times::patience(self.config.silence_max, conn.ping_ms),
+                Role::Client => ping_times::idle_timeout(self.config.silence_max, conn.ping_ms),
                 // The peer is waiting for the server's key exchange.
                 Role::Authenticated if conn.due.reply => continue,
                 Role::Authenticated if conn.refusal.is_none() => AUTHENTICATED_TIMEOUT,

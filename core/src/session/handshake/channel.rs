@@ -94,7 +94,8 @@ impl Channel {
 
     #[cfg(test)]
     pub(super) const fn wear_out(&mut self) {
-        (self.sent, self.received) = (FRAMES_PER_KEY_MAX, FRAMES_PER_KEY_MAX);
+        self.sent = FRAMES_PER_KEY_MAX;
+        self.received = FRAMES_PER_KEY_MAX;
     }
 }
 

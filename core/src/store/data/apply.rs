@@ -250,7 +250,8 @@ impl Applier {
             (Parsed::Txn(txn), _) => match txn.ops(header.outcome.succeeded).at(self.offset) {
                 None => Stage::Result,
                 Some((op, next)) => self.apply_op(data, stamp, op)?.unwrap_or_else(|| {
-                    (self.offset, self.op) = (next, self.op + 1);
+                    self.offset = next;
+                    self.op += 1;
                     Stage::Begin
                 }),
             },
@@ -432,7 +433,8 @@ fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<
         counters.last_lease = counters.last_lease.max(revision * LEASES_PER_REVISION);
     }
     // This comes last, because recovery does not replay the records up to a checkpoint's `applied`.
-    (counters.applied, counters.revision) = (header.index, outcome.revision);
+    counters.applied = header.index;
+    counters.revision = outcome.revision;
     counters.clock = counters.clock.max(header.clock);
     Ok(())
 }

@@ -95,7 +95,8 @@ fn chunks_charge(value_bytes: u32, chunks: u16) -> u64 {
         while let Some(left) =
             free.checked_sub(row_bytes(CHUNK_KEY_BYTES, rows::chunk_bytes(value_bytes, index)))
         {
-            (free, placed) = (left, placed + 1);
+            free = left;
+            placed += 1;
             index = if index + 1 == chunks { 0 } else { index + 1 };
         }
     }

@@ -235,7 +235,8 @@ impl Decider {
                         self.branches += 1;
                         return Ok(None);
                     }
-                    (self.branches, self.changes_long_key) = (0, true);
+                    self.branches = 0;
+                    self.changes_long_key = true;
                 }
                 self.demand.add_put(key.len(), value.len(), lease);
                 self.changes = true;
@@ -340,7 +341,8 @@ impl Decider {
 
     fn grant(&mut self, id: LeaseId, time_ms: u64, response: &mut ResponseCursor) -> Decided {
         response.add(&fresh_lease(id, time_ms));
-        (self.lease, self.demand.pages) = (id, 1);
+        self.lease = id;
+        self.demand.pages = 1;
         self.go_to(Stage::Space)
     }
 

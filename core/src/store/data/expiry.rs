@@ -99,7 +99,9 @@ impl ExpiryScan {
     /// Starts a scan if one is due. Returns whether one is in progress.
     pub(in crate::store) fn start_if_due(&mut self, now: Instant) -> bool {
         if self.next_lease_scan().is_some_and(|at| now >= at) {
-            (self.cursor, self.first_expiry, self.leaves) = (Table::Leases.key(&[]), Instant::NEVER, 0);
+            self.cursor = Table::Leases.key(&[]);
+            self.first_expiry = Instant::NEVER;
+            self.leaves = 0;
         } else if self.cursor.is_empty()
             && now >= self.mounts_after
             && core::mem::take(&mut self.mounts_changed)

@@ -150,7 +150,8 @@ fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, 
     let mut bytes = 0;
     let is_removable = |row: &[u8], value: &[u8]| {
         Change::decode(row, value).is_some_and(|change @ Change { new, old, .. }| {
-            (swept, bytes) = (swept.max(new.stamp.revision), bytes + change.history_bytes());
+            swept = swept.max(new.stamp.revision);
+            bytes += change.history_bytes();
             // A deletion may own a tombstone, and a replaced long value has chunks. Both would leak.
             new.stamp.revision < below && new.exists() && old.chunks() == 0
         })

@@ -84,7 +84,10 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         let has_reads = self.data.tree.cache.may_read_ahead();
         self.has_missed |= !has_reads;
         self.steps_left = self.steps_left.checked_sub(1)?;
-        (has_reads && self.leaves_left > 0).then_some(())
+        if !has_reads || self.leaves_left == 0 {
+            return None;
+        }
+        Some(())
     }
 
     fn prefetch_keys(
@@ -115,7 +118,9 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
                 (Ok(Scanned::More), _) => self.leaves_left -= 1,
                 (Err(Stall::Wait), _) => {
                     keys_left = keys_left.saturating_sub(KEYS_PER_LEAF);
-                    (self.prefetch_leaf(&mut cursor)? == Scanned::More).then_some(())?;
+                    if self.prefetch_leaf(&mut cursor)? != Scanned::More {
+                        return None;
+                    }
                 }
                 _ => return None,
             }

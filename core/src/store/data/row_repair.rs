@@ -271,7 +271,8 @@ impl Mender {
             self.cursor = Table::Chunks.key(&[]);
             return Ok(Task::Gather);
         };
-        (self.cursor, self.history_bytes) = (key, self.history_bytes + history_bytes);
+        self.cursor = key;
+        self.history_bytes += history_bytes;
         Ok(match Table::Results.number(&self.cursor) {
             // End the session: without its saved results, a retry could be applied twice (S8).
             Some((client, [])) if rows.may_be_lost(&self.cursor, &SavedResult::key(client, u8::MAX)) => {
@@ -316,8 +317,9 @@ impl Mender {
             _ => None,
         })?;
         if let (Some((_, Some(name))), Some(free)) = (found, scratch.get_mut(self.candidates)) {
-            (*free, self.candidates, self.cursor) =
-                ((name, false), self.candidates + 1, name.chunk(u16::MAX));
+            *free = (name, false);
+            self.candidates += 1;
+            self.cursor = name.chunk(u16::MAX);
             return Ok(self.advance(Task::Gather));
         }
         // A chunk does not name its key, so only a pass over all keys and history can prove it orphaned.
@@ -364,7 +366,8 @@ impl Mender {
         } else if index + 1 < candidates.len() {
             Ok(Task::Purge(index + 1))
         } else {
-            (self.candidates, self.cursor) = (0, name.chunk(u16::MAX));
+            self.candidates = 0;
+            self.cursor = name.chunk(u16::MAX);
             Ok(self.advance(Task::Gather))
         }
     }

@@ -180,7 +180,8 @@ impl Packing {
 
     fn add_row(&mut self, table: usize, bytes: usize, separator_bytes: usize) {
         if self.free[table] < bytes {
-            (self.free[table], self.leaves) = (PAGE_CAPACITY, self.leaves + 1);
+            self.free[table] = PAGE_CAPACITY;
+            self.leaves += 1;
             self.inner_bytes += row_bytes(separator_bytes, size_of::<u64>()) as u64;
         }
         self.free[table] -= bytes;

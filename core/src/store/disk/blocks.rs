@@ -99,7 +99,8 @@ impl Label {
         match layout.format {
             Format::One => layout = layout.with_pages_after_rings()?,
             Format::Two | Format::Three | Format::Four => {
-                (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
+                layout.maps_from = input.u32()?;
+                layout.pages_from = input.u32()?;
                 let flags = input.u32()?;
                 let mut known = CLOSED | SMALL_CACHES | SEATS;
                 if format == Format::Four {
@@ -114,7 +115,8 @@ impl Label {
                 if flags & !known != 0 {
                     return None;
                 }
-                (is_closed, layout.has_small_caches) = (flags & CLOSED != 0, flags & SMALL_CACHES != 0);
+                is_closed = flags & CLOSED != 0;
+                layout.has_small_caches = flags & SMALL_CACHES != 0;
                 layout.has_seats = flags & SEATS != 0;
             }
         }
@@ -280,16 +282,16 @@ impl Headers {
                 usage_pages: 0,
                 charged_bytes: 0,
             };
-            (checkpoint.counters.clock, checkpoint.counters.last_lease) = (counter(input)?, counter(input)?);
+            checkpoint.counters.clock = counter(input)?;
+            checkpoint.counters.last_lease = counter(input)?;
             checkpoint.damaged = input.u32()?;
-            (
-                checkpoint.counters.private_version,
-                checkpoint.counters.is_guarded,
-            ) = (counter(input)?, input.flag()?);
+            checkpoint.counters.private_version = counter(input)?;
+            checkpoint.counters.is_guarded = input.flag()?;
             if SERVES_LARGE {
                 checkpoint.layout = read_layout(input)?;
                 checkpoint.planned = read_layout(input)?;
-                (checkpoint.usage_pages, checkpoint.charged_bytes) = (input.u32()?, counter(input)?);
+                checkpoint.usage_pages = input.u32()?;
+                checkpoint.charged_bytes = counter(input)?;
             }
             Some(checkpoint)
         })
@@ -407,7 +409,8 @@ impl Root {
     /// Lets the label decide the layout again, and drops an unfinished growth. No earlier write may
     /// be able to land.
     pub const fn forget_growth(&mut self) {
-        (self.layout, self.planned) = (LargeOnly::NONE, LargeOnly::NONE);
+        self.layout = LargeOnly::NONE;
+        self.planned = LargeOnly::NONE;
     }
 }
 
@@ -454,7 +457,8 @@ impl LogBlock {
     }
 
     pub(super) fn set_name(&mut self, LogName { generation, number }: LogName) {
-        (self.generation, self.term) = (generation.number.into(), generation.term.into());
+        self.generation = generation.number.into();
+        self.term = generation.term.into();
         self.number = number.into();
     }
 }

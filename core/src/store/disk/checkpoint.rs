@@ -185,7 +185,8 @@ impl Disk<'_> {
         // follows the freeze, so that it lists the refilled allocation zone, which successors then keep
         // clear of this leader's delayed writes (S1).
         self.frozen_map.copy_from_slice(self.tree.space.map);
-        (self.checkpoint.stage, self.checkpoint.written) = (Stage::Pages { map_next: 0 }, 0);
+        self.checkpoint.stage = Stage::Pages { map_next: 0 };
+        self.checkpoint.written = 0;
         let layout = &self.context.layout;
         let space = &*self.tree.space.state;
         let (usage_pages, charged_bytes) = if layout.is_large() {

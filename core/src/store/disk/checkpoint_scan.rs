@@ -179,7 +179,7 @@ impl LossScan {
                 }
                 self.stage = match slot + 1 {
                     CHECKPOINT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),
-                    CHECKPOINT_SLOTS => Stage::Log(LogScan::new(context, newest)),
+                    CHECKPOINT_SLOTS => Stage::Log(LogScan::new(newest)),
                     slot => Stage::Map(slot),
                 };
                 None

@@ -337,7 +337,8 @@ impl Layout {
         let mut levels = 5;
         let mut subtree_pages = 40;
         while levels < DEPTH_LIMIT && 7 * subtree_pages < self.tree_capacity() {
-            (levels, subtree_pages) = (levels + 1, 3 * subtree_pages + 1);
+            levels = levels + 1;
+            subtree_pages = 3 * subtree_pages + 1;
         }
         cache_pages_for(levels) * if self.is_large() { LONG_KEY_CACHE_FACTOR } else { 1 }
     }

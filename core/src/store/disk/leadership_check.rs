@@ -51,6 +51,7 @@ impl LeadershipChecks {
             matches!(self.current, CheckState::Issued),
             "only an issued leadership check can pass"
         );
-        (self.current, self.passed) = (CheckState::None, self.passed + 1);
+        self.current = CheckState::None;
+        self.passed = self.passed + 1;
     }
 }

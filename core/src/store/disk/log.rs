@@ -149,7 +149,8 @@ impl Log<'_> {
     /// still change the original, so only the copy is replayed (S2).
     pub(super) fn adopt(&mut self, old: &LogBlock) {
         let block = self.add_block(old.continued.get().into());
-        (block.used, block.bytes) = (old.used, old.bytes);
+        block.used = old.used;
+        block.bytes = old.bytes;
     }
 
     /// Appends a record from byte `done` on. Returns `false` if the log filled up: call again to continue.

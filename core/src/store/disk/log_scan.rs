@@ -5,11 +5,29 @@
 //! writes that were never acknowledged. But corruption looks the same, and stopping there would silently
 //! lose acknowledged writes. So the scan reports a block as lost if the checkpoint record or a later block
 //! says that it was durable, or if the device can read none of its copies.
+//!
+//! | stage | what the scan reads | next stage | result |
+//! |---|---|---|---|
+//! | `InLog` | a valid copy | `InLog`, or `PastEnd` if the ring is full | `Block` |
+//! | `InLog` | an invalid copy, and another remains | `InLog`, at that copy | `Nothing` |
+//! | `InLog` | no valid copy | `PastEnd` | `Nothing` |
+//! | `InLog` | no readable copy | `InLog`, at the same block | `Lost` |
+//! | either | proof that the missing block was durable | `InLog`, at that block | `Reread`, or `Lost` the second time |
+//! | `PastEnd` | no such proof yet | `PastEnd` | `Nothing` |
+//! | `PastEnd` | no such proof in [`LogScan::overshoot`] blocks | | `Ends` |
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
 use super::layout::CORRUPT_EXTENT_BLOCKS;
 use crate::store::rules::{Generation, LogName};
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// Every block so far is part of the log.
+    InLog,
+    /// `end` is the first block outside the log. Later blocks may still prove that it was once durable.
+    PastEnd { end: u64 },
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct LogScan {
@@ -17,13 +35,12 @@ pub(super) struct LogScan {
     /// [`Root::log_from`] and [`Root::log_until`].
     from: u64,
     until: u64,
-    /// The next copy to read: block number times copies per block, plus the copies already tried.
-    next: u64,
-    /// Which of two distant copies to try first: the one that was last valid.
-    preferred: u64,
-    /// The first block that is not part of the log. The scan continues past it, because later blocks may
-    /// prove that it was once durable.
-    end: Option<u64>,
+    stage: Stage,
+    /// The block to read next, and how many of its copies were tried.
+    number: u64,
+    copies_tried: u8,
+    /// From format 3 on, the copies lie far apart (*distant*). The one that was last valid is tried first.
+    preferred_copy: u8,
     /// This block seemed corrupt, and is re-read once, because a predecessor may have just written it (S7).
     suspect: Option<u64>,
     /// Every copy of the current block so far was unreadable.
@@ -45,14 +62,15 @@ pub(super) enum LogStep<'a> {
 }
 
 impl LogScan {
-    pub(super) const fn new(context: &Context, checkpoint: &Root) -> Self {
+    pub(super) const fn new(checkpoint: &Root) -> Self {
         Self {
             generation: checkpoint.name.generation,
             from: checkpoint.log_from,
             until: checkpoint.log_until,
-            next: checkpoint.log_from * context.layout.log_copies(),
-            preferred: 0,
-            end: None,
+            stage: Stage::InLog,
+            number: checkpoint.log_from,
+            copies_tried: 0,
+            preferred_copy: 0,
             suspect: None,
             is_unreadable: false,
         }
@@ -74,17 +92,29 @@ impl LogScan {
         context.rules.turn(self.generation.number)
     }
 
+    /// The preferred copy comes first, and then the other one.
+    const fn next_copy(&self) -> u8 {
+        self.preferred_copy ^ self.copies_tried
+    }
+
     /// The first block and length of the next read. The caller can accept `capacity` log blocks.
     pub(super) fn next_read(&self, context: &Context, capacity: u64) -> (u64, u64) {
         let layout = &context.layout;
-        let number = self.next / layout.log_copies();
-        let tried = self.next % layout.log_copies();
-        let (first, to_ring_end) = layout.log(self.block_set(context), number, tried ^ self.preferred);
-        let wanted = self
-            .end
-            .map_or(capacity, |end| end + Self::overshoot(context) + 1 - number);
+        let (first, to_ring_end) = layout.log(self.block_set(context), self.number, self.next_copy().into());
+        let wanted = match self.stage {
+            Stage::InLog => capacity,
+            Stage::PastEnd { end } => end + Self::overshoot(context) + 1 - self.number,
+        };
         let count = wanted.min(to_ring_end) * layout.log_stride();
-        (first, if tried == 0 { count } else { count.min(1) })
+        // A second copy is read for one block only.
+        (
+            first,
+            if self.copies_tried == 0 {
+                count
+            } else {
+                count.min(1)
+            },
+        )
     }
 
     /// Handles the next block of a read. `bytes` is empty if it is unreadable.
@@ -93,65 +123,95 @@ impl LogScan {
             // Not the copy that the scan needs next.
             return LogStep::Nothing;
         }
-        let copies = context.layout.log_copies();
-        let generation = self.generation;
-        let number = self.next / copies;
-        let copy = self.next % copies;
-        let expected = LogName { generation, number };
         let block = context.headers.read_log(bytes, at);
-        // A valid checksum is not enough, because the ring keeps blocks of earlier laps and generations.
-        // One valid copy is enough, because the other may be corrupt (S3).
-        let continues = |block: &&LogBlock| context.rules.continues_log(expected, block.name());
-        if let Some(block) = block.filter(continues)
-            && self.end.is_none()
-        {
-            self.preferred ^= copy * u64::from(context.layout.has_distant_copies());
-            // A log cannot be longer than its ring: the next address holds its own first block.
-            let fills_ring = number + 1 - self.from == context.layout.ring();
-            (self.next, self.end) = ((number + 1) * copies, fills_ring.then_some(number + 1));
-            return LogStep::Block(block);
+        let number = self.number;
+        let end = match self.stage {
+            Stage::InLog => {
+                // A valid checksum is not enough, because the ring keeps blocks of earlier laps and
+                // generations. One valid copy is enough, because the other may be corrupt (S3).
+                let expected = LogName {
+                    generation: self.generation,
+                    number,
+                };
+                if let Some(block) = block
+                    && context.rules.continues_log(expected, block.name())
+                {
+                    self.accept_block(context);
+                    return LogStep::Block(block);
+                }
+                self.is_unreadable = bytes.is_empty() && (self.is_unreadable || self.copies_tried == 0);
+                self.skip_copy(context);
+                let has_another_copy = self.number == number;
+                if has_another_copy {
+                    return LogStep::Nothing;
+                }
+                // An unreadable block may hold records, so it cannot count as the end.
+                if self.is_unreadable {
+                    self.restart_at(number);
+                    return LogStep::Lost(number);
+                }
+                number
+            }
+            Stage::PastEnd { end } => {
+                if context.layout.has_distant_copies() {
+                    // One of two distant copies is enough, because they do not fail together.
+                    self.number += 1;
+                } else {
+                    self.skip_copy(context);
+                }
+                end
+            }
+        };
+        self.check_end(context, end, block)
+    }
+
+    /// Continues after a block of the log.
+    fn accept_block(&mut self, context: &Context) {
+        if context.layout.has_distant_copies() {
+            self.preferred_copy = self.next_copy();
         }
-        // Past the end, one of two distant copies is enough, because they do not fail together.
-        self.next += if self.end.is_some() && context.layout.has_distant_copies() {
-            copies
-        } else {
-            1
-        };
-        self.is_unreadable = bytes.is_empty() && (self.is_unreadable || copy == 0);
+        self.restart_at(self.number + 1);
+        // A log cannot be longer than its ring: the next address holds its own first block.
+        if self.number - self.from == context.layout.ring() {
+            self.stage = Stage::PastEnd { end: self.number };
+        }
+    }
+
+    /// Continues with the block's next copy, or with the next block if there is none.
+    fn skip_copy(&mut self, context: &Context) {
+        self.copies_tried += 1;
+        if u64::from(self.copies_tried) == context.layout.log_copies() {
+            self.copies_tried = 0;
+            self.number += 1;
+        }
+    }
+
+    /// Decides whether the log may end before block `end`, given a `block` at or after that place.
+    fn check_end<'a>(&mut self, context: &Context, end: u64, block: Option<&LogBlock>) -> LogStep<'a> {
         // Any block of this generation is evidence, even one from its next lap of the ring.
-        let later = block.filter(|block| block.name().generation == generation);
+        let later = block.filter(|block| block.name().generation == self.generation);
         let known_durable = later.map_or(0, |block| block.durable.get()).max(self.until);
-        let end = match self.end {
-            None if copy + 1 < copies => return LogStep::Nothing,
-            // An unreadable block may hold records, so it cannot count as the end.
-            None if self.is_unreadable => return self.rewind(number, copies, LogStep::Lost(number)),
-            end => end.unwrap_or(number),
-        };
         if end < known_durable {
             // Either the block is lost, or a predecessor's write landed just after it was read. Only a
             // second read, made after seeing the evidence, can tell which (S7).
-            let was_reread = self.suspect.take() == Some(end);
-            self.suspect = (!was_reread).then_some(end);
-            return self.rewind(
-                end,
-                copies,
-                if was_reread {
-                    LogStep::Lost(end)
-                } else {
-                    LogStep::Reread
-                },
-            );
+            self.restart_at(end);
+            if self.suspect.take() == Some(end) {
+                return LogStep::Lost(end);
+            }
+            self.suspect = Some(end);
+            return LogStep::Reread;
         }
-        self.end = Some(end);
-        if self.next / copies > end + Self::overshoot(context) {
+        self.stage = Stage::PastEnd { end };
+        if self.number > end + Self::overshoot(context) {
             LogStep::Ends(end)
         } else {
             LogStep::Nothing
         }
     }
 
-    const fn rewind<'a>(&mut self, number: u64, copies: u64, step: LogStep<'a>) -> LogStep<'a> {
-        (self.next, self.end) = (number * copies, None);
-        step
+    const fn restart_at(&mut self, number: u64) {
+        self.stage = Stage::InLog;
+        self.number = number;
+        self.copies_tried = 0;
     }
 }

@@ -229,7 +229,7 @@ impl Disk<'_> {
     /// Continues recovery with the rebuilt map in memory.
     pub(in crate::store) const fn accept_map(&mut self) {
         self.recovery.stuck = None;
-        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.record));
+        self.recovery.stage = RecoveryStage::Copy(LogScan::new(&self.checkpoint.record));
     }
 
     /// Sets whether later checkpoint records flag an unfinished repair.

@@ -79,7 +79,8 @@ impl BlockReader {
     /// Begins the pause after a bad block.
     pub(super) fn back_off(&mut self, now: Instant) {
         let pause = self.pause.map_or(PAUSE_MIN, |last| last.times(2).min(PAUSE_MAX));
-        (self.pause, self.retry_at) = (Some(pause), Some(now + pause));
+        self.pause = Some(pause);
+        self.retry_at = Some(now + pause);
     }
 
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
@@ -110,26 +111,29 @@ impl BlockReader {
         let is_control = self.needs_control;
         let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
         let spent = self.tries + retry_cost(outcome);
-        let (bytes, count) = match outcome {
-            _ if core::mem::take(&mut self.is_ignored) => (&[][..], 0),
+        let (bytes, count) = if core::mem::take(&mut self.is_ignored) {
+            (&[][..], 0)
+        } else if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) {
             // Even a medium error shows that the device responds.
-            _ if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) => {
-                self.needs_control = false;
-                (&[][..], 0)
-            }
-            DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => (bytes, count),
-            // The device has responded between all attempts, so the fault is in this block.
-            _ if count == 1 && !is_control && spent >= RETRY_BUDGET => {
-                self.has_failed = true;
-                (&[][..], 1)
-            }
-            _ => {
-                // A failed read does not say which of its blocks is bad.
-                self.singles = self.singles.max(count);
-                self.retry_at = (!is_bad).then_some(now + RETRY_PAUSE);
-                (self.needs_control, self.control) = (count == 1, self.control != is_control);
-                self.tries = if count == 1 && !is_control { spent } else { 0 };
-                (&[][..], 0)
+            self.needs_control = false;
+            (&[][..], 0)
+        } else {
+            match outcome {
+                DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => (bytes, count),
+                // The device has responded between all attempts, so the fault is in this block.
+                _ if count == 1 && !is_control && spent >= RETRY_BUDGET => {
+                    self.has_failed = true;
+                    (&[][..], 1)
+                }
+                _ => {
+                    // A failed read does not say which of its blocks is bad.
+                    self.singles = self.singles.max(count);
+                    self.retry_at = (!is_bad).then_some(now + RETRY_PAUSE);
+                    self.needs_control = count == 1;
+                    self.control = self.control != is_control;
+                    self.tries = if count == 1 && !is_control { spent } else { 0 };
+                    (&[][..], 0)
+                }
             }
         };
         if count > 0 {

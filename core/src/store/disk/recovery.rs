@@ -182,8 +182,10 @@ impl Disk<'_> {
 
     pub(super) fn poll_recovery(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         let context = self.context;
+        if self.recovery.stuck.is_some() {
+            return None;
+        }
         let (first, count) = match self.recovery.stage {
-            _ if self.recovery.stuck.is_some() => return None,
             RecoveryStage::EpochRecord { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
                 self.recovery.stage = RecoveryStage::EpochRecord { is_issued: true };
                 if let Some(seat) = &context.seat {
@@ -266,33 +268,36 @@ impl Disk<'_> {
             }
             self.reads.has_failed |= bytes.is_empty();
             // Whether the next block of this read belongs to the same step.
-            let continues = match self.recovery.stage {
-                _ if self.recovery.stuck.is_some() => false,
-                RecoveryStage::Checkpoints => {
-                    if self.recovery.checkpoints.handle_block(context, at, bytes) {
-                        return self.adopt_checkpoint(counters);
+            let continues = if self.recovery.stuck.is_some() {
+                false
+            } else {
+                match self.recovery.stage {
+                    RecoveryStage::Checkpoints => {
+                        if self.recovery.checkpoints.handle_block(context, at, bytes) {
+                            return self.adopt_checkpoint(counters);
+                        }
+                        true
                     }
-                    true
-                }
-                RecoveryStage::LostCheckpoint(ref mut scan) => {
-                    let verdict = scan.handle_block(context, &self.checkpoint.record, (at, bytes));
-                    match verdict {
-                        Some(Ok(())) => self.recovery.stage = RecoveryStage::Map { next: 0 },
-                        // The older checkpoint is intact, but lacks what was acknowledged since (S9).
-                        Some(Err(lost)) => self.mark_stuck_before_copy(lost.at),
-                        None => {}
+                    RecoveryStage::LostCheckpoint(ref mut scan) => {
+                        let verdict = scan.handle_block(context, &self.checkpoint.record, (at, bytes));
+                        match verdict {
+                            Some(Ok(())) => self.recovery.stage = RecoveryStage::Map { next: 0 },
+                            // The older checkpoint is intact, but lacks what was acknowledged since (S9).
+                            Some(Err(lost)) => self.mark_stuck_before_copy(lost.at),
+                            None => {}
+                        }
+                        verdict.is_none()
                     }
-                    verdict.is_none()
-                }
-                RecoveryStage::Map { next } => self.load_map_block(next, at, bytes),
-                RecoveryStage::Copy(_) => self.copy_log_block(at, bytes, counters),
-                RecoveryStage::Replay(ref mut replay) => {
-                    if !replay.load(context, &mut self.log, at, bytes) {
-                        self.mark_stuck(at);
+                    RecoveryStage::Map { next } => self.load_map_block(next, at, bytes),
+                    RecoveryStage::Copy(_) => self.copy_log_block(at, bytes, counters),
+                    RecoveryStage::Replay(ref mut replay) => {
+                        if !replay.load(context, &mut self.log, at, bytes) {
+                            self.mark_stuck(at);
+                        }
+                        true
                     }
-                    true
+                    _ => false,
                 }
-                _ => false,
             };
             if !continues {
                 break;
@@ -310,7 +315,8 @@ impl Disk<'_> {
     /// Retries after corruption. A replay restarts from the beginning, and skips the records already applied.
     pub(in crate::store) fn retry(&mut self) {
         self.tree.cache.forget_corrupt();
-        (self.recovery.stuck, self.reads.has_failed) = (None, false);
+        self.recovery.stuck = None;
+        self.reads.has_failed = false;
         match &mut self.recovery.stage {
             RecoveryStage::Checkpoints => self.recovery.checkpoints = CheckpointScan::NEW,
             RecoveryStage::Replay(replay) => {
@@ -361,9 +367,11 @@ impl Disk<'_> {
                 .rules
                 .number_after_roots(self.context.generation.number, checkpoints.found()),
         };
-        (self.checkpoint.record, *self.tree.root, *counters) =
-            (checkpoint, checkpoint.tree, checkpoint.counters);
-        (self.tree.space.state.used, self.checkpoint.corrupt_page) = (checkpoint.used, checkpoint.damaged);
+        self.checkpoint.record = checkpoint;
+        *self.tree.root = checkpoint.tree;
+        *counters = checkpoint.counters;
+        self.tree.space.state.used = checkpoint.used;
+        self.checkpoint.corrupt_page = checkpoint.damaged;
         let charged_bytes = checkpoint.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
         self.recovery.stage = match number {
@@ -397,14 +405,15 @@ impl Disk<'_> {
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }
-        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.record));
+        self.recovery.stage = RecoveryStage::Copy(LogScan::new(&self.checkpoint.record));
         false
     }
 
     /// Copies one log block, and moves towards step 5 at the log's end. Returns `false` if a new read is
     /// needed.
     fn copy_log_block(&mut self, at: u64, bytes: &[u8], counters: &Counters) -> bool {
-        let (context, RecoveryStage::Copy(scan)) = (self.context, &mut self.recovery.stage) else {
+        let context = self.context;
+        let RecoveryStage::Copy(scan) = &mut self.recovery.stage else {
             return false;
         };
         match scan.handle_block(context, at, bytes) {

@@ -84,7 +84,8 @@ impl Replay {
             let block = log.block(self.block);
             if self.offset == 0 && (self.done == 0 || block.continued == 0) {
                 // Skip the tail of a checkpointed record, or discard a record that a crash cut short.
-                (self.offset, self.done) = (block.continued.get().into(), 0);
+                self.offset = block.continued.get().into();
+                self.done = 0;
             }
             while let bytes @ [_, ..] = &block.records()[self.offset..] {
                 if self.done == 0 {
@@ -98,7 +99,8 @@ impl Replay {
                 };
                 let length = rest.len().min(bytes.len());
                 rest[..length].copy_from_slice(&bytes[..length]);
-                (self.offset, self.done) = (self.offset + length, self.done + length);
+                self.offset += length;
+                self.done += length;
                 if let Some(done) = self.done.checked_sub(header_bytes)
                     && done == self.header()?.request_bytes as usize
                 {
@@ -106,7 +108,8 @@ impl Replay {
                     return self.header().map(Some);
                 }
             }
-            (self.block, self.offset) = (self.block + 1, 0);
+            self.block += 1;
+            self.offset = 0;
         }
         Ok(None)
     }

@@ -137,8 +137,10 @@ impl Reset {
 
     pub(in crate::store) fn poll_disk(&mut self, out: &mut [Block]) -> Option<Transfer> {
         let headers = &self.store.headers;
+        if self.issued.is_some() {
+            return None;
+        }
         let (action, first, count) = match self.step {
-            _ if self.issued.is_some() => return None,
             Step::Intent(copy) => {
                 let at = self.intent_copies[copy as usize];
                 headers.write_checkpoint(&mut out[0], at, &intent_of(&self.checkpoint));
@@ -186,9 +188,11 @@ impl Reset {
         while self.intent_copies.contains(&at) || self.checkpoint_copies.contains(&at) {
             at += 1;
         }
+        // A store whose label is lost may have been larger than this one.
+        if at >= self.store.reserved_blocks {
+            return Step::Flush;
+        }
         match &self.store.layout {
-            // A store whose label is lost may have been larger than this one.
-            _ if at >= self.store.reserved_blocks => Step::Flush,
             layout if layout.labels().any(|label| label == at) => Step::ReadLabel(at),
             _ => Step::Overwrite(at),
         }

@@ -74,7 +74,8 @@ impl EpochRecordReader {
         } else {
             self.unreadable | self.failed
         };
-        (self.done, self.failed) = (0, 0);
+        self.done = 0;
+        self.failed = 0;
         self.skip_unreadable();
         (!lacks_record || !has_skipped).then_some(records)
     }

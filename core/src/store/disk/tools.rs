@@ -200,9 +200,10 @@ impl Codec {
     ) -> Result<Option<(Root, Option<LostRoot>)>, E> {
         let context = self.context(number);
         let checkpoints = self.scan_checkpoints(&mut read)?;
-        let (Some(newest), mut losses) = (checkpoints.newest, LossScan::new(&checkpoints)) else {
+        let Some(newest) = checkpoints.newest else {
             return Ok(None);
         };
+        let mut losses = LossScan::new(&checkpoints);
         loop {
             let (at, _) = losses.next_read(&context);
             if let Some(verdict) = losses.handle_block(&context, &newest, (at, read(at)?.as_ref())) {
@@ -221,7 +222,7 @@ impl Codec {
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<(u64, bool), E> {
         let context = self.context(0);
-        let mut scan = LogScan::new(&context, checkpoint);
+        let mut scan = LogScan::new(checkpoint);
         loop {
             let (at, _) = scan.next_read(&context, 1);
             match scan.handle_block(&context, at, read(at)?.as_ref()) {

@@ -183,7 +183,8 @@ impl Commands {
                 .iter_mut()
                 .find(|command| (command.kind, command.state) == (kind, State::Queued))
         {
-            (command.state, command.note) = (State::Listening, command.note.or(note));
+            command.state = State::Listening;
+            command.note = command.note.or(note);
         }
     }
 
@@ -207,7 +208,8 @@ impl Commands {
     ) {
         for command in &mut self.all {
             if command.listens() || Some(command.kind) == also && !command.has_ended() {
-                (command.state, command.note) = (State::Ended { revision, succeeded }, note.or(command.note));
+                command.state = State::Ended { revision, succeeded };
+                command.note = note.or(command.note);
             }
         }
     }
@@ -236,7 +238,9 @@ impl Commands {
         let mut out = Output::new(&mut frame[PIECES_FROM..]);
         match command.state {
             State::Ended { revision, succeeded } => {
-                command.note.inspect(|note| note.to_piece().encode(&mut out));
+                if let Some(note) = command.note {
+                    note.to_piece().encode(&mut out);
+                }
                 Piece::Outcome { revision, succeeded }.encode(&mut out);
                 command.seat = None;
             }

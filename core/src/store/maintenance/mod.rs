@@ -131,7 +131,8 @@ impl<M: StoreMemory> Maintained<M> {
         let is_undeliverable = inspection.finding().is_some() && !self.commands.has_listener();
         if let Some(succeeded) = inspection.result() {
             self.commands.end(None, engine.counters.revision, succeeded, None);
-            (self.task, self.due_at) = (Task::None, Some(now));
+            self.task = Task::None;
+            self.due_at = Some(now);
         } else if is_undeliverable {
             inspection.drop_finding();
             self.due_at = Some(now);
@@ -180,7 +181,9 @@ impl<M: StoreMemory> Maintained<M> {
                 note.is_none(),
                 note,
             );
-            (self.task, self.due_at, self.needs_restart) = (Task::None, Some(now), true);
+            self.task = Task::None;
+            self.due_at = Some(now);
+            self.needs_restart = true;
         }
     }
 
@@ -231,8 +234,11 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     }
 
     fn stop(&mut self) {
-        (self.site, self.quiet_at, self.due_at) = (None, Instant::NEVER, None);
-        (self.outstanding, self.needs_restart) = (0, false);
+        self.site = None;
+        self.quiet_at = Instant::NEVER;
+        self.due_at = None;
+        self.outstanding = 0;
+        self.needs_restart = false;
         self.commands = Commands::NONE;
         self.task = Task::None;
         self.store.stop();

@@ -46,9 +46,10 @@ impl Engine<'_> {
     }
 
     const fn stuck_failure(&self) -> Option<Failure> {
-        let (Mode::Stuck(block), revision) = (self.work.mode, self.counters.revision) else {
+        let Mode::Stuck(block) = self.work.mode else {
             return None;
         };
+        let revision = self.counters.revision;
         Some(Failure::Stuck { block, revision })
     }
 

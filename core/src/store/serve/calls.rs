@@ -186,12 +186,10 @@ impl CallsState {
         });
         let internal = &mut slots[INTERNAL_CALL as usize];
         *internal = CallSlot::EMPTY;
-        (
-            internal.queue,
-            internal.previous,
-            internal.next,
-            internal.client_no,
-        ) = (Queue::Paused, NONE, NONE, NONE);
+        internal.queue = Queue::Paused;
+        internal.previous = NONE;
+        internal.next = NONE;
+        internal.client_no = NONE;
         internal.has_greeted = true;
         let mut ends = [(NONE, NONE); QUEUES];
         ends[Queue::Paused as usize] = (INTERNAL_CALL, INTERNAL_CALL);
@@ -263,7 +261,9 @@ impl Calls<'_> {
             .get_mut(last as usize)
             .map_or(&mut ends.0, |slot| &mut slot.next) = call;
         let slot = self.slot(call);
-        (slot.queue, slot.previous, slot.next) = (queue, last, NONE);
+        slot.queue = queue;
+        slot.previous = last;
+        slot.next = NONE;
     }
 
     pub(super) fn move_all(&mut self, from: Queue, to: Queue) {
@@ -320,8 +320,12 @@ impl Calls<'_> {
         }
         let slot = &mut self.slots[call as usize];
         slot.has_greeted = self.clients[client_no as usize].has_greeted;
-        (slot.client_no, slot.siblings, slot.call_id.lane) = (client_no, (NONE, sibling), lane);
-        (slot.extent, slot.is_watch, slot.is_paused) = (None, false, false);
+        slot.client_no = client_no;
+        slot.siblings = (NONE, sibling);
+        slot.call_id.lane = lane;
+        slot.extent = None;
+        slot.is_watch = false;
+        slot.is_paused = false;
         slot.is_read_ahead = false;
         slot.response.reset(None);
         Some(call)
@@ -383,7 +387,9 @@ impl Calls<'_> {
             .flatten()
         {
             let slot = self.slot(other);
-            (slot.call_id, slot.failure, slot.awaits_resend) = (call_id, Some(failure), false);
+            slot.call_id = call_id;
+            slot.failure = Some(failure);
+            slot.awaits_resend = false;
             self.move_to(other, Queue::Ready);
         }
     }
@@ -392,7 +398,8 @@ impl Calls<'_> {
         let Some(slot) = self.clients.get_mut(client_no as usize) else {
             return;
         };
-        (slot.has_greeted, slot.takes_long_keys) = (false, false);
+        slot.has_greeted = false;
+        slot.takes_long_keys = false;
         self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
         while self.clients[client_no as usize].first != NONE {
             self.cancel(self.clients[client_no as usize].first);

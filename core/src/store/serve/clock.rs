@@ -27,7 +27,8 @@ impl Engine<'_> {
             .filter(|&limit| limit < now)
         {
             times.now = times.now.max(limit);
-            (times.clock_then, times.since) = (times.clock(), now);
+            times.clock_then = times.clock();
+            times.since = now;
         }
         times.now = now;
     }
@@ -36,7 +37,8 @@ impl Engine<'_> {
     /// whereas an early one would release a lock that its holder still relies on.
     pub(super) const fn pause_clock(&mut self) {
         let times = &mut self.work.times;
-        (times.since, times.clock_then) = (times.now, self.counters.clock);
+        times.since = times.now;
+        times.clock_then = self.counters.clock;
     }
 
     /// Reads the clock for a log record or checkpoint. It never falls below this value again.

@@ -88,8 +88,10 @@ impl Engine<'_> {
     fn begin(&mut self, call: u32) {
         if let Some(decider) = self.prepare(call) {
             let now = self.work.times.now;
-            (self.work.job, self.work.packer.passed) = (Job::Decide(decider), 0);
-            (self.work.job_since, self.work.bypass_at) = (Some(now), Some(now + LONG_JOB));
+            self.work.job = Job::Decide(decider);
+            self.work.packer.passed = 0;
+            self.work.job_since = Some(now);
+            self.work.bypass_at = Some(now + LONG_JOB);
         }
     }
 
@@ -165,7 +167,8 @@ impl Engine<'_> {
                 Ok(false) | Err(_) => {
                     let space = &mut *self.disk.tree.space.state;
                     let usage = self.disk.context.layout.usage_pages(space, self.counters);
-                    (space.refused_at, self.work.refusals) = (Some(usage), self.work.refusals + 1);
+                    space.refused_at = Some(usage);
+                    self.work.refusals += 1;
                     self.finish(call, Some(Failure::Full));
                 }
             },
@@ -279,7 +282,9 @@ impl Engine<'_> {
     }
 
     fn finish(&mut self, call: u32, failure: Option<Failure>) {
-        (self.work.job, self.work.job_since, self.work.bypass_at) = (Job::None, None, None);
+        self.work.job = Job::None;
+        self.work.job_since = None;
+        self.work.bypass_at = None;
         self.conclude(call, failure);
     }
 

@@ -291,7 +291,8 @@ impl Inspection {
     }
 
     const fn emit(&mut self, finding: Finding<'static>, then: Stage) -> Stage {
-        (self.report, self.has_findings) = (Some(Report::Plain(finding)), true);
+        self.report = Some(Report::Plain(finding));
+        self.has_findings = true;
         then
     }
 
@@ -305,8 +306,9 @@ impl Inspection {
             return self.give_up(block);
         }
         engine.pause(engine.work.times.now);
-        (self.restarts, self.reported, self.traversal) =
-            (self.restarts + 1, heapless::Vec::new(), Traversal::default());
+        self.restarts += 1;
+        self.reported = heapless::Vec::new();
+        self.traversal = Traversal::default();
         Stage::Quiesce
     }
 

@@ -284,7 +284,8 @@ impl RunState {
 
     /// Starts a clean stop, after which the next leader has no log to replay.
     pub(super) const fn close(&mut self) {
-        (self.work.closing, self.work.is_busy) = (Closing::Draining, true);
+        self.work.closing = Closing::Draining;
+        self.work.is_busy = true;
     }
 
     /// Handles the events that renumber or end the generation, which `Engine` cannot do.
@@ -382,7 +383,8 @@ impl Engine<'_> {
             gc_active = gc_active && self.gc_step();
             scan_active = scan_active && is_mounted.is_some_and(|is_mounted| self.scan_expiry(is_mounted));
             let unblocked = !executed && (self.follow_recovery() || self.checkpoint_if_due());
-            (gc_active, scan_active) = (gc_active || unblocked, scan_active || unblocked);
+            gc_active = gc_active || unblocked;
+            scan_active = scan_active || unblocked;
             !log_first && (executed || gc_active || scan_active)
         });
         self.work.is_busy |= log_first;
@@ -481,7 +483,8 @@ impl Engine<'_> {
                     // locks at once.
                     self.work.expiry.defer_mount_scan(self.work.times.now);
                 }
-                (self.work.mode, self.calls.state.pool.is_open) = (Mode::Serving, true);
+                self.work.mode = Mode::Serving;
+                self.calls.state.pool.is_open = true;
                 self.observe_revision();
                 self.emit_recovered();
             }
@@ -511,7 +514,8 @@ impl Engine<'_> {
     fn scan_expiry(&mut self, is_mounted: IsMounted<'_>) -> bool {
         let is_free =
             self.work.mode == Mode::Serving && self.calls.slot(INTERNAL_CALL).queue() == Queue::Paused;
-        (self.work.may_scan, self.work.tick_at) = (is_free, None);
+        self.work.may_scan = is_free;
+        self.work.tick_at = None;
         if !is_free || !self.work.expiry.start_if_due(self.work.times.now) {
             return is_free && self.has_clock() && self.tick();
         }
@@ -519,7 +523,9 @@ impl Engine<'_> {
         let Ok(found) = self.work.expiry.step(&mut data, is_mounted) else {
             return false;
         };
-        found.inspect(|&internal| self.queue_internal(internal));
+        if let Some(internal) = found {
+            self.queue_internal(internal);
+        }
         true
     }
 

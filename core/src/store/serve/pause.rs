@@ -22,7 +22,9 @@ impl Engine<'_> {
         // start over. A logged record cannot, because recovery would apply it as it is.
         if let (Job::Decide(_), Some(call)) = (&self.work.job, self.calls.state.first(Queue::Due)) {
             self.calls.slot(call).response.reset(None);
-            (self.work.job, self.work.job_since, self.work.bypass_at) = (Job::None, None, None);
+            self.work.job = Job::None;
+            self.work.job_since = None;
+            self.work.bypass_at = None;
         }
         if let Some(stuck) = &mut self.work.stuck {
             stuck.retry_at = stuck.retry_at.map(|_| now);
@@ -64,7 +66,8 @@ impl Engine<'_> {
     pub(super) fn resume_after_repair(&mut self) {
         // Settling took a durable checkpoint record and a leadership check, which is all that a response
         // waits for (S5).
-        (self.work.confirmed, self.work.dispatched) = (self.counters.revision, self.counters.revision);
+        self.work.confirmed = self.counters.revision;
+        self.work.dispatched = self.counters.revision;
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
         self.work.expiry.request_mount_scan();
         self.work.expiry.scan_leases_by(self.work.times.now);
@@ -98,7 +101,8 @@ impl LostTables {
 
     /// Adds the tables of a range of rows.
     pub(super) fn add(&mut self, from: &[u8], below: Option<&[u8]>) {
-        let (first, last) = (Self::bit_of(from), Self::bit_of(below.unwrap_or(&[u8::MAX])));
+        let first = Self::bit_of(from);
+        let last = Self::bit_of(below.unwrap_or(&[u8::MAX]));
         self.0 |= last | last.wrapping_sub(first);
     }
 }

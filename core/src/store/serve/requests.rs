@@ -186,13 +186,13 @@ impl Calls<'_> {
         }
         let is_first_to_wait = self.state.first(Queue::NeedsBuffer).is_none();
         let slot = &mut self.slots[call as usize];
-        (
-            slot.call_id.client,
-            slot.call_id.ticket,
-            slot.length,
-            slot.received,
-        ) = (Some(client), ticket, length, 0);
-        (slot.awaits_resend, slot.is_paused, slot.resumes) = (false, false, mark.is_some());
+        slot.call_id.client = Some(client);
+        slot.call_id.ticket = ticket;
+        slot.length = length;
+        slot.received = 0;
+        slot.awaits_resend = false;
+        slot.is_paused = false;
+        slot.resumes = mark.is_some();
         slot.failure = (length > length_max).then_some(Failure::TooLong(length_max as u64));
         slot.call_id.session = session;
         slot.response.reset(mark);
@@ -248,17 +248,22 @@ impl Calls<'_> {
         let restarts = layout.is_large()
             && resumes
             && matches!(request, Some(Parsed::Extension(Extension::KeysOf { .. })));
-        (slot.failure, slot.is_watch) = match request {
-            _ if restarts => (None, false),
-            None | Some(Parsed::Internal(_)) => (Some(Failure::Malformed), false),
-            Some(Parsed::Extension(Extension::GetPrivate { .. })) if resumes => (Some(Failure::STALE), false),
-            Some(Parsed::Control(_) | Parsed::Extension(_) | Parsed::Open) if resumes => {
-                (Some(Failure::Malformed), false)
+        (slot.failure, slot.is_watch) = if restarts {
+            (None, false)
+        } else {
+            match request {
+                None | Some(Parsed::Internal(_)) => (Some(Failure::Malformed), false),
+                Some(Parsed::Extension(Extension::GetPrivate { .. })) if resumes => {
+                    (Some(Failure::STALE), false)
+                }
+                Some(Parsed::Control(_) | Parsed::Extension(_) | Parsed::Open) if resumes => {
+                    (Some(Failure::Malformed), false)
+                }
+                Some(Parsed::Watch(_)) if self.state.watches == watches_max => {
+                    (Some(Failure::TooManyWatches), false)
+                }
+                Some(request) => (None, matches!(request, Parsed::Watch(_))),
             }
-            Some(Parsed::Watch(_)) if self.state.watches == watches_max => {
-                (Some(Failure::TooManyWatches), false)
-            }
-            Some(request) => (None, matches!(request, Parsed::Watch(_))),
         };
         slot.filter_bit = filter_bit;
         if restarts {

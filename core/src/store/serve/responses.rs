@@ -111,10 +111,13 @@ impl Engine<'_> {
         loop {
             let call = self.calls.state.first(Queue::Ready)?;
             let slot = self.calls.slot(call);
-            let queue = match Seat(slot.client_no) {
-                _ if slot.is_paused && !slot.awaits_resend => Queue::Paused,
-                seat if can_send(seat) => return Some(seat),
-                _ => Queue::Blocked,
+            let seat = Seat(slot.client_no);
+            let queue = if slot.is_paused && !slot.awaits_resend {
+                Queue::Paused
+            } else if can_send(seat) {
+                return Some(seat);
+            } else {
+                Queue::Blocked
             };
             self.calls.move_to(call, queue);
         }

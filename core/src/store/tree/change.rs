@@ -51,7 +51,9 @@ impl Tree<'_> {
         match old_bytes {
             Some(old_bytes) if old_bytes == bytes => page.value_mut(index).copy_from_slice(value),
             _ => {
-                old_bytes.inspect(|_| page.remove(index));
+                if old_bytes.is_some() {
+                    page.remove(index);
+                }
                 self.insert_upwards(&path, end, key, value);
             }
         }

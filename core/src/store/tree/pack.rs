@@ -70,9 +70,13 @@ impl Packer {
         };
         match packed {
             Packed::Stays => {}
-            Packed::FreedPage => (tree.space.state.pack_budget, self.passed) = (rounds, 0),
+            Packed::FreedPage => {
+                tree.space.state.pack_budget = rounds;
+                self.passed = 0;
+            }
             Packed::Passed(scanned) => {
-                (tree.space.state.pack_budget, self.passed) = (budget - 1, self.passed + 1);
+                tree.space.state.pack_budget = budget - 1;
+                self.passed += 1;
                 if scanned == Scanned::End {
                     self.cursor.clear();
                 }

@@ -80,7 +80,9 @@ impl Page {
     /// Makes this an empty page.
     pub(in crate::store) fn clear(&mut self, level: u8, birth: u32) {
         self.as_mut_bytes().fill(0);
-        (self.level, self.birth, self.rows_from) = (level, birth.into(), (PAGE_CAPACITY as u16).into());
+        self.level = level;
+        self.birth = birth.into();
+        self.rows_from = (PAGE_CAPACITY as u16).into();
     }
 
     pub(super) fn count(&self) -> usize {
@@ -143,7 +145,8 @@ impl Page {
     /// of the child that the key belongs to. The search is shortest if `guess` is right.
     pub(super) fn search(&self, key: &[u8], guess: usize) -> usize {
         let inner = usize::from(self.level > 0);
-        let (mut low, mut high) = (inner, self.count());
+        let mut low = inner;
+        let mut high = self.count();
         let mut guesses = [guess, guess + 1, guess.wrapping_sub(1)].into_iter();
         while low < high {
             let guessed = guesses.find(|index| (low..high).contains(index));
@@ -179,7 +182,8 @@ impl Page {
         self.body[offset + ROW_HEADER_BYTES..][..key.len()].copy_from_slice(key);
         self.body[end - value.len()..end].copy_from_slice(value);
         self.count = (count as u16 + 1).into();
-        (self.rows_from, self.next_insert) = ((offset as u16).into(), (index as u16 + 1).into());
+        self.rows_from = (offset as u16).into();
+        self.next_insert = (index as u16 + 1).into();
     }
 
     pub(super) fn remove(&mut self, index: usize) {
@@ -199,7 +203,8 @@ impl Page {
             let shift = if other < offset as u16 { length as u16 } else { 0 };
             *slot = (other + shift).to_le_bytes();
         }
-        (self.count, self.rows_from) = ((count as u16).into(), ((from + length) as u16).into());
+        self.count = (count as u16).into();
+        self.rows_from = ((from + length) as u16).into();
     }
 
     /// Copies the rows of `other` from `first` on, and inserts them at `index`.
@@ -278,7 +283,8 @@ impl Page {
                 return false;
             }
             starts[offset / 8] |= 1 << (offset % 8);
-            (offset, rows) = (offset + ROW_HEADER_BYTES + key + value, rows + 1);
+            offset = offset + ROW_HEADER_BYTES + key + value;
+            rows += 1;
         }
         let mut claim = |offset: usize| {
             let byte = starts.get_mut(offset / 8);

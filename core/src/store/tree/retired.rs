@@ -30,7 +30,8 @@ impl Retired {
         let mut sum: u32 = 0;
         let mut rest: &[[u32; 2]] = &self.0;
         while let [[start, end @ 1..=u32::MAX], others @ ..] = rest {
-            (sum, rest) = (sum + (*end - *start), others);
+            sum = sum + (*end - *start);
+            rest = others;
         }
         sum
     }

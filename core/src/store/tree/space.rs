@@ -204,9 +204,11 @@ impl Space<'_> {
                 filled += 1;
             }
             let step = step.min(pages - cursor);
-            (cursor, unseen) = ((cursor + step) % pages, unseen - i64::from(step));
+            cursor = (cursor + step) % pages;
+            unseen -= i64::from(step);
         }
         let first = block_set as usize * size;
-        (self.state.left, self.state.cursor) = (first..first + filled, cursor);
+        self.state.left = first..first + filled;
+        self.state.cursor = cursor;
     }
 }

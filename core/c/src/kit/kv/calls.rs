@@ -90,7 +90,7 @@ unsafe fn optional_bytes<'a>(value: *const c_void, length: usize) -> Outcome<Opt
 }
 
 pub(super) fn require(holds: bool, error: ostrakon_kv_error) -> KitOutcome {
-    holds.then_some(()).ok_or(error.into())
+    if holds { Ok(()) } else { Err(error.into()) }
 }
 
 fn engine_with_watch(body: &mut KitBody, watch: u32) -> KitOutcome<&mut Engine> {

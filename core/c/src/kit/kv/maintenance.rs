@@ -81,9 +81,11 @@ unsafe fn maintain(
             }
         })
     }?;
-    has_succeeded
-        .then_some(())
-        .ok_or(ostrakon_kv_error::Damaged.into())
+    if has_succeeded {
+        Ok(())
+    } else {
+        Err(ostrakon_kv_error::Damaged.into())
+    }
 }
 
 /// Enables verification, repair and factory reset, and links in their code. The leader executes them, so

@@ -111,24 +111,28 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
             })
         };
         let read_value = || -> Outcome<&[u8]> { bytes(value.cast(), length) };
-        match kind {
-            _ if kind == Kind::Get as u32 => begin(Call::Get(read_key(key)?), Some(NotFound)),
-            _ if kind == Kind::List as u32 => begin(Call::List(read_key(key)?), None),
-            _ if kind == Kind::Put as u32 => begin(Call::Put(read_key(key)?, read_value()?), None),
-            _ if kind == Kind::PutIfChanged as u32 => {
-                begin(Call::Update(&PutIfChanged(read_key(key)?, read_value()?)), None)
-            }
-            _ if kind == Kind::Delete as u32 => begin(Call::Delete(read_key(key)?), Some(NotFound)),
-            _ if kind == Kind::Transaction as u32 => {
-                begin(Call::Update(&read_transaction(steps, count)?), Some(Mismatch))
-            }
-            _ if kind == Kind::Verify as u32 => begin(Call::Maintain(Maintenance::Verify), Some(Damaged)),
-            _ if kind == Kind::Repair as u32 => begin(Call::Maintain(Maintenance::Repair), None),
-            _ if kind == Kind::FactoryReset as u32 => begin(Call::Maintain(Maintenance::FactoryReset), None),
-            _ if kind == Kind::Reformat as u32 => {
-                begin(Call::Reformat(&read_peer(value.cast(), length)?), None)
-            }
-            _ => Err(ostrakon_error::UnknownValue.into()),
+        if kind == Kind::Get as u32 {
+            begin(Call::Get(read_key(key)?), Some(NotFound))
+        } else if kind == Kind::List as u32 {
+            begin(Call::List(read_key(key)?), None)
+        } else if kind == Kind::Put as u32 {
+            begin(Call::Put(read_key(key)?, read_value()?), None)
+        } else if kind == Kind::PutIfChanged as u32 {
+            begin(Call::Update(&PutIfChanged(read_key(key)?, read_value()?)), None)
+        } else if kind == Kind::Delete as u32 {
+            begin(Call::Delete(read_key(key)?), Some(NotFound))
+        } else if kind == Kind::Transaction as u32 {
+            begin(Call::Update(&read_transaction(steps, count)?), Some(Mismatch))
+        } else if kind == Kind::Verify as u32 {
+            begin(Call::Maintain(Maintenance::Verify), Some(Damaged))
+        } else if kind == Kind::Repair as u32 {
+            begin(Call::Maintain(Maintenance::Repair), None)
+        } else if kind == Kind::FactoryReset as u32 {
+            begin(Call::Maintain(Maintenance::FactoryReset), None)
+        } else if kind == Kind::Reformat as u32 {
+            begin(Call::Reformat(&read_peer(value.cast(), length)?), None)
+        } else {
+            Err(ostrakon_error::UnknownValue.into())
         }
     };
     code(call())

@@ -162,7 +162,9 @@ pub(in crate::kit) struct NodeLock(MaybeShared);
 
 impl Drop for NodeLock {
     fn drop(&mut self) {
-        self.0.inspect(|tasks| tasks.unlock());
+        if let Some(tasks) = self.0 {
+            tasks.unlock();
+        }
     }
 }
 

@@ -139,7 +139,9 @@ impl Connection {
             // SAFETY: see `Sockets`.
             unsafe { abort.unwrap_or(tcp.close)(tcp.context, self.socket) };
         }
-        (self.incoming_bytes, self.outgoing_bytes, self.has_failed) = (0, 0, false);
+        self.incoming_bytes = 0;
+        self.outgoing_bytes = 0;
+        self.has_failed = false;
     }
 
     /// Converts a callback's result to a byte count. A negative value or one above `length` fails the
@@ -243,7 +245,7 @@ impl Sockets {
         let Some(listener) = self.listener else { return };
         for connection in self.connections[1..]
             .iter_mut()
-            .filter(|it| it.state == ConnState::Free)
+            .filter(|connection| connection.state == ConnState::Free)
         {
             if !sink.may_accept(now) {
                 self.due = self.due.min(now + RETRY);
@@ -263,8 +265,10 @@ impl Sockets {
 }
 
 fn find(connections: &mut [Connection], conn: ConnId) -> Option<&mut Connection> {
-    (connections.iter_mut())
-        .find(|it| matches!(it.state, ConnState::Open(own) | ConnState::Connecting(own) if own == conn))
+    connections.iter_mut().find(|connection| match connection.state {
+        ConnState::Open(own) | ConnState::Connecting(own) => own == conn,
+        _ => false,
+    })
 }
 
 fn socket(result: i32) -> Result<i32, Closed> {
@@ -274,8 +278,8 @@ fn socket(result: i32) -> Result<i32, Closed> {
 impl Network for Sockets {
     fn restart(&mut self, _seed: u64) {
         self.unlisten();
-        for it in self.connections.iter_mut() {
-            it.close(&self.tcp, self.abort);
+        for connection in self.connections.iter_mut() {
+            connection.close(&self.tcp, self.abort);
         }
     }
 
@@ -332,7 +336,7 @@ impl Network for Sockets {
     }
 
     fn has_room(&mut self, conn: ConnId) -> bool {
-        find(self.connections, conn).is_some_and(|it| !it.is_backed_up())
+        find(self.connections, conn).is_some_and(|connection| !connection.is_backed_up())
     }
 
     fn flush(&mut self, now: Instant) -> Option<Instant> {

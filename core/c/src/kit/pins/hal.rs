@@ -195,6 +195,10 @@ impl spi::SpiDevice for Bus {
             [Write(command), Read(reply)] => self.run(0, command, &[], reply),
             _ => return Err(spi::ErrorKind::Other),
         };
-        (result == 0).then_some(()).ok_or(spi::ErrorKind::Other)
+        if result == 0 {
+            Ok(())
+        } else {
+            Err(spi::ErrorKind::Other)
+        }
     }
 }

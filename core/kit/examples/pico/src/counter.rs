@@ -33,8 +33,11 @@ impl Counter {
         self.next_poll = kit.now() + Self::POLL_INTERVAL;
         let is_down = self.button.is_low();
         let is_pressed = !core::mem::replace(&mut self.was_down, is_down) && is_down;
-        let result = match self.count.take() {
-            _ if !is_leader => return,
+        let count = self.count.take();
+        if !is_leader {
+            return;
+        }
+        let result = match count {
             None => match kit.load(elector, &mut [0]) {
                 Ok(Some(&[count])) => Ok(count),
                 Ok(_) => Ok(0),

@@ -242,7 +242,8 @@ impl Engine {
     /// Ends the node, unless it has ended already.
     pub(super) fn end(&mut self, outcome: Result<Unmounted, crate::Error>) {
         if self.check_alive().is_ok() {
-            (self.phase, self.pacer) = (Phase::Ended(outcome), Pacer::NEW);
+            self.phase = Phase::Ended(outcome);
+            self.pacer = Pacer::NEW;
             self.abort_jobs(outcome.map_or_else(Error::Kit, Error::Stopped));
         }
     }
@@ -333,7 +334,7 @@ impl Engine {
         mount.set_useful_alone(true);
         mount.scan_region();
         kit.listener.is_optional = true;
-        if kit.listener.has_failed
+        if kit.listener.has_failed()
             && self.polled_at >= self.listens_at
             && let Some(voter) = &self.config.voter
         {
@@ -374,7 +375,8 @@ impl Engine {
 
     /// Starts a clean shutdown.
     pub fn unmount(&mut self) {
-        (self.volume.is_leaving, self.reformat_peer) = (false, None);
+        self.volume.is_leaving = false;
+        self.reformat_peer = None;
         match self.phase {
             Phase::Mounted => expect_mount(self.mount).unmount(self.polled_at),
             _ => self.end(Ok(Unmounted::NeverMounted)),

@@ -70,7 +70,10 @@ impl Pacer {
                 self.wakeups += 1;
                 return Some(self.due.since(now));
             }
-            Pace::Paused => (self.busy_since, self.wakeups) = (now, 0),
+            Pace::Paused => {
+                self.busy_since = now;
+                self.wakeups = 0;
+            }
             // Only time that really passed counts as a pause: between back-to-back calls, none does.
             Pace::Idle => {
                 let idle = now.since(self.turn_ended_at);
@@ -80,7 +83,8 @@ impl Pacer {
         }
         let delay = now.since(self.due);
         if delay >= DELAY_MIN {
-            (self.pace, self.due) = (Pace::CatchingUp, now + CATCH_UP_MAX.min(delay + delay));
+            self.pace = Pace::CatchingUp;
+            self.due = now + CATCH_UP_MAX.min(delay + delay);
         }
         None
     }
@@ -93,17 +97,22 @@ impl Pacer {
             self.turns_in_tick.saturating_add(1)
         };
         self.turn_ended_at = now;
-        (self.pace, sleep) = match self.pace {
-            _ if sleep > Duration::ZERO && !awaits_disk => (Pace::Idle, sleep),
-            Pace::CatchingUp if now < self.due && self.turns_in_tick < TURNS_PER_TICK_MAX => {
-                return sleep.min(self.due.since(now));
-            }
-            _ if self.is_pause_due(now) => (Pace::Paused, PAUSE),
+        let may_catch_up = now < self.due && self.turns_in_tick < TURNS_PER_TICK_MAX;
+        if sleep > Duration::ZERO && !awaits_disk {
+            self.pace = Pace::Idle;
+        } else if matches!(self.pace, Pace::CatchingUp) && may_catch_up {
+            return sleep.min(self.due.since(now));
+        } else if self.is_pause_due(now) {
+            self.pace = Pace::Paused;
+            sleep = PAUSE;
+        } else {
             // The latency of a non-blocking disk hides the application's delay. A turn that is due at once
             // measures it.
-            Pace::CatchingUp | Pace::Paused => (Pace::Busy, Duration::ZERO),
-            Pace::Idle | Pace::Busy => (Pace::Busy, sleep),
-        };
+            if matches!(self.pace, Pace::CatchingUp | Pace::Paused) {
+                sleep = Duration::ZERO;
+            }
+            self.pace = Pace::Busy;
+        }
         self.due = now + sleep;
         sleep
     }

@@ -109,7 +109,8 @@ impl Engine {
             kit.disk
                 .set_read_retry_time(self.config.silence_max.times(2).divided(3));
         }
-        (self.polled_at, self.phase) = (kit.now(), Phase::Mounted);
+        self.polled_at = kit.now();
+        self.phase = Phase::Mounted;
         // A boot ID is compared only together with a host ID.
         let boot = self.config.boot;
         if self.volume.obstacle.is_some() && self.config.host.0 == 0 {
@@ -257,12 +258,14 @@ impl Engine {
         let error = match conclusion {
             Conclusion::Open(peer) => return self.begin_opening(kit, Some(peer)),
             Conclusion::Mount(id, obstacle) => {
-                (self.volume.id, self.volume.obstacle) = (Some(id), obstacle);
+                self.volume.id = Some(id);
+                self.volume.obstacle = obstacle;
                 return self.remount(kit);
             }
             Conclusion::Follow(id, obstacle) => {
                 kit.board.warn(crate::Error::StoreMismatch);
-                (self.volume.id, self.volume.obstacle) = (Some(id), Some(obstacle));
+                self.volume.id = Some(id);
+                self.volume.obstacle = Some(obstacle);
                 self.volume.follows_by = Some(Instant::NEVER);
                 return self.remount(kit);
             }

@@ -127,7 +127,9 @@ impl Conns {
             slots[last as usize].queue_next = slot;
         }
         let conn = &mut slots[slot as usize];
-        (conn.queue_previous, conn.queue_next, conn.queue) = (last, NONE, queue);
+        conn.queue_previous = last;
+        conn.queue_next = NONE;
+        conn.queue = queue;
     }
 
     /// Removes a slot from its queue, if it is in one.
@@ -233,7 +235,8 @@ impl Conns {
             slots[last as usize].age_younger = slot;
         }
         let conn = &mut slots[slot as usize];
-        (conn.age_older, conn.age_younger) = (last, NONE);
+        conn.age_older = last;
+        conn.age_younger = NONE;
         self.unauthenticated_count += 1;
     }
 
@@ -251,7 +254,8 @@ impl Conns {
         }
         self.begin(now, slots, slot);
         let conn = &mut slots[slot as usize];
-        (conn.role, conn.crypto) = (Role::Authenticated, Responder::Plain(own));
+        conn.role = Role::Authenticated;
+        conn.crypto = Responder::Plain(own);
         Some(slot)
     }
 

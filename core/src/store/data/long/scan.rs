@@ -75,15 +75,15 @@ impl<'a> Data<'a, '_> {
                 Some(Flow::Stop)
             }
         })?;
-        Ok(match scanned {
-            _ if !within(cursor) => Scanned::End,
-            Scanned::Stopped if branch_bytes(cursor).is_some() => {
-                self.key_buffer[..cursor.len()].copy_from_slice(cursor);
-                *cursor = node_below(cursor);
-                Scanned::More
-            }
-            _ => scanned,
-        })
+        if !within(cursor) {
+            return Ok(Scanned::End);
+        }
+        if scanned == Scanned::Stopped && branch_bytes(cursor).is_some() {
+            self.key_buffer[..cursor.len()].copy_from_slice(cursor);
+            *cursor = node_below(cursor);
+            return Ok(Scanned::More);
+        }
+        Ok(scanned)
     }
 
     /// [`scan_while`](Self::scan_while) for a cursor in a node.

@@ -128,7 +128,9 @@ impl Emitter {
     /// Moves a watch on to a later revision.
     const fn reach(&mut self, revision: u64) {
         if revision > self.mark.outcome.revision {
-            (self.mark.outcome.revision, self.mark.pieces, self.skip) = (revision, 0, 0);
+            self.mark.outcome.revision = revision;
+            self.mark.pieces = 0;
+            self.skip = 0;
         }
     }
 }
@@ -182,9 +184,11 @@ impl ResponseCursor {
     /// Prepares for a new call. With a mark, the client has the outcome and some pieces already.
     pub(in crate::store) fn reset(&mut self, mark: Option<ResumeMark>) {
         *self = Self::NEW;
-        (self.history_after, self.emitter.mark.outcome.revision) = (u64::MAX, u64::MAX);
+        self.history_after = u64::MAX;
+        self.emitter.mark.outcome.revision = u64::MAX;
         if let Some(mark) = mark {
-            (self.emitter.mark.outcome, self.emitter.skip) = (mark.outcome, mark.pieces);
+            self.emitter.mark.outcome = mark.outcome;
+            self.emitter.skip = mark.pieces;
         }
     }
 
@@ -251,7 +255,8 @@ impl ResponseCursor {
             self.cursor
                 .extend((key.len() as u16).to_le_bytes().iter().chain(key).copied());
         }
-        (self.count, self.items) = (self.count + u64::from(fits), u8::from(!fits));
+        self.count += u64::from(fits);
+        self.items = u8::from(!fits);
         fits
     }
 
@@ -366,7 +371,9 @@ impl ResponseCursor {
                 let more = self.stage == ResponseStage::Done { more: true };
                 let progress = self.emit(out, &Piece::Done { count, more }, ResponseStage::Begin);
                 if progress == Progress::More {
-                    (self.offset, self.op, self.count) = (next, self.op + 1, 0);
+                    self.offset = next;
+                    self.op += 1;
+                    self.count = 0;
                 }
                 return Ok(progress);
             }
@@ -398,7 +405,8 @@ impl ResponseCursor {
             ResponseStage::Scan => self.scan(data, &query, out),
             _ => {
                 data.start_at(&mut self.cursor, Table::KEYS, query.range.keys.start());
-                (self.stage, self.items) = (ResponseStage::Scan, 0);
+                self.stage = ResponseStage::Scan;
+                self.items = 0;
                 Ok(Progress::More)
             }
         };
@@ -421,7 +429,8 @@ impl ResponseCursor {
             ResponseStage::Scan,
         );
         if progress == Progress::More {
-            (self.items, self.emitter.key_parts) = (u8::from(!was_scanning), 0);
+            self.items = u8::from(!was_scanning);
+            self.emitter.key_parts = 0;
             if was_scanning && data.skip_corrupt(&mut self.cursor) == Scanned::End {
                 self.stage = ResponseStage::Done { more: false };
             }
@@ -483,7 +492,8 @@ impl ResponseCursor {
         let Stop::At(stage) = stop else {
             return Progress::Full;
         };
-        (self.stage, self.items) = (stage, 1);
+        self.stage = stage;
+        self.items = 1;
         Progress::More
     }
 

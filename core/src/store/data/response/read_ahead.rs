@@ -20,8 +20,10 @@ impl ResponseCursor {
     ) {
         let is_due = waits || self.ahead_in == 1;
         self.ahead_in = self.ahead_in.saturating_sub(1);
+        if !is_due {
+            return;
+        }
         let (rest, is_undoing) = match self.stage {
-            _ if !is_due => return,
             ResponseStage::Chunk(value, index) => (Some((value, index)), false),
             ResponseStage::Scan => (None, false),
             ResponseStage::Before(_) if SERVES_LARGE => (None, true),

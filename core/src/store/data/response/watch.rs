@@ -27,7 +27,10 @@ impl ResponseCursor {
         match self.stage {
             ResponseStage::Chunk(value, index) => return Ok(self.chunk(data, value, index, out)?),
             ResponseStage::Scan => {}
-            _ => (self.cursor, self.stage) = (Stamp { revision, op: 0 }.history(&[]), ResponseStage::Scan),
+            _ => {
+                self.cursor = Stamp { revision, op: 0 }.history(&[]);
+                self.stage = ResponseStage::Scan;
+            }
         }
         let mut stop = None;
         let emitter = &mut self.emitter;
@@ -77,7 +80,8 @@ impl ResponseCursor {
             if !encode_if_fits(out, &Piece::Through(confirmed)) {
                 return Progress::Full;
             }
-            (self.reported, self.count) = (confirmed + 1, 0);
+            self.reported = confirmed + 1;
+            self.count = 0;
         }
         Progress::CaughtUp
     }

@@ -90,7 +90,7 @@ impl Fixture {
     fn recover(&self) -> Result<Vec<Vec<u8>>, u64> {
         let mut checkpoint = Root::default();
         checkpoint.name.generation = self.context.generation;
-        let mut scan = LogScan::new(&self.context, &checkpoint);
+        let mut scan = LogScan::new(&checkpoint);
         let mut bytes = Vec::new();
         loop {
             let (at, _) = scan.next_read(&self.context, 1);

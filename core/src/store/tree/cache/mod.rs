@@ -82,7 +82,9 @@ impl CacheState {
     /// Empties the frames. A small cache limits parallel reads, or they would evict each other's pages.
     pub(in crate::store) fn new(frames: &mut [Frame], reads_max: usize) -> Self {
         for (frame, index) in frames.iter_mut().zip(0_u32..) {
-            (frame.state, frame.bucket, frame.next) = (State::Empty, NONE, index + 1);
+            frame.state = State::Empty;
+            frame.bucket = NONE;
+            frame.next = index + 1;
         }
         let last = frames.get_mut(tree_pages(frames.len()).wrapping_sub(1));
         if let Some(last) = last {
@@ -255,7 +257,8 @@ impl<'a> Cache<'a> {
             && let Some((next, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at == page_no + count)
         {
             self.state.loads[usize::from(last)].as_mut()?.follower = Some(next);
-            (last, count) = (next, count + 1);
+            last = next;
+            count += 1;
         }
         // History pages are allocated in descending order, so merge downwards too.
         while SERVES_LARGE
@@ -264,7 +267,9 @@ impl<'a> Cache<'a> {
             && let Some((lower, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at + 1 == page_no)
         {
             self.state.loads[usize::from(lower)].as_mut()?.follower = Some(first);
-            (first, page_no, count) = (lower, page_no - 1, count + 1);
+            first = lower;
+            page_no -= 1;
+            count += 1;
         }
         Some((first, page_no, count))
     }
@@ -435,7 +440,8 @@ impl<'a> Cache<'a> {
     pub(super) fn freeze(&mut self) {
         assert!(self.state.frozen.count == 0, "one checkpoint at a time");
         self.state.frozen = core::mem::replace(&mut self.state.dirty, List::EMPTY);
-        (self.state.unwritten, self.state.needs_checkpoint) = (self.state.frozen.head, false);
+        self.state.unwritten = self.state.frozen.head;
+        self.state.needs_checkpoint = false;
         let mut next = self.state.frozen.head;
         while let Some(frame) = self.frames.get_mut(next as usize) {
             if frame.state == State::Dirty {
@@ -474,7 +480,9 @@ impl<'a> Cache<'a> {
         let mut history = 0..frozen.high;
         while let Some(frame) = self.frames.get_mut(index as usize) {
             let next = frame.next;
-            history.next().inspect(|_| frame.passes = 0);
+            if history.next().is_some() {
+                frame.passes = 0;
+            }
             match frame.state {
                 State::Frozen => frame.state = State::Clean,
                 _ => self.make_empty(index),
@@ -492,16 +500,25 @@ impl<'a> Cache<'a> {
         let bucket = self.bucket(link.place);
         let chain = core::mem::replace(&mut self.frames[bucket].bucket, index);
         let frame = &mut self.frames[index as usize];
-        (frame.link, frame.state, frame.passes) = (link, state, 1);
-        (frame.chain, frame.next) = (chain, NONE);
+        frame.link = link;
+        frame.state = state;
+        frame.passes = 1;
+        frame.chain = chain;
+        frame.next = NONE;
     }
 
     fn enter_dirty(&mut self, frame: u32, link: Link, end: ZoneEnd) {
         self.enter(frame, link, State::Dirty);
         let dirty = &mut self.state.dirty;
         match (self.frames.get_mut(dirty.tail as usize), end) {
-            (None, _) => (dirty.head, dirty.tail) = (frame, frame),
-            (Some(last), ZoneEnd::Low) => (last.next, dirty.tail) = (frame, frame),
+            (None, _) => {
+                dirty.head = frame;
+                dirty.tail = frame;
+            }
+            (Some(last), ZoneEnd::Low) => {
+                last.next = frame;
+                dirty.tail = frame;
+            }
             (Some(_), ZoneEnd::High) => {
                 self.frames[frame as usize].next = core::mem::replace(&mut dirty.head, frame);
             }
@@ -529,7 +546,8 @@ impl<'a> Cache<'a> {
 
     fn make_empty(&mut self, index: u32) {
         let frame = &mut self.frames[index as usize];
-        (frame.state, frame.next) = (State::Empty, core::mem::replace(&mut self.state.empty, index));
+        frame.state = State::Empty;
+        frame.next = core::mem::replace(&mut self.state.empty, index);
     }
 
     /// Takes an empty frame, or evicts a page if there is none.

@@ -158,7 +158,7 @@ impl HostFile {
             call_host(HostCall::Seek, [self.0, offset as usize, 0]) == 0
                 && call_host(call, [self.0, address, length]) == 0
         };
-        is_done.then_some(()).ok_or(DiskError::Failed)
+        if is_done { Ok(()) } else { Err(DiskError::Failed) }
     }
 
     fn read(&self, offset: u32, bytes: &mut [u8]) -> Result<(), DiskError> {

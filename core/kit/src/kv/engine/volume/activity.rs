@@ -1,5 +1,20 @@
-//! Summarizes the blocks that a volume's users write. Two scans show whether it was used in between (V7).
+//! Finds out whether other nodes use a volume, so that a reformat spares it (V7).
+//!
+//! A scan begins with [`Activity::NONE`], and [adds](Activity::add) each block that a user of the volume would
+//! write. Nothing else changes an `Activity`. The difference between two finished scans then shows each kind of
+//! [`User`]:
+//!
+//! | user | evidence | from these blocks |
+//! |---|---|---|
+//! | `StoreLeader` | `store_head` has changed, or `serving_write` has risen | the store's head; the quorum region |
+//! | `AnyVoter` | `election` has changed | all but the store's head |
+//! | `ForeignVoter` | a new or changed entry in `foreign_votes` | the quorum region |
+//! | `ForeignClient` | `newest_table` lists one, and `leader_write` has changed | the client table; the quorum region |
+//!
+//! A node is *foreign* unless its boot ID is the [`idle_tag`] of this board or its peer. A foreign node may
+//! keep data on the volume.
 
+use core::num::NonZeroU8;
 use core::ops::Range;
 
 use ostrakon_core::bounds::REGION_BLOCKS;
@@ -25,34 +40,75 @@ pub(super) fn idle_tag(param: &FenceParam, checksum: Checksum) -> BootId {
     tag
 }
 
-/// A *stranger* is any node without an [`idle_tag`] of this pair.
+/// A kind of node whose writes two scans can show.
+#[derive(Clone, Copy)]
+pub(super) enum User {
+    /// A leader that serves the store, or starts to.
+    StoreLeader,
+    AnyVoter,
+    /// A foreign node that votes or leads.
+    ForeignVoter,
+    /// A foreign client of a live leader.
+    ForeignClient,
+}
+
+/// Whom a client table lists. Of two tables with one sequence number, the higher value counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Clients {
+    OnlyThisPair,
+    SomeForeign,
+}
+
+/// A copy of the client table. The newer one is greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ClientTable {
+    seq: u64,
+    clients: Clients,
+}
+
+/// The low seven bits of a write's number, so successive writes of one voter differ. The high bit is set, so
+/// that an `Option` takes one byte.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct WriteMark(NonZeroU8);
+
+impl WriteMark {
+    fn of(write: WriteNr) -> Self {
+        const HIGH_BIT: NonZeroU8 = NonZeroU8::new(0x80).unwrap();
+        Self(HIGH_BIT | write.0 as u8)
+    }
+}
+
+/// What one scan has seen.
 #[derive(Clone, Copy)]
 pub(super) struct Activity {
-    /// Digests of the intact blocks of the election, and of the store's head.
+    /// The sum of the checksums of the election's intact blocks.
     election: u32,
-    store: u32,
+    /// The same for the store's head. The sum rotates, so that the order of the blocks counts.
+    store_head: u32,
     /// The last term in which a leader has served the store.
     serving_term: Term,
     /// That leader's newest write to the quorum region.
     serving_write: WriteNr,
     /// The newest such write of the leader that the superblock names.
     leader_write: WriteNr,
-    /// A nonzero digest of each quorum block that a stranger wrote. One sum would also change when the
-    /// peer overwrites the block of a stranger that is gone.
-    stranger_blocks: [u8; REGION_BLOCKS],
-    /// The sequence number of the newest client table, and whether it lists a stranger.
-    table: (u64, bool),
+    /// The quorum blocks that foreign nodes wrote. One sum would also change when the peer overwrites the
+    /// block of a node that is gone.
+    foreign_votes: [Option<WriteMark>; REGION_BLOCKS],
+    newest_table: ClientTable,
 }
 
 impl Activity {
     pub(super) const NONE: Self = Self {
         election: 0,
-        store: 0,
+        store_head: 0,
         serving_term: Term(0),
         serving_write: WriteNr(0),
         leader_write: WriteNr(0),
-        stranger_blocks: [0; _],
-        table: (0, false),
+        foreign_votes: [None; _],
+        newest_table: ClientTable {
+            seq: 0,
+            clients: Clients::OnlyThisPair,
+        },
     };
 
     /// The block of a scan's step. The head comes first, for `serving_term`. It also comes last, because a
@@ -77,6 +133,7 @@ impl Activity {
         runs.into_iter().flatten().nth(step).map(BlockNo)
     }
 
+    /// Adds a block of the scan. `tags` are the idle tags of this board and its peer.
     pub(super) fn add(
         &mut self,
         at: BlockNo,
@@ -90,7 +147,7 @@ impl Activity {
             .and(bytes.first_chunk())
             .map_or(0, |&sum| u32::from_le_bytes(sum));
         if let Some(index) = at.0.checked_sub(state.geometry.reserved.0) {
-            self.store = self.store.rotate_left(1).wrapping_add(sum);
+            self.store_head = self.store_head.rotate_left(1).wrapping_add(sum);
             if let Some(HeadEvidence::Checkpoint(term)) = HeadEvidence::of(bytes, index, state, checksum) {
                 self.serving_term = self.serving_term.max(term);
             }
@@ -105,40 +162,40 @@ impl Activity {
                 self.leader_write = self.leader_write.max(head.write_nr);
             }
             if !tags.contains(&head.boot) {
-                // Successive writes of one voter never have the same digest.
-                let digest = head.write_nr.0 as u8;
-                self.stranger_blocks[at.0 as usize % REGION_BLOCKS] = digest | 0x80;
+                self.foreign_votes[at.0 as usize % REGION_BLOCKS] = Some(WriteMark::of(head.write_nr));
             }
         } else if let Ok(table) = TableBlock::decode(bytes, at, state.volume, checksum) {
-            let has_stranger = (0..CLIENTS_PER_BLOCK)
+            let has_foreign = (0..CLIENTS_PER_BLOCK)
                 .filter_map(|index| table.record(index))
                 .any(|client| {
                     !client.evicted && client.barrier >= state.unmount_barrier && !tags.contains(&client.boot)
                 });
-            self.table = self.table.max((table.seq, has_stranger));
+            let clients = if has_foreign {
+                Clients::SomeForeign
+            } else {
+                Clients::OnlyThisPair
+            };
+            self.newest_table = self.newest_table.max(ClientTable {
+                seq: table.seq,
+                clients,
+            });
         }
     }
 
-    /// Whether a stranger has voted or led since the `earlier` scan.
-    pub(super) fn shows_stranger_since(&self, earlier: &Self) -> bool {
-        self.stranger_blocks
-            .iter()
-            .zip(&earlier.stranger_blocks)
-            .any(|(new, old)| *new != 0 && new != old)
-    }
-
-    /// Whether a stranger is a client of a leader that has been alive since the `earlier` scan.
-    pub(super) fn shows_client_since(&self, earlier: &Self) -> bool {
-        self.table.1 && self.leader_write != earlier.leader_write
-    }
-
-    /// Whether a leader has served the store, or has started to, since the `earlier` scan.
-    pub(super) fn shows_service_since(&self, earlier: &Self) -> bool {
-        self.store != earlier.store || self.serving_write > earlier.serving_write
-    }
-
-    /// Whether any voter has written since the `earlier` scan.
-    pub(super) const fn shows_voter_since(&self, earlier: &Self) -> bool {
-        self.election != earlier.election
+    /// Whether such a user has been active since the `earlier` scan.
+    pub(super) fn shows(&self, user: User, earlier: &Self) -> bool {
+        match user {
+            User::StoreLeader => {
+                self.store_head != earlier.store_head || self.serving_write > earlier.serving_write
+            }
+            User::AnyVoter => self.election != earlier.election,
+            User::ForeignVoter => {
+                let mut votes = self.foreign_votes.iter().zip(&earlier.foreign_votes);
+                votes.any(|(new, old)| new.is_some() && new != old)
+            }
+            User::ForeignClient => {
+                self.newest_table.clients == Clients::SomeForeign && self.leader_write != earlier.leader_write
+            }
+        }
     }
 }

@@ -20,7 +20,7 @@ use ostrakon_core::{
     FenceRequest, Geometry, Instant, IoId, SuperBlock, VolumeId,
 };
 
-use super::activity::{Activity, idle_tag};
+use super::activity::{Activity, User, idle_tag};
 use super::verdict::{Capacity, Labels, Verdict};
 use crate::kv::Error;
 use crate::kv::pool::Pool;
@@ -175,9 +175,13 @@ impl Examiner {
     /// The next step, which is never `Done`: see [`conclusion`](Self::conclusion).
     pub(super) fn poll(&mut self, now: Instant, config: &Config, buffer: &mut [u8]) -> Step {
         let block = &mut buffer[..BLOCK_BYTES];
+        if self.issued.is_some() {
+            return Step::Wait(None);
+        }
+        if now < self.paused_until {
+            return Step::Wait(Some(self.paused_until));
+        }
         let first = match (self.stage, &self.round.found) {
-            _ if self.issued.is_some() => return Step::Wait(None),
-            _ if now < self.paused_until => return Step::Wait(Some(self.paused_until)),
             (Stage::Supers(step), _) => Some(super_block(step % SUPER_PLACES)),
             // What is missing or unchanged proves something only if reads work (V5).
             (Stage::Labels(3..) | Stage::Scan(_), &Some((place, _)))
@@ -218,7 +222,9 @@ impl Examiner {
     }
 
     fn issue(&mut self, now: Instant, first: BlockNo, is_control: bool) -> Step {
-        (self.issued, self.issued_at, self.requests) = (Some((first, is_control)), now, self.requests + 1);
+        self.issued = Some((first, is_control));
+        self.issued_at = now;
+        self.requests += 1;
         let id = IoId(self.requests);
         let count: u32 = 1;
         let limit = self.write_time_max;
@@ -426,17 +432,17 @@ impl Examiner {
         let verdict = self.verdict(state);
         let activity = self.round.activity;
         let first = self.first_round.get_or_insert((state.volume, verdict, activity));
-        let is_in_use = activity.shows_service_since(&first.2)
+        let is_in_use = activity.shows(User::StoreLeader, &first.2)
             || match verdict {
                 Verdict::Servable => false,
                 // A peer with this declaration would not mount the volume, so any voter there may serve it.
                 Verdict::Mismatch if !self.capacity.joins_as_guest(&state.geometry) => {
-                    activity.shows_voter_since(&first.2)
+                    activity.shows(User::AnyVoter, &first.2)
                 }
                 // By the last ring, a leader has evicted the clients that are gone.
                 _ => {
-                    activity.shows_stranger_since(&first.2)
-                        || self.rings == RINGS && activity.shows_client_since(&first.2)
+                    activity.shows(User::ForeignVoter, &first.2)
+                        || self.rings == RINGS && activity.shows(User::ForeignClient, &first.2)
                 }
             };
         if is_in_use || (first.0, first.1) != (state.volume, verdict) {
@@ -465,7 +471,8 @@ impl Examiner {
 
     /// Pauses before the next round. After the fence, that also outlasts the peer's last write.
     fn await_answer(&mut self, now: Instant) -> Stage {
-        (self.paused_until, self.round) = (now + ANSWER_TIME.max(self.write_time_max), Round::new());
+        self.paused_until = now + ANSWER_TIME.max(self.write_time_max);
+        self.round = Round::new();
         Stage::Supers(0)
     }
 }

@@ -5,16 +5,15 @@
 //! response immediately. So when the queue fills, the job cancels its request, and requests the rest once
 //! the application has drained the queue.
 
-use core::mem::{replace, take};
+mod response;
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::store::{
-    self, Compare, Control, Failure, Field, Finding, Item, Keys, Maintenance, Op, Piece, Range, Relation,
-    Request, Role, Watch,
+    self, Compare, Control, Field, Keys, Maintenance, Op, Range, Relation, Request, Watch,
 };
 use ostrakon_core::{Duration, Instant};
 
-use super::queue::{RecordKind, ResultQueue};
+use super::queue::ResultQueue;
 use super::{Change, Damage, Error, KEY_BYTES_MAX};
 
 /// Page size of a listing. Entries that overflow the queue are requested again.
@@ -238,8 +237,10 @@ impl Job {
     /// Handles a remount, a stopped store or an unavailable revision. Requests and revisions from before
     /// are no longer valid, so the job restarts if that is safe, and fails otherwise.
     pub(super) fn interrupt(&mut self) {
+        if !self.is_active() {
+            return;
+        }
         match self.state.operation {
-            _ if !self.is_active() => {}
             Operation::Write | Operation::WriteAgain | Operation::Verify | Operation::Rebuild
                 if !self.is_sent() => {}
             Operation::FindRevision | Operation::Compact => self.advance_to(Operation::Write),
@@ -255,7 +256,8 @@ impl Job {
     }
 
     const fn advance_to(&mut self, operation: Operation) {
-        (self.state.operation, self.state.stage) = (operation, Stage::Due);
+        self.state.operation = operation;
+        self.state.stage = Stage::Due;
     }
 
     /// Records that this reformat may erase the disk from now on.
@@ -279,7 +281,8 @@ impl Job {
             return Instant::NEVER;
         }
         if let Stage::Pausing(pause) = self.state.stage {
-            (self.state.stage, self.state.not_before) = (Stage::Due, now + pause);
+            self.state.stage = Stage::Due;
+            self.state.not_before = now + pause;
         }
         // Maintenance time depends on the disk, so only time without a leader counts towards the timeout.
         if self.is_maintenance() && is_connected {
@@ -319,10 +322,12 @@ impl Job {
             from = &cursor[..key.len()];
         }
         let (subject, rest) = self.buffer.split_at_mut(state.subject_end);
-        let keys = match state.operation {
-            Operation::Get => Keys::One(subject),
-            _ if from.is_empty() => Keys::Prefix(subject),
-            _ => prefix_end(subject, &mut end).map_or(Keys::From(from), |end| Keys::Between(from, end)),
+        let keys = if state.operation == Operation::Get {
+            Keys::One(subject)
+        } else if from.is_empty() {
+            Keys::Prefix(subject)
+        } else {
+            prefix_end(subject, &mut end).map_or(Keys::From(from), |end| Keys::Between(from, end))
         };
         let page = [Op::Range(Range {
             revision: state.revision,
@@ -334,38 +339,42 @@ impl Job {
             relation: Relation::Equal,
             field: Field::Version(0),
         }];
-        let request = match state.operation {
-            _ if is_at_barrier => Some(Request::Txn {
+        let request = if is_at_barrier {
+            Some(Request::Txn {
                 compares: &barrier,
                 then: &[],
                 otherwise: &[],
-            }),
-            // The request is already encoded.
-            Operation::Compare => {
-                state.stage = Stage::Sent;
-                return true;
+            })
+        } else {
+            match state.operation {
+                // The request is already encoded.
+                Operation::Compare => {
+                    state.stage = Stage::Sent;
+                    return true;
+                }
+                Operation::None
+                | Operation::Write
+                | Operation::WriteAgain
+                | Operation::Verify
+                | Operation::Rebuild => None,
+                Operation::FindRevision | Operation::Reformat | Operation::ReformatErased => {
+                    Some(Request::Control(Control::Usage))
+                }
+                Operation::Compact => Some(Request::Control(Control::Compact(state.revision))),
+                Operation::Get | Operation::List | Operation::WatchLoad => Some(Request::of(&page)),
+                Operation::WatchStream => Some(Request::Watch(Watch {
+                    keys,
+                    from: state.revision,
+                    previous: false,
+                })),
             }
-            Operation::None
-            | Operation::Write
-            | Operation::WriteAgain
-            | Operation::Verify
-            | Operation::Rebuild => None,
-            Operation::FindRevision | Operation::Reformat | Operation::ReformatErased => {
-                Some(Request::Control(Control::Usage))
-            }
-            Operation::Compact => Some(Request::Control(Control::Compact(state.revision))),
-            Operation::Get | Operation::List | Operation::WatchLoad => Some(Request::of(&page)),
-            Operation::WatchStream => Some(Request::Watch(Watch {
-                keys,
-                from: state.revision,
-                previous: false,
-            })),
         };
         state.request_end = state.subject_end + request.as_ref().map_or(0, |request| encode(request, rest));
         // Skip what was already delivered. A page starts with the previous page's last key, which still
         // exists because both read the same revision.
         state.skip = state.queued + u32::from(!from.is_empty());
-        (state.queue, state.stage) = (ResultQueue::default(), Stage::Sent);
+        state.queue = ResultQueue::default();
+        state.stage = Stage::Sent;
         true
     }
 
@@ -377,194 +386,6 @@ impl Job {
             self.state.subject_end
         };
         self.buffer.get(start..self.state.request_end).unwrap_or_default()
-    }
-
-    /// Handles one piece of a response. `Through` is a watch's progress notification, and `Done` with
-    /// `more` ends one page of a listing.
-    pub(super) fn handle_piece(&mut self, piece: &Piece<'_>) {
-        if self.is_at_barrier() {
-            return;
-        }
-        self.is_settled |=
-            self.is_write() && !self.is_maintenance() && matches!(piece, Piece::Outcome { .. });
-        let state = &mut self.state;
-        match (piece, state.operation) {
-            (Piece::Outcome { succeeded: true, .. }, Operation::Compare) => {
-                state.stage = Stage::Ended(Ok(false));
-            }
-            // The write is durable, even if the rest of the response is lost.
-            (
-                &Piece::Outcome { succeeded, .. },
-                Operation::Write | Operation::WriteAgain | Operation::Verify,
-            ) => {
-                state.stage = Stage::Ended(Ok(succeeded));
-            }
-            (&Piece::Outcome { succeeded, .. }, Operation::Rebuild) => {
-                state.stage = Stage::Ended(succeeded.then_some(true).ok_or(Error::Damaged));
-            }
-            (_, Operation::Verify | Operation::Rebuild) => self.handle_finding(piece),
-            (&Piece::Outcome { revision, .. }, Operation::FindRevision) => state.revision = revision,
-            (&Piece::Outcome { revision, .. }, operation) if state.revision == 0 => {
-                (state.revision, state.reset_pending) = (revision, operation == Operation::WatchLoad);
-            }
-            (Piece::Item(item), _) => self.handle_item(item),
-            (Piece::Value(bytes), _) if state.queue.awaits_value() => self.handle_value(bytes),
-            (&Piece::Through(revision), _) if revision >= state.revision => {
-                (state.revision, state.queued, state.skip) = (revision.saturating_add(1), 0, 0);
-            }
-            (Piece::Done { more: true, .. }, _) => state.stage = Stage::Due,
-            _ => {}
-        }
-    }
-
-    /// Queues corruption found by a verification or repair. What cannot be queued is reported as `Unlisted`.
-    fn handle_finding(&mut self, piece: &Piece<'_>) {
-        let state = &mut self.state;
-        let number = &mut [0; 8];
-        let (kind, key, value): (RecordKind, &[u8], &[u8]) = match Finding::of(piece) {
-            Some(Finding::Block(block) | Finding::Unrepairable(block)) => {
-                *number = block.0.to_le_bytes();
-                (RecordKind::DamagedBlock, &[], number)
-            }
-            Some(Finding::Keys {
-                from,
-                below: Some(below),
-            }) => (RecordKind::LostRange, from, below),
-            Some(Finding::Keys { from, below: None }) => (RecordKind::LostTail, from, &[]),
-            Some(Finding::Value(key)) => (RecordKind::LostKey, key, &[]),
-            other => return state.unlisted_pending |= other.is_some(),
-        };
-        state.unlisted_pending |= !state
-            .queue
-            .push(&mut self.buffer[state.request_end..], kind, key, value);
-    }
-
-    /// Queues one key. If the queue is full, the job becomes `Due`, which cancels the request. A value
-    /// too large for an empty queue was stored under a larger declaration, and only its length is queued.
-    fn handle_item(&mut self, item: &Item<'_>) {
-        let state = &mut self.state;
-        let records = &mut self.buffer[state.request_end..];
-        if state.operation == Operation::WatchStream {
-            state.queue.reclaim(records);
-            if item.modified != state.revision {
-                (state.revision, state.queued, state.skip) = (item.modified, 0, 0);
-            }
-        }
-        let kind = if item.role == Role::Deleted {
-            RecordKind::Delete
-        } else {
-            RecordKind::Put
-        };
-        let length = item.value_bytes.to_le_bytes();
-        if state.skip > 0 {
-            state.skip -= 1;
-        } else if item.key.len() > store::KEY_BYTES_MAX {
-            self.abort(Error::VolumeMismatch);
-        } else if let Some(()) = state.queue.begin(records, kind, item.key, item.value_bytes) {
-            self.handle_value(item.value);
-        } else if !state.queue.is_unused() {
-            state.stage = Stage::Due;
-        } else if let Some(()) = state.queue.begin(records, RecordKind::Oversized, item.key, 4) {
-            self.handle_value(&length);
-        } else {
-            self.abort(Error::VolumeMismatch);
-        }
-    }
-
-    fn handle_value(&mut self, bytes: &[u8]) {
-        let state = &mut self.state;
-        if state.queue.extend(&mut self.buffer[state.request_end..], bytes) {
-            state.queued += u32::from(state.operation == Operation::WatchStream);
-            state.deadline = None;
-        }
-    }
-
-    /// Handles the end of a response: advances to the next operation, schedules a retry, or finishes.
-    pub(super) fn handle_end(&mut self, result: Result<(), Failure>) {
-        let end = match (result, self.state.operation) {
-            (Ok(()), _) if self.is_at_barrier() => {
-                return (self.is_settled, self.state.stage) = (true, Stage::Due);
-            }
-            (Err(Failure::Full), Operation::Write) => return self.advance_to(Operation::FindRevision),
-            (Ok(()), Operation::FindRevision) => return self.advance_to(Operation::Compact),
-            (_, Operation::FindRevision | Operation::Compact) => {
-                return self.advance_to(Operation::WriteAgain);
-            }
-            (Ok(()), Operation::WatchLoad) => {
-                (self.state.revision, self.state.synced_pending) =
-                    (self.state.revision.saturating_add(1), true);
-                return self.advance_to(Operation::WatchStream);
-            }
-            (Ok(()), Operation::Compare) => return self.advance_to(Operation::Write),
-            (Ok(()), Operation::Get) => Ok(!self.state.queue.is_unused()),
-            (Ok(()), _) => Ok(true),
-            (Err(Failure::TooManyWatches), _) => return self.state.stage = Stage::Pausing(RETRY_DELAY),
-            (Err(Failure::NoStore | Failure::Compacted(_) | Failure::Future(_)), _) => {
-                self.interrupt();
-                if self.is_active() {
-                    self.state.stage = Stage::Pausing(RETRY_DELAY);
-                }
-                return;
-            }
-            (Err(Failure::Malformed), Operation::Verify | Operation::Rebuild) => Err(Error::NoMaintenance),
-            (Err(Failure::Full), _) => Err(Error::Full),
-            (Err(Failure::Damaged(_) | Failure::Stuck { .. }), _) => Err(Error::Damaged),
-            (Err(Failure::TooLong(_) | Failure::Malformed | Failure::NoSuchLease), _) => {
-                Err(Error::VolumeMismatch)
-            }
-        };
-        self.state.stage = Stage::Ended(end);
-    }
-
-    /// Whether [`progress`](Self::progress) has something for the application.
-    pub(super) const fn has_progress(&self) -> bool {
-        let state = &self.state;
-        state.reset_pending
-            || state.synced_pending
-            || !state.queue.is_empty()
-            || matches!(state.stage, Stage::Ended(_))
-    }
-
-    pub(super) const fn announce(&mut self) -> bool {
-        self.has_progress() && !replace(&mut self.state.is_announced, true)
-    }
-
-    /// Takes the next result.
-    pub(super) fn progress(&mut self) -> Result<Progress<'_>, Error> {
-        self.state.is_announced = false;
-        if take(&mut self.state.reset_pending) {
-            return Ok(Progress::Next(Change::Reset));
-        }
-        if let Some(needed) = self
-            .state
-            .queue
-            .pop_oversized(&self.buffer[self.state.request_end..])
-        {
-            if self.is_watch() {
-                return Err(Error::BufferTooSmall { needed });
-            }
-            self.state.is_incomplete = true;
-        }
-        if !self.state.queue.is_empty() {
-            return Ok(self.state.queue.pop(&self.buffer[self.state.request_end..]));
-        }
-        if take(&mut self.state.unlisted_pending) {
-            return Ok(Progress::Found(Damage::Unlisted));
-        }
-        if take(&mut self.state.synced_pending) {
-            return Ok(Progress::Next(Change::Synced));
-        }
-        let Stage::Ended(result) = self.state.stage else {
-            return Ok(Progress::Pending);
-        };
-        if self.is_watch() {
-            self.start_over();
-            self.state.stage = Stage::Pausing(ERROR_DELAY);
-        }
-        match result? {
-            _ if self.state.is_incomplete => Err(Error::VolumeMismatch),
-            succeeded => Ok(Progress::Done(succeeded)),
-        }
     }
 }
 

@@ -7,20 +7,22 @@
 //! 5. Write the store, and then the volume, with the superblock last.
 //! 6. Erase the lock blocks.
 
+mod results;
+
 use super::control_reads::{ControlRate, SURVEY_READ_BLOCKS_MAX};
-use super::lock::{Lock, LockAction, LockBlock, RENEWAL_INTERVAL, WATCH_INTERVAL};
-use super::survey::{Survey, is_blank};
+use super::lock::Lock;
+use super::survey::Survey;
 use super::{OpenError, Slot, VolumePlan};
 use crate::bounds::BLOCK_BYTES;
+use crate::format::LogEntry;
 use crate::format::ids::Term;
-use crate::format::{BlockError, LogEntry, SUPER_COPIES};
 use crate::platform::checksum::Checksum;
 use crate::platform::read_mark::ReadMark;
 use crate::platform::time::earliest;
 use crate::superblock::SuperReader;
 use crate::{
-    Ballot, BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, FenceOutcome, FenceParam,
-    FenceRequest, Instant, IoId, NewVolume, SuperBlock, SuperError, VolumeId, VolumeKey,
+    Ballot, BlockNo, Config, DiskRequest, Duration, FenceParam, FenceRequest, Instant, IoId, NewVolume,
+    SuperBlock, VolumeId, VolumeKey,
 };
 
 /// A volume that is ready for a `Mount` or an `Elector`.
@@ -205,7 +207,8 @@ impl Opener {
         while self.issued.is_none() {
             if let Some(step) = self.next_step(now, buffer) {
                 if let Step::Disk(request) = step {
-                    (self.issued, self.requests) = (Some(request), self.requests.wrapping_add(1));
+                    self.issued = Some(request);
+                    self.requests = self.requests.wrapping_add(1);
                 }
                 if let Step::Disk(DiskRequest::Read { count, .. }) = step {
                     self.mark().apply(&mut buffer[..count as usize * BLOCK_BYTES]);
@@ -237,7 +240,8 @@ impl Opener {
             (_, Renewal::At(at), _) if now < at => Some(at),
             (_, Renewal::At(_) | Renewal::Check, Some(lock)) => {
                 let at = lock.slot.block();
-                (self.renewal, self.purpose) = (Renewal::Check, Purpose::Control);
+                self.renewal = Renewal::Check;
+                self.purpose = Purpose::Control;
                 return Some(self.read(at, 1));
             }
             (_, Renewal::Write, Some(lock)) => {
@@ -369,195 +373,13 @@ impl Opener {
         })
     }
 
-    /// Handles the completion of a disk request. An unknown ID is ignored.
-    pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
-        let Some(request) = self.issued.take_if(|request| request.id() == id) else {
-            return;
-        };
-        let outcome: DiskOutcome<'_> = match (request, outcome) {
-            (DiskRequest::Read { first, .. }, DiskOutcome::Read(bytes))
-                if self.mark().remains_in(bytes)
-                    || self
-                        .lock
-                        .as_ref()
-                        .is_some_and(|lock| lock.is_echoed(first, bytes)) =>
-            {
-                DiskOutcome::Failed(DiskError::Failed)
-            }
-            _ => outcome,
-        };
-        match (request, self.stage) {
-            (_, Stage::Done(_)) => self.renewal = Renewal::None,
-            (DiskRequest::Flush { .. }, _) => {}
-            // The volume works, so an error only leaves this block to the next boot.
-            (_, Stage::Unlock { slot, erases }) => {
-                let is_left = !erases && !matches!(outcome, DiskOutcome::Read(bytes) if is_blank(bytes));
-                self.stage = match slot {
-                    _ if is_left => Stage::Unlock { slot, erases: true },
-                    Slot::First => Stage::Unlock {
-                        slot: Slot::Second,
-                        erases: false,
-                    },
-                    Slot::Second => Stage::Done(Ok(())),
-                };
-            }
-            (DiskRequest::Write { first, .. }, _) => {
-                match (outcome.write_error(), self.renewal, &self.lock) {
-                    (Some(error), ..) => self.abandon(OpenError::Unwritable(first, error)),
-                    (None, Renewal::Write, Some(lock)) if lock.is_wanted => {
-                        self.renewal = Renewal::At(now + RENEWAL_INTERVAL);
-                    }
-                    (None, Renewal::Write, _) => self.renewal = Renewal::None,
-                    (None, ..) => {}
-                }
-            }
-            (_, Stage::Supers { is_surveyed }) if self.purpose == Purpose::Stage => {
-                match self.supers.handle_disk(id, outcome, self.checksum) {
-                    Some(Ok(reading)) => self.open(reading.state),
-                    Some(Err(SuperError::Io(error))) => {
-                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], error));
-                    }
-                    Some(Err(SuperError::Invalid([one @ BlockError::Version { found }, other])))
-                        if one == other =>
-                    {
-                        self.fail(OpenError::Version(found));
-                    }
-                    // A copy was valid, so the disk has a volume.
-                    Some(Err(SuperError::Unsettled)) => {
-                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], DiskError::Failed));
-                    }
-                    Some(Err(_)) if is_surveyed => self.finish_survey(now),
-                    Some(Err(_)) => (self.stage, self.survey) = (Stage::Survey, Survey::default()),
-                    None => {}
-                }
-            }
-            (DiskRequest::Read { first, count, .. }, _) => match outcome {
-                DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => {
-                    let skipped = if self.purpose == Purpose::Control {
-                        count as usize - 1
-                    } else {
-                        0
-                    };
-                    for block in bytes.chunks(BLOCK_BYTES).skip(skipped) {
-                        self.on_block(now, block);
-                    }
-                }
-                // A failed read does not say which of its blocks is bad.
-                DiskOutcome::Failed(DiskError::Medium) if count > 1 => self.transfer_blocks = 1,
-                DiskOutcome::Failed(DiskError::Medium) => self.on_block(now, &[]),
-                DiskOutcome::Failed(error) => self.fail(OpenError::Unreadable(first, error)),
-                DiskOutcome::Read(_) | DiskOutcome::Done => {
-                    self.fail(OpenError::Unreadable(first, DiskError::Failed));
-                }
-            },
-        }
-    }
-
-    /// Handles one block of a control read, a lock read or the scan. `bytes` is empty after a medium error.
-    fn on_block(&mut self, now: Instant, bytes: &[u8]) {
-        match (self.purpose, self.stage, &mut self.lock) {
-            (Purpose::Control, _, Some(lock)) => match (
-                LockBlock::decode(bytes, lock.slot, self.checksum),
-                lock.slot.block(),
-            ) {
-                (LockBlock::Wanted { by, seq }, _) if by.ballot == lock.own.ballot && seq == lock.seq => {
-                    if self.renewal == Renewal::Check {
-                        self.renewal = Renewal::Write;
-                    }
-                }
-                (LockBlock::Wanted { by, .. }, _)
-                    if self.has_lost_lock && by.ballot != lock.own.ballot
-                        || by.fence_param != lock.own.fence_param =>
-                {
-                    self.abandon(OpenError::SlotInUse);
-                }
-                (_, at) if self.has_lost_lock => self.fail(OpenError::Unwritable(at, DiskError::Failed)),
-                // The other board has erased the block because the volume is ready, or the read is wrong.
-                _ => {
-                    (lock.is_wanted, self.holds_lock, self.has_lost_lock) = (false, false, true);
-                    self.renewal = Renewal::None;
-                    self.read_supers(false);
-                }
-            },
-            (_, Stage::Watch, Some(lock)) => {
-                let other = LockBlock::decode(bytes, lock.slot.other(), self.checksum);
-                match lock.next_action(other, self.write_time_max) {
-                    LockAction::Want(is_wanted) => {
-                        (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write);
-                    }
-                    LockAction::Confirm => {}
-                    LockAction::Wait => self.paused_until = now + WATCH_INTERVAL,
-                    LockAction::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
-                    LockAction::Acquire => {
-                        self.holds_lock = true;
-                        self.read_supers(false);
-                    }
-                }
-            }
-            _ => self.survey.add_block(&self.opened.state.geometry, bytes),
-        }
-    }
-
-    /// Handles the outcome of the fence of this victim.
-    pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
-        let (
-            Stage::Fence {
-                victim: asked,
-                until: Some(_),
-            },
-            Some(lock),
-        ) = (self.stage, &mut self.lock)
-        else {
-            return;
-        };
-        if asked.ballot != victim {
-            return;
-        } else if outcome == FenceOutcome::Failed {
-            return self.fail(OpenError::FenceFailed);
-        }
-        // Wait even after `Drained`, which does not cover writes from this board's previous boot.
-        self.paused_until = now + self.write_time_max;
-        if self.holds_lock {
-            self.stage = Stage::Erase {
-                below: self.plan.geometry().total_blocks(),
-            }
-        } else {
-            (self.stage, lock.fenced) = (Stage::Watch, Some(victim.rid));
-        }
-    }
-
-    /// Acts on the scan's result: fails, contends for the lock, fences before an erasure, or formats.
-    fn finish_survey(&mut self, now: Instant) {
-        let verdict = self.survey.verdict();
-        self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
-        let may_format = self.peer.is_some() || self.formats_blank && !self.must_erase;
-        let lock = match &mut self.lock {
-            Some(lock) if may_format => lock,
-            _ => return self.fail(verdict),
-        };
-        if !self.holds_lock {
-            // A write from this board's previous boot may still land (V3). Reads are not trusted yet, so
-            // always pause. An old lock block stays in force until the pause ends.
-            (self.stage, self.paused_until) = (Stage::Watch, now + self.write_time_max);
-            lock.is_stale = self.survey.locks[lock.slot as usize];
-        } else if let Some(fence_param) = self.peer
-            && self.must_erase
-        {
-            self.stage = Stage::Fence {
-                victim: lock.peer(fence_param),
-                until: None,
-            };
-        } else {
-            self.begin_format();
-        }
-    }
-
     const fn begin_format(&mut self) {
         #[cfg(feature = "store")]
         let first = Stage::FormatStore { step: 0 };
         #[cfg(not(feature = "store"))]
         let first = Stage::FormatVolume { step: 0 };
-        (self.stage, self.renewal) = (first, Renewal::Check);
+        self.stage = first;
+        self.renewal = Renewal::Check;
     }
 
     const fn read_supers(&mut self, is_surveyed: bool) {
@@ -567,7 +389,8 @@ impl Opener {
 
     fn open(&mut self, state: SuperBlock) {
         let was_formatted = self.lock.is_some() && state.volume == self.opened.state.volume;
-        (self.opened, self.renewal) = (Opened { state, was_formatted }, Renewal::None);
+        self.opened = Opened { state, was_formatted };
+        self.renewal = Renewal::None;
         self.stage = match self.lock {
             Some(_) => Stage::Unlock {
                 slot: Slot::First,
@@ -582,12 +405,14 @@ impl Opener {
     fn fail(&mut self, error: OpenError) {
         self.abandon(error);
         if let Some(lock) = self.lock.as_mut().filter(|lock| lock.seq > 0) {
-            (lock.is_wanted, self.renewal) = (false, Renewal::Write);
+            lock.is_wanted = false;
+            self.renewal = Renewal::Write;
         }
     }
 
     /// Ends and leaves the lock block as it is: a failed write may still land, or the block is not ours.
     const fn abandon(&mut self, error: OpenError) {
-        (self.stage, self.renewal) = (Stage::Done(Err(error)), Renewal::None);
+        self.stage = Stage::Done(Err(error));
+        self.renewal = Renewal::None;
     }
 }
