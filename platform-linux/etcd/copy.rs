@@ -11,7 +11,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use ostrakon_linux::cli::front::{self, Copied, Source, Url};
+use ostrakon_linux::cli::front::{Copied, Source, Url};
+use ostrakon_linux::gateway_support::warn;
 use ostrakon_linux::untrusted::printable;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -139,7 +140,7 @@ fn store_lease_id(id: i64) -> u64 {
     static WARNING: Once = Once::new();
     let renamed = |_| {
         WARNING.call_once(|| {
-            front::warn(format_args!(
+            warn(format_args!(
                 "lease id {id} is outside the store's range. Such leases get new ids, so their clients \
                  cannot renew them, and they expire after their TTL"
             ));
@@ -253,9 +254,7 @@ impl Etcd {
             Err(status) => status.code() == Code::PermissionDenied,
         };
         if has_users {
-            front::warn(
-                "this etcd has users, and --from-etcd does not copy them. To keep them, import a snapshot",
-            );
+            warn("this etcd has users, and --from-etcd does not copy them. To keep them, import a snapshot");
         }
     }
 

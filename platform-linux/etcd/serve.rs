@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use ostrakon_linux::cli::front::{Limit, REQUEST_BYTES_MAX, Settings, Target, Url, ignores_hangups, log};
+use ostrakon_linux::cli::front::{Settings, Target, Url, ignores_hangups};
+use ostrakon_linux::gateway_support::{Limit, REQUEST_BYTES_MAX, log};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

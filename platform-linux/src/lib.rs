@@ -33,6 +33,8 @@ pub mod cli;
 pub mod durable;
 #[doc(hidden)]
 pub mod fence;
+#[doc(hidden)]
+pub mod gateway_support;
 pub mod host;
 pub mod kv;
 mod leftovers;

@@ -81,7 +81,8 @@ impl Follower {
         else {
             return None;
         };
-        (self.stage, self.history) = (Stage::Paired(invitation, witness), history);
+        self.stage = Stage::Paired(invitation, witness);
+        self.history = history;
         Some(())
     }
 

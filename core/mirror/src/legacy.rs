@@ -11,7 +11,7 @@ use core::cmp::Ordering;
 use ostrakon_core::Duration;
 use ostrakon_core::store::SeatNumber;
 
-use crate::blocks::{Card, WitnessView};
+use crate::blocks::{StatusRecord, WitnessView};
 use crate::history::{History, Peer, Relation};
 use crate::rules::{EPOCHS_PER_LEAP, GENERATIONS_PER_LEAP, Head, Rank, Rule, Rules, Standing, WitnessId};
 
@@ -58,7 +58,7 @@ pub(crate) fn is_split_brain(
     header: &Head,
     was_split_brain: bool,
     peer: Option<Peer<'_>>,
-    record: Option<Card>,
+    record: Option<StatusRecord>,
 ) -> bool {
     let own: Peer<'_> = Peer {
         head: *header,
@@ -89,10 +89,11 @@ pub(crate) fn relation_to_peer(header: &Head, own: &History, peer: &Peer<'_>) ->
 
 /// The same for the disconnected replica of `seat`, if the witness shows no history for it.
 pub(crate) fn relation_to_status_record(own: &History, view: &WitnessView, seat: SeatNumber) -> Relation {
-    let is_unmigrated =
-        |record: &Card| !record.names_histories || view.of(seat).is_some_and(|it| it.present.is_none());
+    let is_unmigrated = |record: &StatusRecord| {
+        !record.names_histories || view.of(seat).is_some_and(|histories| histories.present.is_none())
+    };
     match view
-        .card(seat)
+        .status_record(seat)
         .filter(is_unmigrated)
         .and_then(|record| record.own)
     {
@@ -105,19 +106,20 @@ pub(crate) fn relation_to_status_record(own: &History, view: &WitnessView, seat:
 
 /// Whether a promotion has rewritten this seat's status record.
 pub(crate) fn has_proof(view: &WitnessView, seat: SeatNumber) -> bool {
-    view.card(seat).and_then(abandoned_rank).is_some()
+    view.status_record(seat).and_then(abandoned_rank).is_some()
 }
 
 /// Whether that promotion abandoned this history, and its replica has begun no branch since. The proof counts
 /// only if release 0.7.0 has written it, or has invalidated the promoted replica's history.
 pub(crate) fn is_abandoned(own: &History, view: &WitnessView, seat: SeatNumber) -> bool {
     let published: Option<&History> =
-        (view.histories[seat.index() as usize].as_ref()).and_then(|it| it.present.as_ref());
+        (view.histories[seat.index() as usize].as_ref()).and_then(|histories| histories.present.as_ref());
     has_proof(view, seat)
-        && SeatNumber::ALL
-            .into_iter()
-            .any(|seat| view.card(seat).is_some_and(|record| !record.names_histories))
-        && published.is_some_and(|it| it.tip == own.tip)
+        && SeatNumber::ALL.into_iter().any(|seat| {
+            view.status_record(seat)
+                .is_some_and(|record| !record.names_histories)
+        })
+        && published.is_some_and(|history| history.tip == own.tip)
 }
 
 /// The proof that a replica was abandoned must stay on the witness until its label records that.
@@ -127,15 +129,15 @@ pub(crate) fn must_keep_status_record(
     view: &WitnessView,
     seat: SeatNumber,
 ) -> bool {
-    let abandoned = view.card(seat).and_then(abandoned_rank);
+    let abandoned = view.status_record(seat).and_then(abandoned_rank);
     abandoned.is_some()
         && header.is_none_or(|header| header.rank() == abandoned)
         && history.is_none_or(|own| is_abandoned(own, view, seat))
 }
 
 /// The other seat's status record as a promotion to `rank` rewrites it, to prove that it has seen it.
-pub const fn superseded(record: Card, rank: Rank) -> Card {
-    Card {
+pub const fn superseded(record: StatusRecord, rank: Rank) -> StatusRecord {
+    StatusRecord {
         stamp: OFFLINE_STAMP,
         newest: rank,
         ..record
@@ -143,14 +145,14 @@ pub const fn superseded(record: Card, rank: Rank) -> Card {
 }
 
 /// The rank that a promotion of the other replica has knowingly abandoned, according to this record.
-fn abandoned_rank(record: Card) -> Option<Rank> {
+fn abandoned_rank(record: StatusRecord) -> Option<Rank> {
     record
         .own
         .filter(|&own| record.stamp == OFFLINE_STAMP && own < record.newest)
 }
 
 /// Whether this replica must not yield to a higher rank. `own_record` is its status record on the witness.
-pub fn is_protected(rules: Rules, header: &Head, own_record: Option<Card>) -> bool {
+pub fn is_protected(rules: Rules, header: &Head, own_record: Option<StatusRecord>) -> bool {
     (header.standing, header.pair, header.witness) == (Standing::Alone, None, Some(PROMOTED))
         && own_record.and_then(abandoned_rank) != header.rank()
         && rules.hold(Rule::OwnHistory)

@@ -30,7 +30,6 @@
 //! | `Copy` | replica |
 //! | `Head` | replica header |
 //! | `Standing`: `Alone`, `Paired`, `Behind` | replica state: standalone, paired, out of date |
-//! | `Card` | status record |
 //! | `Occasion` | the reason for a header write |
 
 #![no_std]

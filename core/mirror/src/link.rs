@@ -65,14 +65,21 @@ impl Link {
     }
 
     pub(crate) fn peer_supports_history(&self) -> bool {
-        self.connection.as_ref().is_some_and(|it| it.supports_history)
+        self.connection
+            .as_ref()
+            .is_some_and(|connection| connection.supports_history)
     }
 
     /// Whether the peer will know this header and history when it gets the next message. It checks an
     /// invitation against them before it lets a resync overwrite its replica (C10).
     pub(crate) fn has_announced(&self, header: Head, history: Option<&History>) -> bool {
-        (self.connection.as_ref().and_then(|it| it.last_sent))
-            .is_some_and(|(status, tip, _)| (status.header, tip) == (Some(header), history.map(|it| it.tip)))
+        (self
+            .connection
+            .as_ref()
+            .and_then(|connection| connection.last_sent))
+        .is_some_and(|(status, tip, _)| {
+            (status.header, tip) == (Some(header), history.map(|history| history.tip))
+        })
     }
 
     fn silence(&self, now: Instant) -> Option<Duration> {
@@ -101,7 +108,8 @@ impl Link {
 
     pub(crate) fn end(&mut self, now: Instant) {
         if self.connection.take().is_some() {
-            (self.lost_at, self.consent_request) = (now, None);
+            self.lost_at = now;
+            self.consent_request = None;
         }
     }
 
@@ -117,7 +125,8 @@ impl Link {
         };
         connection.received_at = now;
         if let Body::Status(status, update) = body {
-            (connection.peer, self.addr) = (Some(*status), Some(status.addr));
+            connection.peer = Some(*status);
+            self.addr = Some(status.addr);
             connection.supports_history = !matches!(update, HistoryUpdate::Unsupported);
             match (update, &mut connection.peer_history) {
                 (HistoryUpdate::Advanced(position), Some(known)) => known.position = *position,
@@ -144,11 +153,14 @@ impl Link {
                     || last_sent
                         .is_none_or(|(status, _, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL)
                 {
-                    let update = match history {
-                        _ if !io.rules().hold(Rule::Ancestry) => HistoryUpdate::Unsupported,
-                        None => HistoryUpdate::Absent,
-                        Some(history) if is_same_tip => HistoryUpdate::Advanced(history.position),
-                        Some(history) => HistoryUpdate::Changed(history.clone()),
+                    let update = if !io.rules().hold(Rule::Ancestry) {
+                        HistoryUpdate::Unsupported
+                    } else {
+                        match history {
+                            None => HistoryUpdate::Absent,
+                            Some(history) if is_same_tip => HistoryUpdate::Advanced(history.position),
+                            Some(history) => HistoryUpdate::Changed(history.clone()),
+                        }
                     };
                     *last_sent = Some((own, tip, now));
                     io.send(Body::Status(own, update));

@@ -69,7 +69,7 @@ impl Node {
         let header = self.peer_header()?;
         let has_store = status
             .extension
-            .is_none_or(|it| it.fallback != Fallback::Incomplete);
+            .is_none_or(|extension| extension.fallback != Fallback::Incomplete);
         Some(Peer {
             head: header,
             history: if self.io.rules().hold(Rule::Ancestry) {
@@ -110,7 +110,7 @@ impl Node {
         let rules = self.io.rules();
         let was_split_brain = self.replica.has_diverged();
         if self.replica.history().is_none() {
-            let record = self.witness.view.card(other(self.io.settings.seat));
+            let record = self.witness.view.status_record(other(self.io.settings.seat));
             return legacy::is_split_brain(rules, &header, was_split_brain, self.peer(), record);
         }
         self.verdict()
@@ -158,7 +158,7 @@ impl Node {
             && legacy::is_protected(
                 self.io.rules(),
                 header,
-                self.witness.view.card(self.io.settings.seat),
+                self.witness.view.status_record(self.io.settings.seat),
             )
     }
 
@@ -194,7 +194,7 @@ impl Node {
     /// Prefers the address that a connected peer reports. While disconnected, the witness comes first,
     /// because only it knows of a replacement host.
     pub(crate) fn peer_addr(&self) -> Option<SocketAddr> {
-        let record = self.witness.view.card(other(self.io.settings.seat));
+        let record = self.witness.view.status_record(other(self.io.settings.seat));
         // A promotion on a new witness leaves no address.
         let record = record.filter(|record| !self.link.is_up() && !record.addr.ip().is_unspecified());
         record
@@ -207,7 +207,7 @@ impl Node {
         let records = self
             .witness
             .view
-            .cards
+            .status_records
             .iter()
             .flatten()
             .map(|record| record.newest);
@@ -260,23 +260,34 @@ impl Node {
         let Some(header) = self.replica.header() else {
             return Some(Obstacle::Copy);
         };
-        match header.standing {
-            _ if self.is_slower_than_peer() => Some(Obstacle::Copy),
-            _ if self.needs_operator_choice() => Some(Obstacle::Split),
-            _ if !self.io.rules().may_lead(&header) || self.given_up_at.is_some() => Some(Obstacle::Behind),
-            _ if self.is_contested(&header) => Some(Obstacle::Unconfirmed),
-            Standing::Alone => {
-                // C19: the other replica may have been promoted while this host was down.
-                let is_confirmed = self.replica.is_confirmed || !self.io.rules().hold(Rule::ConfirmStart);
-                (!is_confirmed || !self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed)
-            }
-            // The replica is paired, so it must first exclude its peer: by consent (C5), or else by a claim
-            // (C4).
-            _ if self.could_consent(&header) => None,
-            _ if self.witness.peer_claimed_epoch == Some(header.epoch) => Some(Obstacle::Outclaimed),
-            _ if header.witness.is_none() => Some(Obstacle::NeedsPeer),
-            _ if !self.could_claim(&header) => Some(Obstacle::Unconfirmed),
-            _ => self.defers_to_peer(now).then_some(Obstacle::CutOff),
+        if self.is_slower_than_peer() {
+            return Some(Obstacle::Copy);
+        }
+        if self.needs_operator_choice() {
+            return Some(Obstacle::Split);
+        }
+        if !self.io.rules().may_lead(&header) || self.given_up_at.is_some() {
+            return Some(Obstacle::Behind);
+        }
+        if self.is_contested(&header) {
+            return Some(Obstacle::Unconfirmed);
+        }
+        if header.standing == Standing::Alone {
+            // C19: the other replica may have been promoted while this host was down.
+            let is_confirmed = self.replica.is_confirmed || !self.io.rules().hold(Rule::ConfirmStart);
+            return (!is_confirmed || !self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed);
+        }
+        // The replica is paired, so it must first exclude its peer: by consent (C5), or else by a claim (C4).
+        if self.could_consent(&header) {
+            None
+        } else if self.witness.peer_claimed_epoch == Some(header.epoch) {
+            Some(Obstacle::Outclaimed)
+        } else if header.witness.is_none() {
+            Some(Obstacle::NeedsPeer)
+        } else if !self.could_claim(&header) {
+            Some(Obstacle::Unconfirmed)
+        } else {
+            self.defers_to_peer(now).then_some(Obstacle::CutOff)
         }
     }
 
@@ -285,29 +296,29 @@ impl Node {
         let header = self.replica.header();
         let peer = self.link.peer();
         let stall = self.resync_failures.stall(now).map(Degraded::Stalled);
-        let replicas = match (peer, resync_percent.or(peer.and_then(|peer| peer.resync_percent))) {
-            _ if self.is_in_sync() => Redundancy::Two,
-            _ if header.is_none() => Redundancy::One(Degraded::OwnReplica),
-            _ if self.needs_operator_choice() => Redundancy::One(Degraded::Split),
-            (None, _) => Redundancy::One(stall.unwrap_or(Degraded::Peer)),
-            _ if self.is_peer_shutting_down() => Redundancy::One(Degraded::Peer),
-            (_, Some(percent)) => stall.map_or(Redundancy::Resyncing(percent), Redundancy::One),
-            (Some(peer), _) if peer.header.is_none() || peer.is_slow => {
+        let replicas = if self.is_in_sync() {
+            Redundancy::Two
+        } else if header.is_none() {
+            Redundancy::One(Degraded::OwnReplica)
+        } else if self.needs_operator_choice() {
+            Redundancy::One(Degraded::Split)
+        } else if let Some(peer) = peer {
+            let has_no_rank = |header: &Option<Head>| header.is_none_or(|header| header.rank().is_none());
+            if self.is_peer_shutting_down() {
+                Redundancy::One(Degraded::Peer)
+            } else if let Some(percent) = resync_percent.or(peer.resync_percent) {
+                stall.map_or(Redundancy::Resyncing(percent), Redundancy::One)
+            } else if peer.header.is_none() || peer.is_slow || self.peer_extent() < self.replica.extent() {
                 Redundancy::One(Degraded::PeerReplica)
-            }
-            _ if self.peer_extent() < self.replica.extent() => Redundancy::One(Degraded::PeerReplica),
-            _ if self.replica.is_slow() || self.replica.extent() < self.peer_extent() => {
+            } else if self.replica.is_slow() || self.replica.extent() < self.peer_extent() {
                 Redundancy::One(Degraded::OwnReplica)
-            }
-            (Some(peer), _)
-                if [header, peer.header]
-                    .iter()
-                    .flatten()
-                    .all(|header| header.rank().is_none()) =>
-            {
+            } else if has_no_rank(&header) && has_no_rank(&peer.header) {
                 Redundancy::One(Degraded::Current)
+            } else {
+                Redundancy::One(stall.unwrap_or(Degraded::Resync))
             }
-            _ => Redundancy::One(stall.unwrap_or(Degraded::Resync)),
+        } else {
+            Redundancy::One(stall.unwrap_or(Degraded::Peer))
         };
         let is_unnamed = header
             .is_some_and(|header| header.standing == Standing::Paired && header.witness != self.witness.id());

@@ -45,14 +45,14 @@ impl WitnessView {
     /// used would show no promotion of the other replica.
     pub fn can_confirm(&self, id: WitnessId, seat: SeatNumber, header: &Head) -> bool {
         header.witness == Some(id)
-            || self.card(other(seat)).is_some()
-            || self.of(seat).is_some_and(|it| it.served.is_some())
+            || self.status_record(other(seat)).is_some()
+            || self.of(seat).is_some_and(|histories| histories.served.is_some())
     }
 
     /// How long a promotion watches for this seat's voter (C17). `None` if its replica cannot serve.
     pub fn watch_time(&self, seat: SeatNumber) -> Option<Duration> {
         let record = self
-            .card(seat)
+            .status_record(seat)
             .filter(|record| record.own.is_some() || self.was_leading(seat))?;
         Some(if record.names_histories {
             BRANCH_LEASE + WATCH_MARGIN
@@ -63,7 +63,7 @@ impl WitnessView {
 
     /// Whether this seat's voter has written since `before`, with a replica that could serve.
     pub fn has_acted_since(&self, before: &Self, seat: SeatNumber) -> bool {
-        (self.card(seat), self.of(seat)) != (before.card(seat), before.of(seat))
+        (self.status_record(seat), self.of(seat)) != (before.status_record(seat), before.of(seat))
             && before.watch_time(seat).or(self.watch_time(seat)).is_some()
     }
 
@@ -78,7 +78,11 @@ impl WitnessView {
     /// The state of a seat's replica. Its own record is stale while its host is down.
     pub fn standing(&self, seat: SeatNumber) -> Standing {
         let header = self.header(seat);
-        if self.is_current(seat, &header, self.of(seat).and_then(|it| it.present.as_ref())) {
+        if self.is_current(
+            seat,
+            &header,
+            self.of(seat).and_then(|histories| histories.present.as_ref()),
+        ) {
             header.standing
         } else {
             Standing::Behind
@@ -87,7 +91,7 @@ impl WitnessView {
 
     /// The part of a replica's header that its status record shows.
     fn header(&self, seat: SeatNumber) -> Head {
-        (self.card(seat).and_then(|record| record.own)).map_or_else(Head::default, |rank| Head {
+        (self.status_record(seat).and_then(|record| record.own)).map_or_else(Head::default, |rank| Head {
             standing: if rank.is_alone {
                 Standing::Alone
             } else {
@@ -108,7 +112,7 @@ impl WitnessView {
         let mut present = SeatNumber::ALL
             .into_iter()
             .filter_map(|seat| self.of(seat)?.present.as_ref());
-        (present.any(|it| legacy::was_promoted_since(&header(it.rank.epoch), &promoted)))
+        (present.any(|history| legacy::was_promoted_since(&header(history.rank.epoch), &promoted)))
             .then(|| Rules::ALL.term_floor(&promoted))
     }
 
@@ -117,9 +121,9 @@ impl WitnessView {
         SeatNumber::ALL.into_iter().any(|seat| {
             let header = self.header(seat);
             let histories = self.of(seat);
-            let has_diverged = histories.is_some_and(|it| it.has_diverged);
+            let has_diverged = histories.is_some_and(|histories| histories.has_diverged);
             let is_tied = Rules::ALL.is_split(&header, self.header(other(seat)).rank());
-            match histories.and_then(|it| it.present.as_ref()) {
+            match histories.and_then(|histories| histories.present.as_ref()) {
                 Some(own) => {
                     (has_diverged || is_tied)
                         && self
@@ -142,7 +146,7 @@ impl WitnessView {
         let mut verdict = Verdict::default();
         let could_lead = header.standing != Standing::Behind;
         for of in [seat, other(seat)] {
-            let Some(served) = self.of(of).and_then(|it| it.served.as_ref()) else {
+            let Some(served) = self.of(of).and_then(|histories| histories.served.as_ref()) else {
                 continue;
             };
             // A diverged history on the witness proves split brain if it has a higher rank. Otherwise:
@@ -196,7 +200,10 @@ impl<'a> Verdict<'a> {
         match relation {
             Relation::Covers => {}
             Relation::Superseded => self.is_superseded = true,
-            Relation::Diverged => (self.is_split, self.rival) = (true, theirs.or(self.rival)),
+            Relation::Diverged => {
+                self.is_split = true;
+                self.rival = theirs.or(self.rival);
+            }
         }
     }
 }

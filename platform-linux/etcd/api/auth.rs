@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use ostrakon_linux::cli::front::{Limit, log};
 use ostrakon_linux::clock::unix_ms;
+use ostrakon_linux::gateway_support::{Limit, log};
 use ostrakon_linux::untrusted::printable;
 use prost::Message;
 

@@ -47,11 +47,14 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
     access::demand_name_if_known(caller, registry.clone())?;
     let store = caller.store();
     let member_id = caller.gateway.member.id;
-    let leader = match registry {
-        _ if problems.contains(&StoreProblem::NoLeader) => 0,
-        Some(registry) if registry.stamp.has_values() => cluster::leader(caller).await.unwrap_or(0),
-        // Without a stored member list, this gateway is the only member that clients know.
-        _ => member_id,
+    let leader = if problems.contains(&StoreProblem::NoLeader) {
+        0
+    } else {
+        match registry {
+            Some(registry) if registry.stamp.has_values() => cluster::leader(caller).await.unwrap_or(0),
+            // Without a stored member list, this gateway is the only member that clients know.
+            _ => member_id,
+        }
     };
     let error = |problem| match problem {
         StoreProblem::NoLeader => Error::NoLeader.status().message().to_owned(),

@@ -93,7 +93,8 @@ impl Waiter {
             waiter.created = created;
             waiter.note(|key| {
                 key.own_puts += 1;
-                (key.modified, key.version) = (key.modified.max(modified), key.version.max(version));
+                key.modified = key.modified.max(modified);
+                key.version = key.version.max(version);
             });
             Ok(waiter)
         });

@@ -196,7 +196,8 @@ impl Stream<'_> {
             // The notification must cover every write acknowledged so far, through any gateway.
             let (revision, _) = self.caller.store().usage(&self.caller.account).await?;
             self.owed_progress.get_or_insert((revision, revision)).1 = revision;
-            (self.next_horizon, self.baseline) = (Some(revision), None);
+            self.next_horizon = Some(revision);
+            self.baseline = None;
             self.deliver().await?;
         }
         Ok(())
@@ -328,7 +329,9 @@ impl Stream<'_> {
         self.subscription.remove(id);
         if self.watches.is_empty() {
             // The feed may have stopped, and would then reach no horizon.
-            (self.paused, self.next_horizon, self.owed_progress) = (None, None, None);
+            self.paused = None;
+            self.next_horizon = None;
+            self.owed_progress = None;
         }
         let response = self.response(id, self.current_revision());
         self.respond(WatchResponse {
@@ -389,7 +392,8 @@ impl Stream<'_> {
             }
         }
         if round.unserved.len() > 0 && !self.watches.is_empty() {
-            (round.has_paused, self.is_lagging) = (true, true);
+            round.has_paused = true;
+            self.is_lagging = true;
             self.paused = Some(round);
             return Ok(());
         }
@@ -454,7 +458,10 @@ impl Stream<'_> {
         let mut quiet = Vec::new();
         for (&id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
             let is_caught_up = watch.from <= horizon + 1 && !self.subscription.is_behind(id, horizon);
-            quiet.extend((std::mem::replace(&mut watch.is_quiet, true) && is_caught_up).then_some(id));
+            if watch.is_quiet && is_caught_up {
+                quiet.push(id);
+            }
+            watch.is_quiet = true;
         }
         for id in quiet {
             self.outbox.send(self.response(id, horizon)).await?;
@@ -490,7 +497,8 @@ async fn send_events(
     for event in events {
         let length = event.encoded_len();
         if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
-            (response.fragment, bytes) = (true, 0);
+            response.fragment = true;
+            bytes = 0;
             outbox.send_events(std::mem::replace(&mut response, empty.clone()))?;
             outbox.event_window().await;
         }

@@ -165,7 +165,8 @@ impl<'a> Rights<'a> {
         match (self, self.user()) {
             (Self::All, _) => Ok(()),
             (_, None) => Err(AuthError::UserNotFound),
-            (_, Some(user)) => user.has_role(ROOT).then_some(()).ok_or(AuthError::Denied),
+            (_, Some(user)) if user.has_role(ROOT) => Ok(()),
+            (_, Some(_)) => Err(AuthError::Denied),
         }
     }
 
@@ -176,8 +177,10 @@ impl<'a> Rights<'a> {
     /// Requires a permission on one key. Returns the next key that lacks it, if there is one.
     pub(crate) fn demand_from(self, right: Right, key: &Bytes) -> Result<Option<&'a Bytes>, AuthError> {
         self.demand_authenticated()?;
+        if self.is_unlimited() {
+            return Ok(None);
+        }
         let end = match self {
-            _ if self.is_unlimited() => return Ok(None),
             Self::Of(users, Identity::User(index)) => users.keys_of(index, right).end_around(key),
             _ => None,
         };
@@ -189,8 +192,10 @@ impl<'a> Rights<'a> {
 
     pub(crate) fn demand(self, need: &RequiredPermission) -> Result<(), AuthError> {
         self.demand_authenticated()?;
+        if self.is_unlimited() {
+            return Ok(());
+        }
         match self {
-            _ if self.is_unlimited() => Ok(()),
             Self::Of(users, Identity::User(index))
                 if users
                     .keys_of(index, need.right)

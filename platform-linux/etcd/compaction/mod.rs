@@ -5,7 +5,8 @@ mod schedule;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ostrakon_linux::cli::front::{Retention, log};
+use ostrakon_linux::cli::front::Retention;
+use ostrakon_linux::gateway_support::log;
 use ostrakon_linux::kv::{Control, Usage};
 use schedule::{Sample, Schedule};
 

@@ -66,7 +66,8 @@ impl Schedule {
             .is_none_or(|last| now.revision < last.revision)
         {
             self.samples.clear();
-            (self.next_turn, self.last_target) = (now.time + self.interval(), now.oldest);
+            self.next_turn = now.time + self.interval();
+            self.last_target = now.oldest;
         }
         self.samples.push_back(now);
         let target = self.target(now)?;

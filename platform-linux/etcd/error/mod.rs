@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use ostrakon_core::store::{Failure, Layout};
-use ostrakon_linux::cli::front::Limit;
+use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv;
 use tonic::{Code, Status};
 

@@ -106,7 +106,8 @@ impl Inner {
             return Poll::Pending;
         }
         // An idle connection keeps no memory.
-        (self.unsent, self.claim) = (Vec::new(), None);
+        self.unsent = Vec::new();
+        self.claim = None;
         if self.needs_flush {
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
             self.needs_flush = false;

@@ -11,7 +11,7 @@ use http_body_util::{Full, StreamBody};
 use hyper::HeaderMap;
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use ostrakon_linux::cli::front::{Limit, REQUEST_BYTES_MAX};
+use ostrakon_linux::gateway_support::{Limit, REQUEST_BYTES_MAX};
 use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
@@ -70,8 +70,10 @@ fn finish(result: Result<Response>) -> Response {
 
 /// Remaps tonic's code for an oversized message, which etcd clients would take for a compaction.
 fn unreadable(status: Status, bytes_max: usize) -> Error {
+    if status.message() == Error::TooManyRequests.status().message() {
+        return Error::TooManyRequests;
+    }
     match status.code() {
-        _ if status.message() == Error::TooManyRequests.status().message() => Error::TooManyRequests,
         Code::OutOfRange | Code::ResourceExhausted => {
             // Only tonic's text has the length. It stops decompressing at the first byte beyond the limit.
             let mut numbers = status

@@ -28,7 +28,7 @@ pub(crate) use connection::Transport;
 use futures_util::future::BoxFuture;
 pub(crate) use grpc::Undecoded;
 use hyper::{Method, StatusCode};
-use ostrakon_linux::cli::front::log;
+use ostrakon_linux::gateway_support::log;
 pub(crate) use port::Port;
 use tokio::sync::Semaphore;
 
@@ -118,14 +118,17 @@ impl Server {
         if !grpc::is_grpc(&request) {
             return Box::pin(self.handle_non_grpc(caller, apis, has_tls, request));
         }
-        let call = match routes::find(Wire::Grpc, request.uri().path()) {
-            _ if !matches!(apis, ServedApis::All | ServedApis::Grpc) => Err(Error::Unimplemented(
+        let call = if !matches!(apis, ServedApis::All | ServedApis::Grpc) {
+            Err(Error::Unimplemented(
                 "this port does not serve gRPC. Use one of --listen-client-urls",
-            )),
-            Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
-            Ok(route) => Call::new(self, caller, route, Wire::Grpc, request.headers()),
-            Err(Unrouted::Unsupported(remedy)) => Err(Error::Unimplemented(remedy)),
-            Err(Unrouted::Unknown) => Err(Error::Unimplemented("unknown etcd v3 method")),
+            ))
+        } else {
+            match routes::find(Wire::Grpc, request.uri().path()) {
+                Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
+                Ok(route) => Call::new(self, caller, route, Wire::Grpc, request.headers()),
+                Err(Unrouted::Unsupported(remedy)) => Err(Error::Unimplemented(remedy)),
+                Err(Unrouted::Unknown) => Err(Error::Unimplemented("unknown etcd v3 method")),
+            }
         };
         grpc::handle(call, request)
     }

@@ -128,7 +128,9 @@ impl<T: Field> Field for Vec<T> {
     fn write(&self, out: &mut String, names: Names) {
         out.push('[');
         for (index, item) in self.iter().enumerate() {
-            out.extend((index > 0).then_some(','));
+            if index > 0 {
+                out.push(',');
+            }
             item.write(out, names);
         }
         out.push(']');

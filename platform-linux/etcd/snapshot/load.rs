@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
-use ostrakon_linux::cli::front::{Sorted, Sorter, Users, Window};
+use ostrakon_linux::gateway_support::{Sorted, Sorter, Users, Window};
 use prost::Message;
 use ring::digest::{Context, SHA256};
 
@@ -121,9 +121,10 @@ fn check_hash(file: &File) -> io::Result<()> {
     }
     let mut stored = [0; HASH_BYTES];
     file.read_exact_at(&mut stored, hash_at)?;
-    (hash.finish().as_ref() == stored)
-        .then_some(())
-        .ok_or_else(|| corrupt("its SHA-256 does not match"))
+    if hash.finish().as_ref() != stored {
+        return Err(corrupt("its SHA-256 does not match"));
+    }
+    Ok(())
 }
 
 /// A bucket that is missing has no items.

@@ -9,7 +9,7 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use ostrakon_linux::cli::front::{Sorted, Sorter, Users};
+use ostrakon_linux::gateway_support::{Sorted, Sorter, Users};
 use ostrakon_linux::kv::{self, Connection, Control, Keys, LeaseId, Op, Part, Range, Request};
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -65,8 +65,11 @@ impl Capture {
         let mut leases = Sorter::default();
         let mut newest = 0;
         for part in store.send(&Request::of(&[Op::Range(Range::of(Keys::Prefix(b"")))])) {
-            match part? {
-                _ if is_abandoned() => return Err(SaveError::Abandoned),
+            let part = part?;
+            if is_abandoned() {
+                return Err(SaveError::Abandoned);
+            }
+            match part {
                 Part::Outcome { revision, .. } => newest = revision,
                 // This key lives only as long as a node's session, which a restored store does not have.
                 Part::Entry(_, entry) if entry.lease.is_of_mount() => {}
@@ -130,9 +133,9 @@ impl Capture {
         }
         writer.end_bucket(schema::META)?;
         write_users(&mut writer, &self.users)?;
-        schema::EMPTY_BUCKETS
-            .into_iter()
-            .try_for_each(|name| writer.end_bucket(name))?;
+        for name in schema::EMPTY_BUCKETS {
+            writer.end_bucket(name)?;
+        }
         writer.finish()
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_linux::cli::front::{log, warn};
+use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_linux::kv::{StoreStatus, Usage};
 
 use crate::proto::AlarmType;
@@ -58,7 +58,8 @@ impl Alarms {
 
     pub(super) fn clear_corruption(&self) {
         let causes = &mut *self.causes();
-        (causes.has_seen_corruption, causes.corrupt_block) = (false, None);
+        causes.has_seen_corruption = false;
+        causes.corrupt_block = None;
     }
 
     fn update_space_alarm(&self, change: impl FnOnce(&mut Causes)) {

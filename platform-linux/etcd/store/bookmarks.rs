@@ -41,7 +41,8 @@ pub(super) struct Bookmarks {
 impl Bookmarks {
     pub(super) fn add(&mut self, epoch: Epoch, mark: Bookmark) {
         if self.epoch.replace(epoch) != Some(epoch) {
-            (self.marks, self.bytes) = (VecDeque::new(), 0);
+            self.marks = VecDeque::new();
+            self.bytes = 0;
         }
         if mark.count < COUNT_MIN || self.marks.contains(&mark) {
             return;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
-use ostrakon_linux::cli::front::{log, warn};
 use ostrakon_linux::disk::Access;
+use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_linux::kv::{self, Connection};
 use ostrakon_linux::offline::{StoreHead, Volume};
 use tokio::sync::watch;
@@ -253,7 +253,8 @@ impl Link {
             if message != last_message || remount_at.elapsed() > no_leader_time {
                 warn(&message);
             }
-            (last_message, remount_at) = (message, Instant::now() + REMOUNT_PAUSE);
+            last_message = message;
+            remount_at = Instant::now() + REMOUNT_PAUSE;
         }
     }
 
@@ -263,14 +264,15 @@ impl Link {
             None if logged == LoggedLeader::Nothing && leaderless_for < START_TIME => LoggedLeader::Nothing,
             None => LoggedLeader::NoLeader,
         };
-        match (logged, now) {
-            _ if logged == now => {}
-            (_, LoggedLeader::Term(term)) => log(format_args!("the leader of term {term} is reachable")),
-            (LoggedLeader::Term(_), _) => {
-                self.leaders_lost.add(1);
-                warn("lost the connection to the leader; requests wait for the next leader");
+        if logged != now {
+            match (logged, now) {
+                (_, LoggedLeader::Term(term)) => log(format_args!("the leader of term {term} is reachable")),
+                (LoggedLeader::Term(_), _) => {
+                    self.leaders_lost.add(1);
+                    warn("lost the connection to the leader; requests wait for the next leader");
+                }
+                _ => log("waiting for a leader"),
             }
-            _ => log("waiting for a leader"),
         }
         now
     }

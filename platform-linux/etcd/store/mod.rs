@@ -27,7 +27,7 @@ use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
 use ostrakon_core::store::LANES_MAX;
-use ostrakon_linux::cli::front::Limit;
+use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv::{
     self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Op, Part, Range, Request,
     StoreStatus, Usage,

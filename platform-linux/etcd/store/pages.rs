@@ -138,7 +138,8 @@ impl Store {
             from_mark.and_then(|count| count.checked_sub(gap.count))
         };
         let Some(count) = count else { return Ok(None) };
-        (gap.count, gap.more) = (count, false);
+        gap.count = count;
+        gap.more = false;
         Ok(Some(reply))
     }
 

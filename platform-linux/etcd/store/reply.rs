@@ -124,7 +124,8 @@ impl Reply {
     fn add_part(&mut self, part: Part, sink: &mut Option<&mut dyn EntrySink>) -> Result<()> {
         match part {
             Part::Outcome { revision, succeeded } => {
-                (self.revision, self.succeeded) = (revision, succeeded);
+                self.revision = revision;
+                self.succeeded = succeeded;
                 for sink in sink.iter_mut() {
                     sink.begin(revision);
                 }

@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ostrakon_linux::cli::front::{Certificates, Settings, TlsVersion, fingerprint, log, warn};
+use ostrakon_linux::cli::front::{Certificates, Settings, TlsVersion, fingerprint};
+use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_linux::untrusted::printable;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
@@ -140,7 +141,8 @@ impl TlsOptions {
             verifier.revoked = TlsFile("--client-crl-file", path).revoked()?;
             content.revoked = (!verifier.revoked.is_empty()).then(|| fingerprint(&verifier.revoked));
         }
-        (verifier.hostnames, verifier.common_names) = (self.hostnames.clone(), self.common_names.clone());
+        verifier.hostnames = self.hostnames.clone();
+        verifier.common_names = self.common_names.clone();
         Ok(Arc::new(verifier))
     }
 
@@ -212,7 +214,8 @@ impl Acceptor {
                     warn(format_args!(
                         "cannot reload the certificates, so the previous ones stay in use: {why}"
                     ));
-                    (loaded.stamps, loaded.reload_error) = (now, Some(why));
+                    loaded.stamps = now;
+                    loaded.reload_error = Some(why);
                 }
             }
         }

@@ -39,16 +39,22 @@ pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> String {
     use rustls::Error::{General, InconsistentKeys, InvalidCertificate, NoCertificatesPresented};
     // rustls has no variants for some errors of its parser.
     let is = |name: &str| format!("{error:?}").contains(name);
-    match error.downcast_ref() {
-        _ if is("UnsupportedCertVersion") => "the certificate has version 1, expected 3. Sign it again with an extension, as with `openssl x509 -req -extfile FILE`"
-            .to_owned(),
-        _ if is("CaUsedAsEndEntity") => "this is a CA certificate (CA:TRUE). Use a certificate that the CA \
+    if is("UnsupportedCertVersion") {
+        return "the certificate has version 1, expected 3. Sign it again with an extension, as with `openssl x509 -req -extfile FILE`"
+            .to_owned();
+    }
+    if is("CaUsedAsEndEntity") {
+        return "this is a CA certificate (CA:TRUE). Use a certificate that the CA \
             has signed"
-            .to_owned(),
-        _ if is("UnsupportedSignatureAlgorithm") || is("BadSignature") => {
-            format!("a certificate signature is invalid or uses an unsupported algorithm. Expected \
-                {KINDS_OF_KEYS}")
-        }
+            .to_owned();
+    }
+    if is("UnsupportedSignatureAlgorithm") || is("BadSignature") {
+        return format!(
+            "a certificate signature is invalid or uses an unsupported algorithm. Expected \
+                {KINDS_OF_KEYS}"
+        );
+    }
+    match error.downcast_ref() {
         Some(InconsistentKeys(_)) => "the key does not match the first certificate".to_owned(),
         Some(General(text)) if text.contains("private key") => {
             "unsupported key type, expected RSA with 2,048 to 4,096 bits, P-256, P-384 or Ed25519".to_owned()
@@ -60,7 +66,8 @@ pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> String {
         ),
         Some(InvalidCertificate(CertificateError::UnknownIssuer)) => {
             "the certificate is not signed by a trusted CA (UnknownIssuer), or an intermediate certificate \
-             is missing".to_owned()
+             is missing"
+                .to_owned()
         }
         _ => printable(error.to_string()),
     }

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ostrakon_linux::cli::front::{Certificates, Settings, report_line, warn};
+use ostrakon_linux::cli::front::{Certificates, Settings, report_line};
+use ostrakon_linux::gateway_support::warn;
 
 use super::Acceptor;
 
@@ -13,7 +14,7 @@ const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Loads the TLS files, and prints their [`Certificates`] as JSON.
 pub(crate) fn examine(settings: &Settings) -> Result<(), String> {
-    let found = Acceptor::new(settings)?.map(|it| it.inspect());
+    let found = Acceptor::new(settings)?.map(|acceptor| acceptor.inspect());
     writeln!(io::stdout(), "{}", serde_json::json!(found)).map_err(|error| error.to_string())
 }
 

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use ostrakon_linux::cli::front::{Certificates, Fingerprint, Issuer, fingerprint, format_date};
+use ostrakon_linux::cli::front::{Certificates, Fingerprint, Issuer, fingerprint};
+use ostrakon_linux::gateway_support::format_date;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
@@ -32,7 +33,7 @@ fn period(certificate: &X509Certificate<'_>) -> std::ops::Range<i64> {
 
 /// The certificate that stays valid for longest.
 fn best<'a>(all: impl Iterator<Item = &'a X509Certificate<'a>>, now: i64) -> Option<&'a X509Certificate<'a>> {
-    all.max_by_key(|it| (period(it).contains(&now), period(it).end))
+    all.max_by_key(|certificate| (period(certificate).contains(&now), period(certificate).end))
 }
 
 fn has_issued(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
@@ -46,7 +47,7 @@ fn issuer(certificate: &X509Certificate<'_>) -> Issuer {
     let key = certificate
         .extensions()
         .iter()
-        .find_map(|it| match it.parsed_extension() {
+        .find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => Some(fingerprint([id.key_identifier.as_ref()?.0])),
             _ => None,
         });
@@ -65,7 +66,7 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
         }
     };
     (certificate.subject_alternative_name().into_iter().flatten())
-        .flat_map(|it| it.value.general_names.iter().filter_map(text))
+        .flat_map(|names| names.value.general_names.iter().filter_map(text))
         .collect()
 }
 
@@ -80,13 +81,16 @@ fn check_period(
     let start = format_date(period.start);
     let end = format_date(period.end);
     found.expires = found.expires.min(period.end);
-    let finding = match period.end - now {
-        _ if !period.contains(&now) && is_required => &mut found.fault,
-        left if now < period.start || left < RISK_SECONDS.min((period.end - period.start) / 5) => {
-            &mut found.risk
+    let finding = if !period.contains(&now) && is_required {
+        &mut found.fault
+    } else {
+        match period.end - now {
+            left if now < period.start || left < RISK_SECONDS.min((period.end - period.start) / 5) => {
+                &mut found.risk
+            }
+            ..WARNING_SECONDS => &mut found.warning,
+            _ => return,
         }
-        ..WARNING_SECONDS => &mut found.warning,
-        _ => return,
     };
     finding.get_or_insert(if now < period.start {
         format!(
@@ -104,7 +108,7 @@ impl TlsContent {
     /// `now` is in seconds since 1970.
     pub(super) fn inspect(&self, now: i64) -> Certificates {
         let [chain, trusted]: [Vec<X509Certificate<'_>>; 2] =
-            [&self.chain, &self.trusted].map(|all| all.iter().map_while(|it| parse(it).ok()).collect());
+            [&self.chain, &self.trusted].map(|all| all.iter().map_while(|der| parse(der).ok()).collect());
         let mut found = Certificates::default();
         let Some(server) = chain.first() else {
             found.risk = Some(
@@ -113,7 +117,9 @@ impl TlsContent {
             );
             return found;
         };
-        (found.names, found.revoked, found.expires) = (names(server), self.revoked, i64::MAX);
+        found.names = names(server);
+        found.revoked = self.revoked;
+        found.expires = i64::MAX;
         check_period(
             &mut found,
             "--cert-file: the certificate",
@@ -121,20 +127,21 @@ impl TlsContent {
             true,
             now,
         );
-        if matches!(server.extended_key_usage(), Ok(Some(it)) if !it.value.server_auth && !it.value.any) {
+        if matches!(server.extended_key_usage(), Ok(Some(usage)) if !usage.value.server_auth && !usage.value.any)
+        {
             found.fault = Some("--cert-file: the certificate's extendedKeyUsage lacks serverAuth, so TLS clients reject it. Reissue it".to_owned());
         }
         let mut current: &X509Certificate<'_> = server;
         for depth in 0..CHAIN_LENGTH_MAX {
             let anchor: Option<&X509Certificate<'_>> =
-                best(trusted.iter().filter(|it| has_issued(it, current)), now);
+                best(trusted.iter().filter(|issuer| has_issued(issuer, current)), now);
             found.trusts_issuer |= anchor.is_some();
             if has_issued(current, current) {
                 break;
             }
             found.issuers.push(issuer(current));
             let sent: Option<&X509Certificate<'_>> =
-                best(chain.iter().filter(|it| has_issued(it, current)), now);
+                best(chain.iter().filter(|issuer| has_issued(issuer, current)), now);
             if let Some(ca) = best(sent.into_iter().chain(anchor), now) {
                 let is_required = depth == 0 && !has_issued(ca, ca);
                 check_period(
@@ -157,9 +164,12 @@ impl TlsContent {
                 false,
                 now,
             );
-            found.client_cas = (trusted.iter().filter(|it| period(it).contains(&now)).chain([ca]))
-                .map(|it| fingerprint([it.subject().as_raw(), it.public_key().raw]))
-                .collect();
+            found.client_cas = (trusted
+                .iter()
+                .filter(|authority| period(authority).contains(&now))
+                .chain([ca]))
+            .map(|authority| fingerprint([authority.subject().as_raw(), authority.public_key().raw]))
+            .collect();
         }
         found
     }

@@ -118,7 +118,8 @@ impl Batch {
         let whole = self.events.partition_point(|event| event.revision() < revision);
         let bytes: usize = self.events.drain(whole..).map(|event| event.bytes()).sum();
         self.left.revisions += usize::from(bytes > 0);
-        (self.left.bytes, self.bytes) = (self.left.bytes + bytes, self.bytes - bytes);
+        self.left.bytes += bytes;
+        self.bytes -= bytes;
     }
 
     /// Offers the next event, in revision order. Returns `false` if the batch has ended without it.
@@ -142,7 +143,8 @@ impl Batch {
             let whole = self.events.partition_point(|taken| taken.revision() < revision);
             if whole > 0 || self.overdraft.is_none() {
                 self.events.truncate(whole);
-                (self.through, self.is_out_of_memory) = (revision - 1, whole == 0);
+                self.through = revision - 1;
+                self.is_out_of_memory = whole == 0;
                 return Ok(false);
             } else if self.bytes > REVISION_BYTES_MAX {
                 return Err(Error::TooManyRequests);

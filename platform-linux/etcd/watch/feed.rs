@@ -203,12 +203,12 @@ impl FeedState {
 
     fn remove(&mut self, span: &Span, registration: Registration) {
         self.watches -= 1;
-        registration
-            .puts
-            .inspect(|&serial| self.puts.remove(span, serial));
-        registration
-            .deletions
-            .inspect(|&serial| self.deletions.remove(span, serial));
+        if let Some(serial) = registration.puts {
+            self.puts.remove(span, serial);
+        }
+        if let Some(serial) = registration.deletions {
+            self.deletions.remove(span, serial);
+        }
     }
 
     /// Returns the work done, in steps of the index.
@@ -251,7 +251,8 @@ impl FeedState {
 
     fn advance(&mut self, revision: u64) {
         if revision > self.through {
-            (self.through, self.newest) = (revision, self.newest.max(revision));
+            self.through = revision;
+            self.newest = self.newest.max(revision);
             self.wake_streams();
         }
     }

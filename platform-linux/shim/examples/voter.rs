@@ -106,7 +106,8 @@ fn lock_path(rid: Rid) -> PathBuf {
 
 fn run(path: &Path, addr: SocketAddr) -> Result<()> {
     let mut config = Config::client(entropy::rid());
-    (config.host, config.boot) = (machine::host_id(), machine::boot_id());
+    config.host = machine::host_id();
+    config.boot = machine::boot_id();
     config.voter = Some(VoterConfig::fencing(addr, FenceParam::default()));
     // Leaked, so that the lock is held until the last disk thread has exited.
     Box::leak(Box::new(File::create_new(lock_path(config.rid))?)).lock()?;

@@ -17,7 +17,7 @@ use ostrakon_core::{Config, Duration, Instant, Mount, NoService, Rid, VolumeId};
 
 use super::{CallError, shutdown};
 use crate::disk::Access;
-use crate::host::{HeapMemory, HostEvent, Order, Orders, Steer, Steering};
+use crate::host::{HeapMemory, HostEvent, LoopExtension, Order, Orders, Steering};
 use crate::offline::{Table, Volume};
 
 /// How often a client without a leader reads the client table. Most failovers end before the first read.
@@ -159,11 +159,13 @@ fn has_lost_record(device: &Path, id: VolumeId, rid: Rid) -> bool {
     Volume::open(device, Access::Read).is_ok_and(|volume| {
         let table = Table::read(&volume);
         let mut records = table.records(volume.state().unmount_barrier);
-        volume.state().volume == id && table.damaged().next().is_none() && records.all(|it| it.rid != rid)
+        volume.state().volume == id
+            && table.damaged().next().is_none()
+            && records.all(|record| record.rid != rid)
     })
 }
 
-impl Steer<ClientService> for Dispatcher {
+impl LoopExtension<ClientService> for Dispatcher {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Connected { .. }) => {

@@ -39,12 +39,14 @@ fn process() -> MutexGuard<'static, Process> {
 fn connections_to(volume: VolumeId) -> Vec<Arc<Shared>> {
     let process = process();
     let open = process.connections.iter().filter_map(Weak::upgrade);
-    open.filter(|it| it.volume == volume).collect()
+    open.filter(|connection| connection.volume == volume).collect()
 }
 
 pub(super) fn register(connection: &Arc<Shared>) {
     let mut process = process();
-    process.connections.retain(|it| it.strong_count() > 0);
+    process
+        .connections
+        .retain(|connection| connection.strong_count() > 0);
     process.connections.push(Arc::downgrade(connection));
 }
 
@@ -79,7 +81,11 @@ extern "C" fn leave() {
         connection.orders.give(Order::Unmount);
     }
     let until = clock::now() + EXIT_TIME;
-    while clock::now() < until && !connections.iter().all(|it| it.has_ended.load(Ordering::SeqCst)) {
+    while clock::now() < until
+        && !connections
+            .iter()
+            .all(|connection| connection.has_ended.load(Ordering::SeqCst))
+    {
         std::thread::sleep(EXIT_POLL_INTERVAL);
     }
 }

@@ -18,7 +18,7 @@ use super::target::Configured;
 use super::{Exit, fence_kill, mount_args};
 use crate::application::Connection;
 use crate::disk::Access;
-use crate::fence::{Chain, FenceAgent, FenceMap, Fencer, How, Means, client_as_victim, host_at};
+use crate::fence::{Chain, FenceAgent, FenceConfig, FenceMap, Fencer, How, client_as_victim, host_at};
 use crate::machine;
 use crate::offline::state::read_state;
 use crate::offline::{Region, Table, Volume};
@@ -182,7 +182,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
     let map = args.fence_map.as_deref().map(FenceMap::open).transpose()?;
     let needed = || Chain::new(&args.fence, map.as_ref()).time_needed();
     let time_max = args.fence_timeout_ms.map_or_else(needed, Duration::from_millis);
-    let config = Means {
+    let config = FenceConfig {
         agents: args.fence.clone(),
         reservation: None,
         map,

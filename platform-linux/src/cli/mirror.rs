@@ -129,10 +129,10 @@ impl Paths {
         let why = "a paused voter could overwrite the change. Stop the voters of both hosts, and add \
             --voters-are-stopped";
         self.refuse_leader()?;
-        stopped
-            .voters_are_stopped
-            .then_some(())
-            .ok_or_else(|| MirrorError::Refused(why.to_owned()))
+        if !stopped.voters_are_stopped {
+            return Err(MirrorError::Refused(why.to_owned()));
+        }
+        Ok(())
     }
 
     /// An example command line that starts the voter of `seat`.
@@ -167,11 +167,13 @@ impl Paths {
                  revision {revision}, and may have acknowledged later writes"
             )
         }));
-        lines.extend((!done.had_witness).then(|| format!(
-            "Warning: {witness} is unreadable or is not this replica's witness, so this command could not \
-             check that the other voter has stopped. Keep that host powered off until this voter has found \
-             the witness. If the witness is lost, run `ostrakon mirror witness`"
-        )));
+        if !done.had_witness {
+            lines.push(format!(
+                "Warning: {witness} is unreadable or is not this replica's witness, so this command could \
+                 not check that the other voter has stopped. Keep that host powered off until this voter has \
+                 found the witness. If the witness is lost, run `ostrakon mirror witness`"
+            ));
+        }
         lines.push(if done.was_informed {
             String::from(
                 "Note: revisions may go backwards if the witness was restored from a backup, or has \

@@ -3,7 +3,6 @@
 //! [`main`] expands a configuration name into options, parses the arguments and dispatches. The same
 //! executable also runs a node's helper processes, which a special first argument selects.
 
-pub(crate) mod application;
 mod check;
 mod clear_log;
 mod daemon;
@@ -24,7 +23,7 @@ mod mirror;
 mod mount;
 mod mount_args;
 mod order_unit;
-mod panic;
+pub(crate) mod panic;
 mod rekey;
 mod rescue_journal;
 mod run;
@@ -49,6 +48,7 @@ use rustix::process::DumpableBehavior;
 
 use crate::fence::{FenceAgent, coverage};
 use crate::net::reporter;
+use crate::node::OwnApplication;
 use crate::program;
 use crate::setup::{Cause, Failure};
 use crate::sys::{kernel, temp_dir};
@@ -103,7 +103,7 @@ enum Command {
     Check(Box<run::Args>),
     Status(status::Args),
     #[command(flatten)]
-    Steer(service::commands::Command),
+    Service(service::commands::Command),
     Drill(service::drill::Args),
     #[command(subcommand)]
     Kv(kv::Command),
@@ -202,7 +202,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::Mount(args) => return Ok(mount::run(args.options(), &file)),
         Command::Run(args) => return Ok(run::run(&args, &file)),
         Command::Check(_) => check::run(&arguments[2..])?,
-        Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
+        Command::Service(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
         Command::Drill(args) => service::drill::run(&args).err().unwrap_or(Exit::Done),
         Command::Status(args) => status::run(&args),
         Command::Kv(command) => kv::run(&command),
@@ -227,6 +227,17 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
     Ok(exit.into())
 }
 
+/// Runs `line`, a `mount` command for a voter, with an application.
+pub(crate) fn mount_voter(line: Vec<OsString>, application: OwnApplication) -> Result<ExitCode, Exit> {
+    let (line, file) = expand(line).map_err(|failure| check::refuse(&failure))?;
+    match parse(&line, &file)?.command {
+        Command::Mount(args) if args.options().is_voter() => {
+            Ok(mount::run_with(args.options(), &file, Some(application)))
+        }
+        _ => Err(Exit::Usage.because("a voter needs --server-addr and --fence")),
+    }
+}
+
 /// Sets the panic hook and other process-wide state. Must run before there are other threads.
 fn prepare_process() {
     panic::abort_on_panic();
@@ -238,7 +249,7 @@ fn prepare_process() {
 }
 
 /// Keeps the volume key out of core dumps. Programs that the command executes can still dump core.
-fn forbid_core_dumps() -> Result<(), Exit> {
+pub(crate) fn forbid_core_dumps() -> Result<(), Exit> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(|errno| Exit::Failed.because(format_args!("cannot disable core dumps: {errno}")))
 }

@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args) -> Exit {
 fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
     let subject = daemon::subject_index(arguments).map(|index| &arguments[index]);
     // The node itself reports a wrong configuration.
-    let Some(Ok(configured)) = subject.map(|it| Configured::resolve(it.as_ref())) else {
+    let Some(Ok(configured)) = subject.map(|subject| Configured::resolve(subject.as_ref())) else {
         return Ok(());
     };
     let replica = (option_value(arguments, "--copy").map(PathBuf::from)).or_else(|| configured.replica());

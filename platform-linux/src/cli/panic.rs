@@ -8,7 +8,7 @@ use crate::node::applying_for;
 use crate::stderr_log::{abort, log_error};
 use crate::untrusted::printable;
 
-pub(super) fn abort_on_panic() {
+pub(crate) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         // The default hook would block if stderr is a full pipe.
         match applying_for() {

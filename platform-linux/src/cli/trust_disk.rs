@@ -30,7 +30,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let device: std::path::Display<'_> = args.device.display();
     let volume = Volume::open(&args.device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
     let reply = (AdminClient::of(&args.device).query()).map_err(|why| Exit::Failed.because(why))?;
-    if reply.is_some_and(|it| it.shares_disk == Some(false)) {
+    if reply.is_some_and(|reply| reply.shares_disk == Some(false)) {
         return Err(Exit::Refused.because(format_args!(
             "{device}: this volume's leader is running, and {}",
             Part::COPIED_DISK
@@ -53,7 +53,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         Some(_) => {
             StateDir::set_trusted(volume.state().volume, Some(volume.state().seq))
                 .and_then(|()| {
-                    StateDir::all(volume.state().volume).try_for_each(|it| it.set_clone_record(None))
+                    StateDir::all(volume.state().volume)
+                        .try_for_each(|state_dir| state_dir.set_clone_record(None))
                 })
                 .map_err(|error| Exit::Failed.because(error))?;
             Ok(print_line(&format!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
 use ostrakon_core::format::{FenceParam, LogEntry};
 
-use super::{FenceAgent, Means};
+use super::{FenceAgent, FenceConfig};
 use crate::runtime::RuntimeDir;
 
 /// A victim with this address and published fence parameter, which is not validated.
@@ -29,13 +29,13 @@ pub(super) fn victim(addr: &str, param: &str) -> LogEntry {
 }
 
 /// The fence configuration of the host at 10.0.0.1.
-pub(super) fn means(agents: &[&str], runtime: &Path) -> Means {
+pub(super) fn config(agents: &[&str], runtime: &Path) -> FenceConfig {
     let own = LogEntry {
         host: HostId(3),
         boot: BootId([3; 16]),
         ..victim("10.0.0.1:7", "")
     };
-    Means {
+    FenceConfig {
         agents: agents
             .iter()
             .map(|line| FenceAgent::parse(line).unwrap())

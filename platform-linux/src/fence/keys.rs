@@ -104,7 +104,10 @@ impl Target {
 
     /// Whether both would power off the same machine. A plug may be a list of outlets.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let share = |one: &str, other: &str| one.split(',').any(|plug| other.split(',').any(|it| it == plug));
+        let share = |one: &str, other: &str| {
+            one.split(',')
+                .any(|plug| other.split(',').any(|other_plug| other_plug == plug))
+        };
         let mut both = self.0.iter().zip(other.0.values());
         self.0.keys().eq(other.0.keys())
             && both.all(|((key, one), other)| one == other || key == "plug" && share(one, other))

@@ -12,7 +12,7 @@ use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
 
-use super::{FenceAgent, Means};
+use super::{FenceAgent, FenceConfig};
 use crate::clock;
 use crate::disk::Access;
 use crate::leftovers::{self, DueHook, Footprint, HookOwner, Occasion};
@@ -36,11 +36,11 @@ pub(super) enum VictimState {
     Unknown,
 }
 
-pub(super) fn classify(means: &Means, victim: &LogEntry) -> VictimState {
-    match means.runtime.look(means.volume, victim.ballot.rid) {
+pub(super) fn classify(config: &FenceConfig, victim: &LogEntry) -> VictimState {
+    match config.runtime.look(config.volume, victim.ballot.rid) {
         Found::Dead => VictimState::Dead,
         Found::Alive(_) => VictimState::Alive,
-        Found::Unknown if is_earlier_boot(&means.own, victim) => VictimState::EarlierBoot,
+        Found::Unknown if is_earlier_boot(&config.own, victim) => VictimState::EarlierBoot,
         Found::Unknown => VictimState::Unknown,
     }
 }
@@ -71,7 +71,7 @@ pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
 /// # Errors
 /// If the region cannot be read. Also if the victim writes, or wrote during an earlier call. It
 /// then runs elsewhere, and its filesystems may stay mounted there after its last write.
-pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), String> {
+pub(super) fn await_quiesced(config: &FenceConfig, victim: &LogEntry) -> Result<(), String> {
     let rid = victim.ballot.rid;
     let runs_elsewhere = format!(
         "the former leader appears to be from an earlier boot of this host, but has written since this boot: \
@@ -79,13 +79,13 @@ pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), Str
          fence DEVICE {rid} --confirmed`"
     );
     // This marker file records that an earlier call saw the victim write.
-    let note = means.runtime.clone_note(means.volume, rid);
+    let note = config.runtime.clone_note(config.volume, rid);
     let note = note.map_err(|error| error.to_string())?;
     if inspect::exists(&note) {
         return Err(runs_elsewhere);
     }
-    let time = clock::std_duration(DEAD_AFTER_MIN) + means.write_time_max;
-    let volume = Volume::open(&means.device, Access::Read).map_err(|error| error.to_string())?;
+    let time = clock::std_duration(DEAD_AFTER_MIN) + config.write_time_max;
+    let volume = Volume::open(&config.device, Access::Read).map_err(|error| error.to_string())?;
     let first = read_writes(&volume, rid)?;
     let begun = Instant::now();
     while begun.elapsed() < time {
@@ -106,30 +106,30 @@ pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), Str
 ///
 /// # Errors
 /// What is left, and what to do.
-pub(super) fn prove_gone(means: &Means, victim: &LogEntry) -> Result<(), String> {
+pub(super) fn prove_gone(config: &FenceConfig, victim: &LogEntry) -> Result<(), String> {
     let rid = victim.ballot.rid;
-    let hooked = means.runtime.hooked(means.volume, rid);
+    let hooked = config.runtime.hooked(config.volume, rid);
     let hook = DueHook {
-        command: means.on_deposed.as_deref(),
+        command: config.on_deposed.as_deref(),
         environment: vec![
             ("OSTRAKON_HOOK", "deposed".to_owned()),
             ("OSTRAKON_TERM", victim.ballot.term.0.to_string()),
             ("OSTRAKON_SERVER_RID", rid.to_string()),
             ("OSTRAKON_RID", rid.to_string()),
             ("OSTRAKON_SERVER_ADDR", victim.addr.to_string()),
-            ("OSTRAKON_VOLUME", means.volume.to_string()),
+            ("OSTRAKON_VOLUME", config.volume.to_string()),
         ],
         owner: HookOwner::DeadNode {
             hooked: &hooked,
-            timeout: means.time_max,
+            timeout: config.time_max,
         },
     };
     let footprint = Footprint {
         hook: Some(hook),
-        is_alone_on_host: !means.agents.iter().any(FenceAgent::is_kill),
-        ..Footprint::on(&means.device, &means.disks, means.write_time_max)
+        is_alone_on_host: !config.agents.iter().any(FenceAgent::is_kill),
+        ..Footprint::on(&config.device, &config.disks, config.write_time_max)
     };
-    let footprint = footprint.with_notes_of(&means.runtime, means.volume, rid);
+    let footprint = footprint.with_notes_of(&config.runtime, config.volume, rid);
     leftovers::prove(&footprint, Occasion::DeadNode).map_err(|left| left.of_dead_node(rid))
 }
 
@@ -171,7 +171,7 @@ fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{means, victim};
+    use super::super::fixtures::{config, victim};
     use ostrakon_core::format::ids::BootId;
 
     use super::*;
@@ -225,16 +225,16 @@ mod tests {
     #[test]
     fn local_process_is_identified_by_lock_file() {
         let folder = tempfile::tempdir().unwrap();
-        let means = means(&[], folder.path());
+        let config = config(&[], folder.path());
         let mut victim = victim("10.0.0.7:9", "");
-        let lock = means.runtime.lock(means.volume, victim.ballot.rid).unwrap();
-        assert_eq!(classify(&means, &victim), VictimState::Alive);
+        let lock = config.runtime.lock(config.volume, victim.ballot.rid).unwrap();
+        assert_eq!(classify(&config, &victim), VictimState::Alive);
         lock.end();
-        assert_eq!(classify(&means, &victim), VictimState::Dead);
+        assert_eq!(classify(&config, &victim), VictimState::Dead);
         victim.ballot.rid = Rid::new(77).unwrap();
-        (victim.host, victim.boot) = (means.own.host, means.own.boot);
+        (victim.host, victim.boot) = (config.own.host, config.own.boot);
         assert_eq!(
-            classify(&means, &victim),
+            classify(&config, &victim),
             VictimState::Unknown,
             "it only says that it is here"
         );

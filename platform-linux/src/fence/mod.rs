@@ -34,7 +34,9 @@ pub use agent::{AgentError, FenceAgent};
 pub(crate) use agent::{FenceEffect, Power};
 pub(crate) use chain::{Chain, HostStatus, Slowness, TIME_DEFAULT, host_at};
 pub(crate) use clients::{ClientHosts, client_as_victim, is_address_of_this_host};
-pub use fencer::{FenceReport, Fencer, How, Means};
+/// The released name of [`FenceConfig`].
+pub use fencer::FenceConfig as Means;
+pub use fencer::{FenceConfig, FenceReport, Fencer, How};
 pub use map::FenceMap;
 pub use params::{fence_param, published};
 pub(crate) use reservation::stall::check as check_stall;

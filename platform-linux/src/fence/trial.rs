@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use super::{FenceAgent, HostStatus, Means, Power, Slowness};
+use super::{FenceAgent, FenceConfig, HostStatus, Power, Slowness};
 use crate::entropy;
 use crate::stderr_log::log_error;
 
@@ -35,24 +35,30 @@ pub struct Trial {
 
 impl Trial {
     /// Starts the test, which repeats about once a minute. Calls `wake` when its result changes.
-    pub fn start(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
-        Self::with_interval(means, wake, INTERVAL)
+    pub fn start(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+        Self::with_interval(config, wake, INTERVAL)
     }
 
-    pub(super) fn with_interval(means: Means, wake: Arc<dyn Fn() + Send + Sync>, interval: Duration) -> Self {
+    pub(super) fn with_interval(
+        config: FenceConfig,
+        wake: Arc<dyn Fn() + Send + Sync>,
+        interval: Duration,
+    ) -> Self {
         let (send, changes) = mpsc::channel();
         let (alive, dropped) = mpsc::channel();
         // The reservation and its open disks must not outlive the mount.
-        let means = Means {
+        let config = FenceConfig {
             reservation: None,
-            ..means
+            ..config
         };
-        let can_change = means.map.is_some() || !means.agents.iter().all(FenceAgent::is_kill);
+        let can_change = config.map.is_some() || !config.agents.iter().all(FenceAgent::is_kill);
         let body = move || {
             let mut before = Vec::new();
             let mut has_passed = false;
             loop {
-                let check = means.chain().check_host(means.volume, &means.own, means.time_max);
+                let check = config
+                    .chain()
+                    .check_host(config.volume, &config.own, config.time_max);
                 let missing_line = check.missing_line.map(Fenceability::NotInMap);
                 let failing = problem_in(check.statuses).map(Fenceability::Failing);
                 let found: Vec<_> = missing_line.into_iter().chain(failing).collect();

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use mio::{Events, Poll, Waker};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
-use ostrakon_core::platform::config::Config;
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::{Event, Silenced, Unmounted};
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
@@ -29,88 +28,17 @@ use super::rejoin::Rejoin;
 use super::store;
 use super::system::{EVENTS_MAX, LINK, LockedDevice, System, WAKER};
 use super::waits::{WaitContext, WaitReporter};
-use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
-use crate::disk::{BlockIo, Caching, DeviceFile, Hold, Pool};
-use crate::fence::{Fencer, Means, Trial};
+use super::{HeapMemory, Hooks, HostEvent, HostOptions, LoopExtension, Notice, Order};
+use crate::disk::{BlockIo, Caching, Pool};
+use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
-use crate::offline::Volume;
 use crate::program::{Ending, ProcessSettings, ProgramOptions, Runner};
-use crate::runtime::{MountLock, Note};
+use crate::runtime::Note;
 use crate::sys::{kernel, memory_lock};
-use crate::{clock, entropy, machine};
+use crate::{clock, entropy};
 
 /// Delay before a failed heartbeat is retried.
 const BEAT_RETRY: Duration = Duration::from_millis(10);
-
-/// Options of a host.
-pub struct HostOptions {
-    /// The mount's configuration.
-    pub config: Config,
-    /// The device, open for reading and writing.
-    pub device: DeviceFile,
-    /// The lock that shows other nodes on this host that this one is alive. It is released when the last
-    /// disk request completes, even if that outlives the `Host`. A plain client writes nothing, and needs
-    /// none. Without a lock, no program runs.
-    #[doc(hidden)]
-    pub lock: Option<MountLock>,
-    /// An exclusive open of the device. It is closed together with the lock.
-    #[doc(hidden)]
-    pub claim: Option<DeviceFile>,
-    /// Memory for the clients, if this mount is a voter.
-    #[doc(hidden)]
-    pub memory: HeapMemory,
-    /// A voter's fencing configuration.
-    #[doc(hidden)]
-    pub means: Option<Means>,
-    /// Commands from other threads.
-    pub orders: Orders,
-    /// A program to run while this mount leads. Setting it opts in to running this executable again as the
-    /// program's helpers. `main` must then call `cli::main` if its first argument is
-    /// [`SUPERVISOR_ARGUMENT`](crate::program::SUPERVISOR_ARGUMENT) or
-    /// [`STEWARD_ARGUMENT`](crate::program::service::STEWARD_ARGUMENT).
-    #[doc(hidden)]
-    pub program: Option<ProgramOptions>,
-    /// Aborts this process before it acts on an expired lease, if leadership is leased.
-    #[doc(hidden)]
-    pub guard: Option<Guard>,
-    /// Shell commands that run on election, step-down and connection.
-    #[doc(hidden)]
-    pub hooks: HookCommands,
-    /// A liveness callback, for example for the service manager's watchdog.
-    #[doc(hidden)]
-    pub heartbeat: Option<Heartbeat>,
-}
-
-impl HostOptions {
-    /// The options of a plain (non-voting) client with a new random node id, and without hooks.
-    ///
-    /// # Errors
-    /// If a tool is changing the volume.
-    pub fn client(volume: Volume, orders: Orders) -> io::Result<Self> {
-        if !volume.device().hold(Hold::Shared).map_err(io::Error::other)? {
-            return Err(io::Error::other(
-                "an offline command is modifying the volume: wait until it finishes",
-            ));
-        }
-        Ok(Self {
-            config: Config {
-                host: machine::host_id(),
-                boot: machine::boot_id(),
-                ..Config::client(entropy::rid())
-            },
-            lock: None,
-            claim: None,
-            device: volume.into_device(),
-            orders,
-            hooks: HookCommands::default(),
-            heartbeat: None,
-            memory: HeapMemory::none(),
-            means: None,
-            program: None,
-            guard: None,
-        })
-    }
-}
 
 /// A liveness callback and its interval. If it returns `false`, it is retried shortly.
 pub type Heartbeat = (Duration, Box<dyn FnMut() -> bool>);
@@ -148,7 +76,7 @@ impl<S: Service> Host<S> {
             lock,
             claim,
             memory,
-            means,
+            means: fence_config,
             orders,
             program,
             guard,
@@ -168,9 +96,15 @@ impl<S: Service> Host<S> {
         if device.caching() == Caching::PageCache {
             pending_events.push(HostEvent::Notice(Notice::PageCache(device.path().to_owned())));
         }
-        let environment = environment(&config, &means);
-        let hooked = means.as_ref().filter(|means| means.on_deposed.is_some());
-        let hooked = hooked.map(|means| means.runtime.hooked(means.volume, means.own.ballot.rid));
+        let environment = environment(&config, &fence_config);
+        let hooked = fence_config
+            .as_ref()
+            .filter(|fence_config| fence_config.on_deposed.is_some());
+        let hooked = hooked.map(|fence_config| {
+            fence_config
+                .runtime
+                .hooked(fence_config.volume, fence_config.own.ballot.rid)
+        });
         let write_time_max = config.write_time_max;
         // Extend the step-down time by the program's stop timeout, plus W each for the last write of the
         // program and of --on-deposed. The base time covers hooks and the exit of killed processes.
@@ -215,7 +149,10 @@ impl<S: Service> Host<S> {
         if service.backend().is_some() {
             pool.allow_more(store::DISK_REQUESTS_MAX);
         }
-        if let Some(reservation) = means.as_ref().and_then(|means| means.reservation.as_ref()) {
+        if let Some(reservation) = fence_config
+            .as_ref()
+            .and_then(|fence_config| fence_config.reservation.as_ref())
+        {
             reservation.watch(Arc::clone(&wake)).map_err(StartError)?;
         }
         let mount = Mount::new(clock::now(), config, entropy::bytes(), memory, service);
@@ -230,8 +167,10 @@ impl<S: Service> Host<S> {
             message: vec![0; MESSAGE_BYTES_MAX].into(),
             buffer: None,
             device,
-            fence_self_test: means.clone().map(|means| Trial::start(means, Arc::clone(&wake))),
-            fencer: means.map(|means| Fencer::of_node(means, wake)),
+            fence_self_test: fence_config
+                .clone()
+                .map(|fence_config| Trial::start(fence_config, Arc::clone(&wake))),
+            fencer: fence_config.map(|fence_config| Fencer::of_node(fence_config, wake)),
             tasks: LeaderTasks::new(hooks, runner),
             write_time_max,
             longest_write_time: write_time_max,
@@ -297,27 +236,27 @@ impl<S: Service> Host<S> {
         self.run_steered(&mut (), on_event)
     }
 
-    /// Like [`run`](Self::run), but also calls `steer` in every loop iteration, after the mount.
+    /// Like [`run`](Self::run), but also calls `extension` in every loop iteration, after the mount.
     ///
     /// # Errors
     /// As [`run`](Self::run).
     #[doc(hidden)]
     pub fn run_steered(
         &mut self,
-        steer: &mut impl Steer<S>,
+        extension: &mut impl LoopExtension<S>,
         on_event: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
         // Without these privileges, other users can delay the leader until it is fenced.
         let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
         let _ = memory_lock::lock_memory(true);
-        self.run_unprivileged(steer, on_event)
+        self.run_unprivileged(extension, on_event)
     }
 
     /// Like [`run_steered`](Self::run_steered), for a tool. The priority of this thread stays as it
     /// is, and the memory of the process is not locked.
     pub(crate) fn run_unprivileged(
         &mut self,
-        steer: &mut impl Steer<S>,
+        extension: &mut impl LoopExtension<S>,
         mut on_event: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
         let mount = &mut self.mount;
@@ -330,7 +269,7 @@ impl<S: Service> Host<S> {
             if let Some(error) = driver.failed.take() {
                 return Err(error);
             }
-            deadline = match driver.turn(mount, steer, &mut on_event) {
+            deadline = match driver.turn(mount, extension, &mut on_event) {
                 ControlFlow::Continue(deadline) => deadline,
                 ControlFlow::Break(how) => return Ok(how),
             };
@@ -499,12 +438,12 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Runs one iteration: the mount, its events, `steer`, and then the mirror. Returns the next
+    /// Runs one iteration: the mount, its events, `extension`, and then the mirror. Returns the next
     /// deadline, or how the mount has ended.
     pub(super) fn turn<S: Service>(
         &mut self,
         mount: &mut Mount<HeapMemory, S>,
-        steer: &mut impl Steer<S>,
+        extension: &mut impl LoopExtension<S>,
         mut on_event: impl FnMut(HostEvent),
     ) -> ControlFlow<Unmounted, Option<Instant>> {
         mount.turn(self);
@@ -513,11 +452,11 @@ impl<'a> Driver<'a> {
         }
         self.report_waiting(mount);
         for event in self.emitted.drain(..) {
-            if !steer.hear(&event) {
+            if !extension.hear(&event) {
                 on_event(event);
             }
         }
-        let steered_at = self.run_extension(steer, mount);
+        let steered_at = self.run_extension(extension, mount);
         if let Some(mirror) = &mut self.system.mirror {
             mirror.turn(mount);
         } else if let (Some(finder), Some((leader, _))) = (&self.system.finder, mount.connected_to()) {
@@ -538,13 +477,13 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Runs `steer`, applies its decisions, and returns its next deadline.
+    /// Runs `extension`, applies its decisions, and returns its next deadline.
     fn run_extension<S: Service>(
         &mut self,
-        steer: &mut impl Steer<S>,
+        extension: &mut impl LoopExtension<S>,
         mount: &mut Mount<HeapMemory, S>,
     ) -> Option<Instant> {
-        let steering = steer.turn(clock::now(), mount, self.system.tasks.is_active());
+        let steering = extension.turn(clock::now(), mount, self.system.tasks.is_active());
         let system = &mut *self.system;
         for notice in &steering.notices {
             if let Notice::WriteTime { longest, .. } = *notice {
@@ -555,7 +494,7 @@ impl<'a> Driver<'a> {
             }
         }
         system.program_changed |=
-            std::mem::replace(&mut system.tasks.course, steering.course) != steering.course;
+            std::mem::replace(&mut system.tasks.policy, steering.course) != steering.course;
         system
             .pending_events
             .extend(steering.notices.into_iter().map(HostEvent::Notice));

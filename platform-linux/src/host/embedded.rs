@@ -11,7 +11,7 @@ use ostrakon_core::server::service::Service;
 
 use super::driver::Driver;
 use super::system::{EVENTS_MAX, System};
-use super::{HeapMemory, Steer};
+use super::{HeapMemory, LoopExtension};
 
 /// Only a plain client may be embedded: a leader that the other program stalls would be fenced.
 pub(crate) struct EmbeddedClient<S> {
@@ -36,9 +36,9 @@ impl<S: Service> EmbeddedClient<S> {
     }
 
     /// Runs one loop iteration. Returns the time until the next, or `None` once unmounted.
-    pub(crate) fn turn(&mut self, steer: &mut impl Steer<S>) -> Option<Duration> {
+    pub(crate) fn turn(&mut self, extension: &mut impl LoopExtension<S>) -> Option<Duration> {
         self.system.take_input(&mut self.mount);
-        let turn = Driver::new(&mut self.system, &mut self.events).turn(&mut self.mount, steer, drop);
+        let turn = Driver::new(&mut self.system, &mut self.events).turn(&mut self.mount, extension, drop);
         Some(self.system.begin_wait(turn.continue_value()?))
     }
 }

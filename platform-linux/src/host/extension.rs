@@ -1,4 +1,4 @@
-//! The extension point of a node's event loop. A [`Steer`] sees the events, and runs once per loop
+//! The extension point of a node's event loop. A [`LoopExtension`] sees the events, and runs once per loop
 //! iteration (*turn*) with access to core's `Mount`. Service placement, health monitoring and operator
 //! commands are built on it.
 
@@ -8,9 +8,8 @@ use ostrakon_core::platform::time::{Instant, earliest};
 use super::{HeapMemory, HostEvent, Notice};
 
 /// Whether a leader runs its hooks and its program.
-#[doc(alias = "service policy")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Course {
+pub enum ServicePolicy {
     /// Starts them, and handles their failures.
     #[default]
     Run,
@@ -20,21 +19,20 @@ pub enum Course {
     Stop,
 }
 
-/// What a [`Steer`] has decided in one loop iteration.
+/// What a [`LoopExtension`] has decided in one loop iteration.
 #[derive(Debug, Default)]
 pub struct Steering {
     /// Applies until the next turn.
-    pub course: Course,
+    pub course: ServicePolicy,
     /// Events to report.
     pub notices: Vec<Notice>,
     /// The latest time for the next turn.
     pub next_turn: Option<Instant>,
 }
 
-/// An event loop extension, which can send requests through the mount and chooses the [`Course`]. No
+/// An event loop extension, which can send requests through the mount and chooses the [`ServicePolicy`]. No
 /// method may block.
-#[doc(alias = "extension")]
-pub trait Steer<S> {
+pub trait LoopExtension<S> {
     /// Handles an event. Returns `true` to consume it, so that it is not reported.
     #[doc(alias = "handle_event")]
     fn hear(&mut self, event: &HostEvent) -> bool;
@@ -45,7 +43,7 @@ pub trait Steer<S> {
 }
 
 /// No extension: a leader always runs its hooks and its program.
-impl<S> Steer<S> for () {
+impl<S> LoopExtension<S> for () {
     fn hear(&mut self, _event: &HostEvent) -> bool {
         false
     }
@@ -55,10 +53,10 @@ impl<S> Steer<S> for () {
     }
 }
 
-/// Combines two optional extensions. The second chooses the `Course`.
+/// Combines two optional extensions. The second chooses the `ServicePolicy`.
 pub(crate) struct ExtensionPair<'a, A, B>(pub(crate) Option<&'a mut A>, pub(crate) Option<&'a mut B>);
 
-impl<S, A: Steer<S>, B: Steer<S>> Steer<S> for ExtensionPair<'_, A, B> {
+impl<S, A: LoopExtension<S>, B: LoopExtension<S>> LoopExtension<S> for ExtensionPair<'_, A, B> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.0.as_mut().is_some_and(|first| first.hear(event))
             || self.1.as_mut().is_some_and(|second| second.hear(event))

@@ -13,7 +13,7 @@ use ostrakon_core::platform::config::Config;
 use ostrakon_core::platform::time::Duration;
 
 use crate::clock;
-use crate::fence::Means;
+use crate::fence::FenceConfig;
 use crate::leftovers::{
     self, Added, DiskErrors, Disks, DueHook, Footprint, HookOwner, Leftover, NoStart, hook,
 };
@@ -66,13 +66,16 @@ pub struct HookReport {
 }
 
 /// Environment variables that identify this node to its hooks and its program.
-pub(super) fn environment(config: &Config, means: &Option<Means>) -> Vec<(&'static str, String)> {
+pub(super) fn environment(
+    config: &Config,
+    fence_config: &Option<FenceConfig>,
+) -> Vec<(&'static str, String)> {
     let mut environment = vec![("OSTRAKON_RID", config.rid.to_string())];
     if let Some(voter) = config.voter {
         environment.push(("OSTRAKON_SERVER_ADDR", voter.server_addr.to_string()));
     }
-    if let Some(means) = means {
-        environment.push(("OSTRAKON_VOLUME", means.volume.to_string()));
+    if let Some(fence_config) = fence_config {
+        environment.push(("OSTRAKON_VOLUME", fence_config.volume.to_string()));
     }
     environment
 }

@@ -8,7 +8,7 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::{Leadership, Remains};
 use ostrakon_core::platform::time::Instant;
 
-use super::{Course, HookReport, Hooks, Notice, Occasion};
+use super::{HookReport, Hooks, Notice, Occasion, ServicePolicy};
 use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
 use crate::sys::output_buffers::OutputBufferGuard;
 
@@ -36,7 +36,7 @@ pub(super) struct LeaderTasks {
     /// While a stop is in progress, enlarges a full stdout or stderr so that logging cannot block the stop.
     output_expander: Option<OutputBufferGuard>,
     /// Whether to run, keep or stop the service while this host leads.
-    pub(super) course: Course,
+    pub(super) policy: ServicePolicy,
     /// Whether the last leadership has leftovers.
     remains: Remains,
     /// Nothing more is started under this ballot, because something failed or has ended.
@@ -70,7 +70,7 @@ impl LeaderTasks {
             runner,
             stage: Stage::Idle,
             output_expander: None,
-            course: Course::Run,
+            policy: ServicePolicy::Run,
             remains: Remains::Nothing,
             abandoned_ballot: None,
             has_lasting_leftover: false,
@@ -93,7 +93,7 @@ impl LeaderTasks {
             self.hook_ended(&report, &mut output);
         }
         let mut stops = matches!(leadership, Leadership::StepDown { .. });
-        let is_left_alone = self.course == Course::Keep;
+        let is_left_alone = self.policy == ServicePolicy::Keep;
         while let Some(runner) = &mut self.runner
             && let Some((event, failure)) = runner.next_event(now, is_left_alone)
         {
@@ -154,9 +154,9 @@ impl LeaderTasks {
         self.abandoned_ballot = self.ballot();
     }
 
-    /// Reports a service failure, and applies the `on_exit` policy. Does nothing under `Course::Keep`.
+    /// Reports a service failure, and applies the `on_exit` policy. Does nothing under `ServicePolicy::Keep`.
     fn fail(&mut self, why: String, on_exit: OnExit, output: &mut StepOutput) {
-        if self.course == Course::Keep {
+        if self.policy == ServicePolicy::Keep {
             return;
         }
         output.notices.push(Notice::ServiceFailed(why));
@@ -191,10 +191,10 @@ impl LeaderTasks {
     /// Moves to the next stage if possible, and returns whether it did. A running hook is never
     /// interrupted, and --on-deposed starts only after the program is gone.
     fn advance(&mut self, now: Instant, leadership: Leadership) -> bool {
-        let may_run = match self.course {
-            Course::Run => true,
-            Course::Keep => !self.is_program_gone(),
-            Course::Stop => false,
+        let may_run = match self.policy {
+            ServicePolicy::Run => true,
+            ServicePolicy::Keep => !self.is_program_gone(),
+            ServicePolicy::Stop => false,
         };
         let lead = match leadership {
             Leadership::Lead { ballot, until } if may_run && self.abandoned_ballot != Some(ballot) => {

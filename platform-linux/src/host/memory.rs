@@ -44,7 +44,8 @@ impl Memory for HeapMemory {
             && let Some(conns) = try_filled(self.count + unauthenticated_slots(), ConnSlot::default)
             && let Some(clients) = try_filled(self.count, ClientSlot::default)
         {
-            (self.clients, self.conns) = (clients.into(), conns.into());
+            self.clients = clients.into();
+            self.conns = conns.into();
         }
         (&mut self.clients, &mut self.conns)
     }

@@ -10,7 +10,7 @@
 //! - `embedded`: a plain (non-voting) client that another program's event loop drives.
 //! - `system`: the loop's I/O resources and state.
 //! - `mirror`: the devices and the replication link in replicated mode.
-//! - `Steer`: an extension of the loop, which decides whether a leader runs its service.
+//! - `LoopExtension`: an extension of the loop, which decides whether a leader runs its service.
 //! - [`Orders`]: commands from other threads, such as the signal handler.
 //! - [`HostEvent`]: the events that the loop reports.
 //! - `Part`: components that can fail while the host stays up.
@@ -32,6 +32,7 @@ mod keeper;
 mod leader_tasks;
 mod memory;
 mod mirror;
+mod options;
 mod rejoin;
 mod store;
 mod system;
@@ -43,14 +44,17 @@ pub use commands::{Order, Orders};
 pub use component::{Copies, CopyStanding, Fill, Part};
 #[doc(hidden)]
 pub use driver::Heartbeat;
-pub use driver::{Host, HostOptions, StartError};
+pub use driver::{Host, StartError};
 pub(crate) use embedded::EmbeddedClient;
 pub use events::HostEvent;
 #[doc(hidden)]
 pub use events::Notice;
 pub(crate) use extension::ExtensionPair;
+/// The released names of these two.
 #[doc(hidden)]
-pub use extension::{Course, Steer, Steering};
+pub use extension::{LoopExtension as Steer, ServicePolicy as Course};
+#[doc(hidden)]
+pub use extension::{LoopExtension, ServicePolicy, Steering};
 #[doc(hidden)]
 pub use guard::Guard;
 #[doc(hidden)]
@@ -58,6 +62,7 @@ pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
 #[doc(hidden)]
 pub use memory::HeapMemory;
 pub(crate) use mirror::{MirrorHealthChannel, MirrorOptions};
+pub use options::HostOptions;
 pub(crate) use store::CacheSize;
 #[doc(hidden)]
 pub use store::{StoreHeap, StoreNews, WithStore, with_store};

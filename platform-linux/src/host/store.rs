@@ -12,7 +12,7 @@ use ostrakon_core::store::{
 };
 
 use super::memory::try_filled;
-use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
+use super::{HeapMemory, HostEvent, LoopExtension, Notice, Steering};
 
 /// Large enough for the dirty pages of two checkpoints.
 const AUTOMATIC_CACHE_BYTES_MIN: u64 = 30 << 20;
@@ -154,7 +154,7 @@ impl StoreMemory for StoreHeap {
     }
 }
 
-/// Reports the store's events, and delegates everything else to another [`Steer`].
+/// Reports the store's events, and delegates everything else to another [`LoopExtension`].
 #[doc(alias = "store events")]
 #[derive(Debug)]
 pub struct StoreNews<'a, T> {
@@ -184,7 +184,7 @@ impl<'a, T> StoreNews<'a, T> {
     }
 }
 
-impl<S: Service, T: Steer<WithStore<S>>> Steer<WithStore<S>> for StoreNews<'_, T> {
+impl<S: Service, T: LoopExtension<WithStore<S>>> LoopExtension<WithStore<S>> for StoreNews<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.other.hear(event)
     }

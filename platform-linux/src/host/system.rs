@@ -126,7 +126,7 @@ pub(super) struct System {
     pub(super) lease_until: Option<Instant>,
     /// Until when the mount waits for a program that was killed by force.
     pub(super) kill_deadline: Instant,
-    /// A hook, the program or the `Course` has changed, so the mount must be polled at once.
+    /// A hook, the program or the `ServicePolicy` has changed, so the mount must be polled at once.
     pub(super) program_changed: bool,
     /// `LeaderTasks` has asked to give up the leadership.
     pub(super) resigns: bool,

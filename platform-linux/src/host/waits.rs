@@ -104,7 +104,10 @@ impl WaitReporter {
                 self.votes = Some((votes, needed));
                 self.superblock_invalid = false;
             }
-            Event::Elected(_) => (self.is_elected, self.superblock_invalid) = (true, false),
+            Event::Elected(_) => {
+                self.is_elected = true;
+                self.superblock_invalid = false;
+            }
             // After an I/O error nothing is known of the content.
             Event::Fault(Fault::Super(ref error)) => {
                 self.superblock_invalid = !matches!(error, SuperError::Io(_));

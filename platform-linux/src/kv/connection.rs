@@ -93,13 +93,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Joins the cluster of the volume on `device`, without waiting for a leader. `patience` is a
+    /// Joins the cluster of the volume on `device`, without waiting for a leader. `timeout` is a
     /// timeout, raised to at least a second: the connection ends after that long without a leader.
     ///
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
-    pub fn open(device: &Path, patience: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(TimeoutScope::Leader, device, patience)
+    pub fn open(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
+        Self::open_for(TimeoutScope::Leader, device, timeout)
     }
 
     /// Like [`open`](Self::open), but the connection also ends when a response makes no progress for

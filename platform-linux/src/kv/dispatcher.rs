@@ -21,7 +21,7 @@ use super::connection::SharedState;
 use super::mailbox::{Mailbox, ResponseEnd};
 use super::{Entry, Error, Lease, Part};
 use crate::clock;
-use crate::host::{HeapMemory, HostEvent, Order, Steer, Steering};
+use crate::host::{HeapMemory, HostEvent, LoopExtension, Order, Steering};
 use crate::offline::allocation::lacks_space;
 
 /// The service of a node that is only a store client, and never leads.
@@ -294,7 +294,7 @@ fn deliver_to_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool 
     has_changed
 }
 
-impl Steer<Caller> for Dispatcher {
+impl LoopExtension<Caller> for Dispatcher {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Evicted) => self.shared.end(Error::Evicted),

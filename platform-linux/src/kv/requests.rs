@@ -37,7 +37,8 @@ impl Connection {
         }) {
             match part? {
                 Part::Outcome { revision, succeeded } => {
-                    (outcome.revision, outcome.succeeded) = (revision, succeeded);
+                    outcome.revision = revision;
+                    outcome.succeeded = succeeded;
                 }
                 Part::Entry(_, entry) => outcome.entries.push(entry),
                 Part::Done { count, .. } => outcome.counts.push(count),

@@ -79,12 +79,14 @@ impl DiskErrors {
         let mut seen = self.0.lock().expect("no holder panics");
         let counters = counters();
         if counters != seen.counters {
-            (seen.counters, seen.changed_at) = (counters, Some(Instant::now()));
+            seen.counters = counters;
+            seen.changed_at = Some(Instant::now());
         }
         let unsent = seen.sockets.unsent();
         // A socket that has become empty may have delivered its write just now.
         if unsent != seen.unsent {
-            (seen.unsent, seen.changed_at) = (unsent, Some(Instant::now()));
+            seen.unsent = unsent;
+            seen.changed_at = Some(Instant::now());
         }
         seen.unsent.clone().map_or(Ok(seen.changed_at), Err)
     }

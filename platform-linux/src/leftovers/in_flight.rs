@@ -205,7 +205,8 @@ impl Requests {
         let mut errors = ERRORS.lock().expect("no holder panics");
         let (known, since) = errors.entry(self.0.clone()).or_insert((String::new(), now));
         if *known != count {
-            (*known, *since) = (count, now);
+            *known = count;
+            *since = now;
         }
         !known.is_empty() && now < *since + RETRY_TIME
     }

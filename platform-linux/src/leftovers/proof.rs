@@ -144,7 +144,9 @@ pub(super) fn prove_with(
     let mut written_at = Instant::now();
     for &(check, _) in checks(occasion).iter().filter(|(_, when)| when.holds(footprint)) {
         if let Some(left) = check.run(footprint, host, written_at) {
-            footprint.lock.inspect(|lock| notes::record_leftover(lock, &left));
+            if let Some(lock) = footprint.lock {
+                notes::record_leftover(lock, &left);
+            }
             return Err(left);
         }
         match (check, footprint.lock) {

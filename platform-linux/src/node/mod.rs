@@ -124,7 +124,9 @@ pub(crate) fn run(
         .replica_addr()
         .map(|addr| hold_port_of(COPY_ADDR, addr))
         .transpose()?;
-    options.server_addr.inspect(|addr| exempt_own_address(addr.ip()));
+    if let Some(addr) = options.server_addr {
+        exempt_own_address(addr.ip());
+    }
     let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(error))?;
     let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);
     let guard = options

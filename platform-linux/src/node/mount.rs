@@ -104,10 +104,10 @@ impl Node {
         self.start_monitors(id, replicated, param.unwrap_or_default())?;
         if let Some(health) = &mut self.carried.health {
             health.application.required = label.map(|label| label.to_string());
-            if let (Some(own), Some(means)) = (self.application, &host.means) {
+            if let (Some(own), Some(fence_config)) = (self.application, &host.means) {
                 health
                     .application
-                    .start(own.spec.label(), means, own.client_hosts, &self.orders);
+                    .start(own.spec.label(), fence_config, own.client_hosts, &self.orders);
             }
         }
         self.run_event_loop(host, application, (seat.as_ref(), mirror), &notices, barrier)
@@ -164,11 +164,11 @@ impl Node {
         leader: Option<LogEntry>,
         notices: &mut Vec<Notice>,
     ) -> Result<bool, Failure> {
-        let (Some(means), Some(voter)) = (&mut host.means, &mut host.config.voter) else {
+        let (Some(fence_config), Some(voter)) = (&mut host.means, &mut host.config.voter) else {
             return Ok(true);
         };
         debug_assert!(host.lock.is_some(), "the mount lock precedes the registration");
-        let registered = reserve::register(self, means, host.claim.is_some());
+        let registered = reserve::register(self, fence_config, host.claim.is_some());
         let Ok(Some(reservation)) = registered else {
             // A mount that never wrote is never fenced, so its lock file is not needed. Remove it, or
             // endless restarts would pile them up.
@@ -180,12 +180,12 @@ impl Node {
         if host.claim.is_none() {
             // An earlier mount had the claim, and is gone now.
             notices.retain(|notice| !matches!(notice, Notice::DeviceInUse(_)));
-            host.claim = claim(&means.device, || false).ok().flatten();
+            host.claim = claim(&fence_config.device, || false).ok().flatten();
         }
         voter.fence_param = reservation.param();
         let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
         notices.extend(mismatch.map(Notice::NotFenceable));
-        means.reservation = Some(Arc::new(reservation));
+        fence_config.reservation = Some(Arc::new(reservation));
         Ok(true)
     }
 
@@ -212,7 +212,9 @@ impl Node {
             let network = network.map_err(failed("cannot monitor the network"))?;
             let grower = Grower::new(options.device.clone(), options.replica.clone(), &self.orders);
             let own = Voter {
-                application: self.application.map(|it| it.spec.label().to_string()),
+                application: self
+                    .application
+                    .map(|application| application.spec.label().to_string()),
                 ..voter(options, addr)
             };
             let health = HealthMonitor::watch(volume, own, network, check, grower, &self.orders);
@@ -247,7 +249,10 @@ impl Node {
         notices: &[Notice],
         barrier: u64,
     ) -> Result<Unmounted, Failure> {
-        let reservation = host.means.as_ref().and_then(|means| means.reservation.clone());
+        let reservation = host
+            .means
+            .as_ref()
+            .and_then(|fence_config| fence_config.reservation.clone());
         host.heartbeat =
             heartbeat().map_err(failed("cannot create the thread that monitors the event loop"))?;
         let mut service = with_store(Board::default());
@@ -265,7 +270,7 @@ impl Node {
         let own_volume = application
             .as_ref()
             .and(host.means.as_ref())
-            .map(|means| means.volume);
+            .map(|fence_config| fence_config.volume);
         let service = NodeService {
             built_in: service,
             application,

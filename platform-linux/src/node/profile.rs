@@ -87,13 +87,16 @@ pub(super) fn network_needs(options: &Options, addr: SocketAddr) -> NetworkNeeds
         floating: options
             .service
             .iter()
-            .flat_map(|it| it.parts.addresses.clone())
+            .flat_map(|service| service.parts.addresses.clone())
             .collect(),
     }
 }
 
 fn texts(findings: &[Finding]) -> Vec<Reason> {
-    findings.iter().map(|it| it.to_string().into()).collect()
+    findings
+        .iter()
+        .map(|finding| finding.to_string().into())
+        .collect()
 }
 
 /// Builds the check that a standby runs on itself. `param` is the fence parameter that this host publishes.

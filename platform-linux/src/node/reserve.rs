@@ -10,7 +10,7 @@ use ostrakon_core::platform::event::Unmounted;
 
 use super::Node;
 use crate::disk::Access;
-use crate::fence::{Covered, Means, Reservation};
+use crate::fence::{Covered, FenceConfig, Reservation};
 use crate::host::Order;
 use crate::leftovers::notes;
 use crate::offline::Volume;
@@ -45,24 +45,28 @@ pub(super) fn other_local_mount(volume: VolumeId, rid: Rid) -> Option<String> {
 ///
 /// If an earlier mount has left anything behind, the first mount of a process fails. A remount waits
 /// instead, and returns `None` if shutdown is requested.
-pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Option<Reservation>, Failure> {
+pub(super) fn register(
+    node: &Node,
+    config: &FenceConfig,
+    has_claim: bool,
+) -> Result<Option<Reservation>, Failure> {
     let failed = |why: String| Cause::Host.because(format_args!("--fence scsi: {why}"));
     let notify = node.reporter.notify();
     let mut logged = String::new();
     let mut logged_at = Instant::now();
     loop {
         // This extends both systemd's start timeout and `WatchdogSec=`.
-        let allowed = ATTEMPT_TIME + means.write_time_max * IO_TIMEOUTS_PER_ATTEMPT;
+        let allowed = ATTEMPT_TIME + config.write_time_max * IO_TIMEOUTS_PER_ATTEMPT;
         notify.send(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
-        let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
-        covered.assign(&means.runtime, means.volume).map_err(failed)?;
-        let Some(why) = obstacle(means, &covered, has_claim) else {
+        let covered = Covered::find(&config.device, &config.disks).map_err(failed)?;
+        covered.assign(&config.runtime, config.volume).map_err(failed)?;
+        let Some(why) = obstacle(config, &covered, has_claim) else {
             let victims = node.carried.victims.clone();
             let volatile = node.setup.options.volatile_disks();
-            let reservation = Reservation::take(covered, means, victims, volatile).map_err(failed)?;
+            let reservation = Reservation::take(covered, config, victims, volatile).map_err(failed)?;
             // Check again: a rescan by the kernel may have re-enabled erase commands, for which some
             // targets ignore reservations.
-            Covered::find(&means.device, &means.disks).map_err(failed)?;
+            Covered::find(&config.device, &config.disks).map_err(failed)?;
             return Ok(Some(reservation));
         };
         if !node.carried.has_mounted {
@@ -71,7 +75,8 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
         if logged != why || logged_at.elapsed() >= REPEAT_INTERVAL {
             log_error(format_args!("--fence scsi: waiting to register again: {why}"));
             notify.send(&format!("STATUS=waiting to register again: {why}"));
-            (logged, logged_at) = (why, Instant::now());
+            logged = why;
+            logged_at = Instant::now();
         }
         notify.send("WATCHDOG=1");
         std::thread::sleep(POLL_INTERVAL);
@@ -82,14 +87,18 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
 }
 
 /// Why this host must not register now.
-fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String> {
-    if let Some(neighbour) = other_local_mount(means.volume, means.own.ballot.rid) {
+fn obstacle(config: &FenceConfig, covered: &Covered, has_claim: bool) -> Option<String> {
+    if let Some(neighbour) = other_local_mount(config.volume, config.own.ballot.rid) {
         return Some(format!(
             "node {neighbour} of this volume, its program or its last write is still active on this host; \
              expected one node per host. Stop that node first"
         ));
     }
-    let proof = covered.prove_free(has_claim, notes::open_device(means.volume), means.write_time_max);
+    let proof = covered.prove_free(
+        has_claim,
+        notes::open_device(config.volume),
+        config.write_time_max,
+    );
     proof.err().map(|left| left.before_registering())
 }
 

@@ -40,7 +40,8 @@ fn with_write_limit<T, E: Display>(
     let mut left = limit.unwrap_or(u64::MAX).max(1);
     let outcome = command(&mut |device, at, block| {
         left = left.checked_sub(1).ok_or(IoError::Medium)?;
-        write_durably(device, at, block).and((left > 0).then_some(()).ok_or(IoError::Medium))
+        write_durably(device, at, block)?;
+        if left == 0 { Err(IoError::Medium) } else { Ok(()) }
     });
     outcome.map_err(|error| match left {
         0 => Failure::Interrupted,

@@ -102,7 +102,8 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
     let silent_up_to = view.state.silent_up_to.max(Mark::below(highest));
     change::write(volume.device(), &view, |state| {
-        (state.silent_up_to, state.server_addr) = (silent_up_to, None);
+        state.silent_up_to = silent_up_to;
+        state.server_addr = None;
     })?;
     volume.reread()?;
     if volume.state().silent_up_to < silent_up_to {

@@ -131,8 +131,14 @@ impl Board {
                 }
             }
             Message::Move(to) => *target = Some(to),
-            Message::Maintenance(on) => (directives.version, directives.maintenance) = (next_version, on),
-            Message::Cleanup => (directives.version, directives.cleaned) = (next_version, next_version),
+            Message::Maintenance(on) => {
+                directives.version = next_version;
+                directives.maintenance = on;
+            }
+            Message::Cleanup => {
+                directives.version = next_version;
+                directives.cleaned = next_version;
+            }
         }
         self.publish();
     }
@@ -200,7 +206,8 @@ impl Board {
 impl Service for Board {
     fn started(&mut self, server: Ballot) {
         *self = Self::default();
-        (self.term, self.published) = (server.term.0, Published::begin());
+        self.term = server.term.0;
+        self.published = Published::begin();
         self.roster_server = RosterServer::of(server.rid.value());
         self.bulletin.leader = server.rid.value();
         self.publish();

@@ -102,7 +102,8 @@ impl Published {
     pub(super) fn set(&mut self, content: &impl serde::Serialize) {
         let text = serde_json::to_vec(content).expect("the content has only text and numbers");
         if text != self.text {
-            (self.text, self.version) = (text, self.version.wrapping_add(1));
+            self.text = text;
+            self.version = self.version.wrapping_add(1);
         }
     }
 

@@ -29,7 +29,7 @@ impl CloneRecord {
             return None;
         }
         (StateDir::all(volume.state().volume)
-            .filter_map(|it| it.clone_record())
+            .filter_map(|state_dir| state_dir.clone_record())
             .max())
         .or_else(|| rival(volume.device().path(), None).map(Self::Unidentified))
     }

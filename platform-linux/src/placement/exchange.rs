@@ -72,7 +72,8 @@ impl Exchange {
     }
 
     pub(super) const fn on_new_leader(&mut self) {
-        (self.is_unsupported, self.next_at) = (false, Instant(0));
+        self.is_unsupported = false;
+        self.next_at = Instant(0);
     }
 
     /// Processes a pending response. Returns the service snapshot if a new one is complete.
@@ -93,7 +94,8 @@ impl Exchange {
         let Request::Answered(id, status) = self.request else {
             return None;
         };
-        (self.request, self.next_at) = (Request::None, now);
+        self.request = Request::None;
+        self.next_at = now;
         self.is_unsupported = status == Status::UnknownCommand;
         match (&mut self.outgoing, status) {
             (Some((_, sent)), Status::Ok) => {
@@ -102,7 +104,10 @@ impl Exchange {
             }
             (None, Status::Ok) => return self.receive_chunk(now, mount.answer(id)),
             // Start over: a new leader lacks the earlier chunks.
-            (Some((_, sent)), _) => (*sent, self.next_at) = (0, now + self.interval),
+            (Some((_, sent)), _) => {
+                *sent = 0;
+                self.next_at = now + self.interval;
+            }
             (None, _) => self.next_at = now + self.interval,
         }
         None
@@ -131,7 +136,8 @@ impl Exchange {
     /// Starts to send a message. The next document is fetched after the leader has received it.
     pub(super) fn post(&mut self, message: &impl serde::Serialize) {
         let text = serde_json::to_vec(message).expect("a message has only text and numbers");
-        (self.outgoing, self.next_at) = (Some((text, 0)), Instant(0));
+        self.outgoing = Some((text, 0));
+        self.next_at = Instant(0);
         self.incoming.clear();
     }
 

@@ -77,7 +77,8 @@ impl LocalMonitor {
 
     pub(super) fn set_directives(&self, directives: Directives) {
         let mut shared = locked(&self.0);
-        (shared.directives, shared.saving) = (directives, Saving::Pending);
+        shared.directives = directives;
+        shared.saving = Saving::Pending;
     }
 }
 

@@ -1,8 +1,8 @@
 //! The placement logic on each host that may run the service. It extends the event loop.
 //!
 //! It reports this host's state to the leader, and polls the *bulletin*, the service status of all hosts.
-//! From that it decides whether to run the service (the `Course`), whether to resign in favour of another
-//! host (the switchover target), and how soon to become a candidate.
+//! From that it decides whether to run the service (the `ServicePolicy`), whether to resign in favour of
+//! another host (the switchover target), and how soon to become a candidate.
 
 use std::io;
 
@@ -26,7 +26,7 @@ use super::{
     StateDir,
 };
 use crate::clock;
-use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
+use crate::host::{HeapMemory, HostEvent, LoopExtension, Notice, Orders, ServicePolicy, Steering, WithStore};
 use crate::program::service::Service;
 use crate::program::{Condition, RunnerEvent};
 use crate::untrusted::shorten;
@@ -201,7 +201,8 @@ impl Member {
     }
 
     fn forget_failures(&mut self) {
-        (self.own.failures, self.own.last_failure) = (0, None);
+        self.own.failures = 0;
+        self.own.last_failure = None;
     }
 
     fn handle_snapshot(&mut self, snapshot: ServiceSnapshot, id: u64, term: u64) {
@@ -216,14 +217,17 @@ impl Member {
             self.posted = None;
         }
         self.best_standby = ClusterView::new(0, None, Some(&snapshot)).best_successor();
-        (self.snapshot, self.has_asked_to_move) = (Some(snapshot), false);
+        self.snapshot = Some(snapshot);
+        self.has_asked_to_move = false;
     }
 
     fn follow_directives(&mut self, notices: &mut Vec<Notice>) {
         let (new, saving) = self.local_monitor.directives();
         self.own.saving = saving;
         let old = std::mem::replace(&mut self.own.directives, new);
-        notices.extend((new.maintenance != old.maintenance).then_some(Notice::Maintenance(new.maintenance)));
+        if new.maintenance != old.maintenance {
+            notices.push(Notice::Maintenance(new.maintenance));
+        }
         if new.cleaned != old.cleaned {
             self.wants_recheck = true;
             self.forget_failures();
@@ -231,16 +235,18 @@ impl Member {
     }
 
     /// Whether this host should run, keep or stop the service while it leads.
-    fn service_action(&self, board: &Board) -> Course {
+    fn service_action(&self, board: &Board) -> ServicePolicy {
         let has_successor = self.bulletin().is_some_and(Bulletin::has_successor);
+        if self.own.directives.maintenance {
+            return ServicePolicy::Keep;
+        }
         match &self.own.obstacle {
-            _ if self.own.directives.maintenance => Course::Keep,
-            Some(_) if self.agent_starts => Course::Run,
+            Some(_) if self.agent_starts => ServicePolicy::Run,
             // The service runs until the other hosts know who takes over.
-            Some(Obstacle::Standby) if has_successor => Course::Keep,
-            Some(_) => Course::Stop,
-            None if self.is_start_blocked(board) => Course::Keep,
-            None => Course::Run,
+            Some(Obstacle::Standby) if has_successor => ServicePolicy::Keep,
+            Some(_) => ServicePolicy::Stop,
+            None if self.is_start_blocked(board) => ServicePolicy::Keep,
+            None => ServicePolicy::Run,
         }
     }
 
@@ -270,10 +276,12 @@ impl Member {
             .is_some_and(|limit| self.own.failures >= limit);
         let local = self.local_monitor.local();
         self.own.mounted_by_hand = local.mounted_by_hand;
-        let obstacle = match self.network.state().floating {
-            Some((Loss::Dead, nic)) => Some(Obstacle::NoLink(nic)),
-            _ if local.is_on_standby => Some(Obstacle::Standby),
-            _ => is_at_limit.then_some(Obstacle::Failures),
+        let obstacle = if let Some((Loss::Dead, nic)) = self.network.state().floating {
+            Some(Obstacle::NoLink(nic))
+        } else if local.is_on_standby {
+            Some(Obstacle::Standby)
+        } else {
+            is_at_limit.then_some(Obstacle::Failures)
         };
         if obstacle != self.own.obstacle {
             notices.push(Notice::Eligibility(obstacle.as_ref().map(Obstacle::to_string)));
@@ -337,12 +345,12 @@ impl Member {
         self.follow_directives(&mut notices);
         self.update_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
-        let course = self.service_action(mount.service().board());
+        let policy = self.service_action(mount.service().board());
         let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
-        if leads && course != Course::Run && self.program == Activity::Settling {
+        if leads && policy != ServicePolicy::Run && self.program == Activity::Settling {
             self.program = Activity::Idle;
         }
-        self.note_activity(is_active, leads && course == Course::Run);
+        self.note_activity(is_active, leads && policy == ServicePolicy::Run);
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
         if leads && !self.own.directives.maintenance && !self.agent_starts {
@@ -354,7 +362,7 @@ impl Member {
             .as_mut()
             .and_then(|clients| clients.send(now, mount, self.own.pid.is_some()));
         Steering {
-            course,
+            course: policy,
             notices,
             next_turn: for_clients,
         }
@@ -376,12 +384,14 @@ fn truncate_reason(why: &str) -> String {
     shorten(why, REASON_CHARS_MAX)
 }
 
-impl Steer<WithStore<Board>> for Member {
+impl LoopExtension<WithStore<Board>> for Member {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Started) => {
                 self.exchange = Exchange::new(POLL_INTERVAL);
-                (self.program, self.own.pid, self.agent_starts) = (Activity::Idle, None, false);
+                self.program = Activity::Idle;
+                self.own.pid = None;
+                self.agent_starts = false;
                 // Each mount has its own self-test.
                 self.own.is_unfenceable = false;
             }
@@ -395,7 +405,8 @@ impl Steer<WithStore<Board>> for Member {
             }
             HostEvent::Notice(Notice::Fenceable) => self.own.is_unfenceable = false,
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
-                (self.failed_at, self.own.last_failure) = (clock::now(), Some(truncate_reason(why)));
+                self.failed_at = clock::now();
+                self.own.last_failure = Some(truncate_reason(why));
                 self.own.failures = self.own.failures.saturating_add(1);
             }
             HostEvent::Notice(Notice::Program(event)) => {
@@ -403,7 +414,8 @@ impl Steer<WithStore<Board>> for Member {
                     matches!(event, RunnerEvent::Started(..)) && self.service.launch.is_open_agent();
                 match event {
                     RunnerEvent::Started(pid, _) => {
-                        (self.own.since_ms, self.own.pid) = (clock::unix_ms(), Some(*pid));
+                        self.own.since_ms = clock::unix_ms();
+                        self.own.pid = Some(*pid);
                     }
                     RunnerEvent::Gone(_) => self.own.pid = None,
                     _ => {}

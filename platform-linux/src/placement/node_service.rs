@@ -7,7 +7,7 @@ use ostrakon_core::store::Store;
 use ostrakon_core::{Ballot, Instant, Rid};
 
 use super::{Board, VoterMount};
-use crate::host::{HostEvent, Steer, Steering, StoreHeap, StoreNews, WithStore};
+use crate::host::{HostEvent, LoopExtension, Steering, StoreHeap, StoreNews, WithStore};
 
 pub(crate) type ApplicationServer = Server<&'static dyn Application, Vec<u8>>;
 
@@ -44,7 +44,7 @@ impl HasBoard for WithStore<Board> {
     }
 }
 
-impl<T: Steer<NodeService>> Steer<NodeService> for StoreNews<'_, T> {
+impl<T: LoopExtension<NodeService>> LoopExtension<NodeService> for StoreNews<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.other.hear(event)
     }

@@ -12,7 +12,7 @@ use super::exchange::Exchange;
 use super::roster::{self, Role, Roster};
 use super::snapshot::ExtendedMessage;
 use super::{Bulletin, ClusterView, Message, ServiceSnapshot, StandbyCommand};
-use crate::host::{HeapMemory, HostEvent, Steer, Steering};
+use crate::host::{HeapMemory, HostEvent, LoopExtension, Steering};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -43,17 +43,17 @@ pub struct Visitor<F, T> {
 }
 
 impl<F: FnMut(&Bulletin) -> Progress<T>, T> Visitor<F, T> {
-    /// The first bulletin must come before `until`, and the result within `patience` after it.
-    pub const fn new(decide: F, until: Instant, patience: Duration) -> Self {
+    /// The first bulletin must come before `until`, and the result within `timeout` after it.
+    pub const fn new(decide: F, until: Instant, timeout: Duration) -> Self {
         Self {
             decide,
-            poller: Poller::new(Subject::Bulletin, until, patience),
+            poller: Poller::new(Subject::Bulletin, until, timeout),
             result: None,
         }
     }
 }
 
-impl<F: FnMut(&Bulletin) -> Progress<T>, T> Steer<NoService> for Visitor<F, T> {
+impl<F: FnMut(&Bulletin) -> Progress<T>, T> LoopExtension<NoService> for Visitor<F, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.poller.handle_event(event)
     }
@@ -154,7 +154,7 @@ impl Poller {
         self.reply.filter(|reply| match &reply.roster {
             None => reply.lacks_admin || self.roster.is_unsupported(),
             Some(roster) => {
-                reply.snapshot.is_some() || roster.leading().is_none_or(|it| it.role != Role::Service)
+                reply.snapshot.is_some() || roster.leading().is_none_or(|leader| leader.role != Role::Service)
             }
         })
     }
@@ -163,7 +163,7 @@ impl Poller {
     fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
         let is_awaited = self.reply.as_ref().is_some_and(|reply| {
             let leader = reply.roster.as_ref().and_then(Roster::leading);
-            self.outbox.is_some() || !is_complete && leader.is_none_or(|it| it.role == Role::Service)
+            self.outbox.is_some() || !is_complete && leader.is_none_or(|leader| leader.role == Role::Service)
         });
         // The public `Visitor` promises its own deadlines.
         self.awaiting_since =
@@ -193,7 +193,7 @@ impl Poller {
         self.has_update |= roster.is_some() || snapshot.is_some();
         reply.roster = roster.or(reply.roster.take());
         // Ignore a new leader's bulletin until it contains the leader's own report.
-        let snapshot = snapshot.filter(|it| it.bulletin.leading().is_some());
+        let snapshot = snapshot.filter(|snapshot| snapshot.bulletin.leading().is_some());
         reply.snapshot = snapshot.or(reply.snapshot.take());
         let is_free = self.roster.is_free() && self.bulletin.is_free();
         let message = if is_free { self.outbox.take() } else { None };
@@ -240,13 +240,16 @@ impl Poller {
             match decide(&reply.view()) {
                 Progress::Send(message) => self.outbox = Some(message),
                 Progress::Wait => {}
-                Progress::Done(done) => (*result, self.until) = (Some(done), now),
+                Progress::Done(done) => {
+                    *result = Some(done);
+                    self.until = now;
+                }
             }
         }
         let role = self
             .reply
             .as_ref()
-            .and_then(|it| Some(it.roster.as_ref()?.leading()?.role));
+            .and_then(|reply| Some(reply.roster.as_ref()?.leading()?.role));
         if self.subject == Subject::Service && self.timeout.is_some() && role == Some(Role::Server) {
             self.until = self.until.min(now + HANDOVER_TIME);
         }

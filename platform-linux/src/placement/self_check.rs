@@ -106,7 +106,7 @@ impl PeriodicCheck {
         let before = result.and_then(|(_, found)| self.found.replace(found));
         let interval = self
             .scope
-            .interval(self.found.as_ref().is_some_and(|it| !it.is_empty()));
+            .interval(self.found.as_ref().is_some_and(|findings| !findings.is_empty()));
         if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= interval) {
             let scope = self.scope;
             let run_check = Arc::clone(&check.0);
@@ -165,7 +165,8 @@ impl SelfCheck {
         let mut hangs = false;
         for periodic in &mut self.risks {
             if periodic.scope == CheckScope::DiskRisks && !may_read_disks {
-                (periodic.began, periodic.found) = (None, None);
+                periodic.began = None;
+                periodic.found = None;
                 continue;
             }
             // They do not depend on the leader.
@@ -188,7 +189,8 @@ impl SelfCheck {
     /// Why the service or the hooks could not stop cleanly, while they are active on this host.
     pub(super) fn poll_stop(&mut self, now: Instant, is_active: bool) -> Option<String> {
         if !is_active {
-            (self.stop.began, self.stop.found) = (None, None);
+            self.stop.began = None;
+            self.stop.found = None;
             return None;
         }
         self.stop.poll(now, MountId::default(), &self.check);
@@ -209,9 +211,11 @@ impl SelfCheck {
             CheckScope::Vote
         };
         if self.leader.replace(leader) != Some(leader) || self.host.scope != scope {
-            (self.idle_at, self.host.scope) = (now, scope);
+            self.idle_at = now;
+            self.host.scope = scope;
             for periodic in [&mut self.host, &mut self.fence] {
-                (periodic.began, periodic.found) = (None, None);
+                periodic.began = None;
+                periodic.found = None;
             }
         }
         let began = self.host.began;
@@ -225,10 +229,10 @@ impl SelfCheck {
             self.idle_at = now;
         }
         let texts = |found: &[Reason]| found.iter().map(|reason| reason.text.clone()).collect();
+        if now.since(self.idle_at) >= HANGS_AFTER {
+            return Some(vec!["a disk or a filesystem does not respond".to_owned()]);
+        }
         match &self.host.found {
-            _ if now.since(self.idle_at) >= HANGS_AFTER => {
-                Some(vec!["a disk or a filesystem does not respond".to_owned()])
-            }
             Some(found) if !found.is_empty() => Some(texts(found)),
             _ => self.fence.found.as_deref().map(texts),
         }

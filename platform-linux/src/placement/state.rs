@@ -105,7 +105,7 @@ impl StateDir {
         let is_removal = value.is_none();
         match value.map_or_else(
             || self.remove(name),
-            |it| self.write(name, &serde_json::to_vec(&it)?),
+            |value| self.write(name, &serde_json::to_vec(&value)?),
         ) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && is_removal => Ok(()),
             result => result,

@@ -36,7 +36,7 @@ impl SuccessorWatch {
         let is_known = self
             .reported
             .as_ref()
-            .map_or(is_early && names.is_empty(), |it| *it == names);
+            .map_or(is_early && names.is_empty(), |reported| *reported == names);
         (!is_known).then(|| Notice::Successors(self.reported.insert(names).clone()))
     }
 }

@@ -15,7 +15,7 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
 use super::background::Background;
 use super::{MountId, NodeService, StateDir};
-use crate::host::{HeapMemory, HostEvent, Notice, Orders, Steer, Steering};
+use crate::host::{HeapMemory, HostEvent, LoopExtension, Notice, Orders, Steering};
 use crate::machine;
 use crate::stderr_log::log_error;
 
@@ -130,11 +130,13 @@ impl WriteTimes {
     }
 }
 
-impl Steer<NodeService> for WriteTimes {
+impl LoopExtension<NodeService> for WriteTimes {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match *event {
             HostEvent::Mount(Event::Started) => {
-                (self.asked, self.answered, self.reported) = (None, None, None);
+                self.asked = None;
+                self.answered = None;
+                self.reported = None;
             }
             HostEvent::Mount(Event::Connected { .. }) => self.next_at = Instant(0),
             HostEvent::Mount(Event::Answered { id, status, .. }) if self.asked == Some(id) => {

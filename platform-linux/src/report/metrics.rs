@@ -130,7 +130,9 @@ impl Metrics {
     /// Switches the labels to a new mount (session) of this node. The counters keep their values.
     pub(crate) fn begin(&mut self, rid: Rid, volume: VolumeId) {
         self.labels = format!("rid=\"{rid}\",volume=\"{volume}\"");
-        (self.connected, self.leads, self.program) = (false, false, false);
+        self.connected = false;
+        self.leads = false;
+        self.program = false;
     }
 
     /// Counts an event under `name`, updates the gauges, and wakes the writer thread.
@@ -138,10 +140,16 @@ impl Metrics {
         *self.events.entry(name).or_default() += 1;
         match event {
             HostEvent::Mount(event) => match event {
-                Event::Connected { server, .. } => (self.connected, self.term) = (true, server.term.0),
+                Event::Connected { server, .. } => {
+                    self.connected = true;
+                    self.term = server.term.0;
+                }
                 Event::Disconnected { .. } | Event::Unmounted(_) => self.connected = false,
                 Event::Elected(ballot) => self.term = ballot.term.0,
-                Event::Serving { ballot, .. } => (self.leads, self.term) = (true, ballot.term.0),
+                Event::Serving { ballot, .. } => {
+                    self.leads = true;
+                    self.term = ballot.term.0;
+                }
                 Event::Recovered { clients } => self.clients = (*clients).into(),
                 Event::StoppedServing { .. } => self.leads = false,
                 Event::Fault(fault) => *self.errors.entry(kind_and_message(fault).0).or_default() += 1,
@@ -267,7 +275,9 @@ impl Metrics {
 impl Drop for Metrics {
     /// Writes the last state: a mount that has ended neither leads nor is connected.
     fn drop(&mut self) {
-        (self.connected, self.leads, self.program) = (false, false, false);
+        self.connected = false;
+        self.leads = false;
+        self.program = false;
         if !self.labels.is_empty() {
             self.publish();
         }

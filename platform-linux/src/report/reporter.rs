@@ -69,7 +69,9 @@ impl Reporter {
         self.narrator = Some(Narrator::new(rid, volume, server_addr));
         if let Some(metrics) = &mut self.metrics {
             metrics.begin(rid, volume);
-            server_addr.inspect(|_| metrics.watch_voter());
+            if server_addr.is_some() {
+                metrics.watch_voter();
+            }
         }
     }
 

@@ -73,7 +73,10 @@ impl RuntimeDir {
         entries(&self.0.join("ostrakon"))
             .filter(|dir| *dir != self.volume_dir(own) && check_trusted(dir).is_ok())
             .flat_map(|dir| entries(&dir))
-            .filter(|note| note.extension().is_some_and(|it| it == Note::Device.extension()))
+            .filter(|note| {
+                note.extension()
+                    .is_some_and(|extension| extension == Note::Device.extension())
+            })
             .filter_map(|note| inspect::read_to_string(note).ok().map(PathBuf::from))
             .collect()
     }

@@ -32,7 +32,7 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
     let mut about = findings.about(Topic::BootMount);
     for mount in boot_mounts::all(root)
         .into_iter()
-        .filter(|it| includes(&it.source))
+        .filter(|mount| includes(&mount.source))
     {
         let (origin, remedy) = match &mount.origin {
             Origin::Line(line) => (

@@ -112,8 +112,10 @@ fn grown_size(volume: &Volume, findings: &mut Findings) {
 impl Cause {
     /// Classifies a volume error.
     pub(crate) fn of(error: &OfflineError) -> Self {
+        if error.is_of_mirror() {
+            return Self::Unusable;
+        }
         match error {
-            _ if error.is_of_mirror() => Self::Unusable,
             OfflineError::Open(_) | OfflineError::Io { .. } => Self::Host,
             OfflineError::NotAVolume(_) | OfflineError::Super { .. } | OfflineError::Truncated { .. } => {
                 Self::NoVolume
@@ -201,11 +203,15 @@ fn sysfs(options: &Options, findings: &mut Findings) {
     // The first line is a header. If this file is hidden too, assume that there are disks.
     let has_disks =
         || !options.root.has("/proc/partitions") || options.root.text("/proc/partitions").lines().count() > 1;
-    let is_needed = match options.disks() {
-        _ if !options.is_on_image() => true,
-        _ if !options.has_workload() => false,
-        Disks::Named(named) => !named.is_empty(),
-        Disks::All => has_disks(),
+    let is_needed = if !options.is_on_image() {
+        true
+    } else if !options.has_workload() {
+        false
+    } else {
+        match options.disks() {
+            Disks::Named(named) => !named.is_empty(),
+            Disks::All => has_disks(),
+        }
     };
     if is_needed && options.root.entries("/sys/dev/block").is_empty() {
         findings.about(Topic::Sysfs).refuse(

@@ -178,12 +178,15 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
 fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Findings) {
     let mut about = findings.about(Topic::Files);
     let option = format!("{option} {}", path.display());
-    match may_write(written) {
-        _ if path.is_dir() => about.refuse(
+    if path.is_dir() {
+        about.refuse(
             Cause::Host,
             format!("{option}: this is a directory"),
             "Specify a file in that directory",
-        ),
+        );
+        return;
+    }
+    match may_write(written) {
         Ok(()) => about.good(format!("{option} is writable")),
         Err(error) => {
             let make = shell_line(&["mkdir", "-p", &directory_of(path).to_string_lossy()]);

@@ -73,7 +73,7 @@ impl GatewaySetup {
                 Ok(report) => {
                     let has_leader = volume
                         .as_ref()
-                        .is_some_and(|it| it.view().live_server().is_some());
+                        .is_some_and(|volume| volume.view().live_server().is_some());
                     examine_access(
                         report,
                         has_leader.then(|| access_gap(report, options)).flatten(),

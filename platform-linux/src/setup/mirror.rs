@@ -1,7 +1,7 @@
 //! Preflight checks for a voter of a replicated volume: its replica (`--copy`), the witness (the
 //! tie-breaker disk) and the replication link. Either device may hang, so they are probed with timeouts.
 //!
-//! A *seat* is one of the two leader slots, and a *card* is its host's status record on the witness.
+//! A *seat* is one of the two leader slots.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
@@ -99,11 +99,15 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     };
     match (&options.replica, options.seat) {
         (Some(replica), Some(seat)) => {
-            let cards = volume.cards();
-            let own = cards[seat.index() as usize];
-            let newest = cards.iter().flatten().map(|card| card.newest).max();
+            let status_records = volume.status_records();
+            let own = status_records[seat.index() as usize];
+            let newest = status_records
+                .iter()
+                .flatten()
+                .map(|status_record| status_record.newest)
+                .max();
             let is_only_current = own
-                .and_then(|card| card.own)
+                .and_then(|status_record| status_record.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest)
                 && !volume.shows_split_brain();
             let geometry = volume.state().geometry;
@@ -161,8 +165,9 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
 
 /// The address of another running voter with this seat.
 fn seat_conflict(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<SocketAddr> {
-    let cards = volume.cards();
-    let [last, peer] = [seat, other(seat)].map(|seat| cards[seat.index() as usize].map(|card| card.addr));
+    let status_records = volume.status_records();
+    let [last, peer] = [seat, other(seat)]
+        .map(|seat| status_records[seat.index() as usize].map(|status_record| status_record.addr));
     if last == own {
         return None;
     }
@@ -310,7 +315,7 @@ fn filesystem(path: &Path) -> Option<u64> {
 
 pub(super) fn examine_separation(options: &Options, replica: &Path, findings: &mut Findings) {
     if filesystem(replica).is_some_and(|own| options.inspect_device(filesystem) == Some(Some(own))) {
-        let is_trial = options.server_addr.is_some_and(|it| it.ip().is_loopback());
+        let is_trial = options.server_addr.is_some_and(|addr| addr.ip().is_loopback());
         findings.about(Topic::Witness).risk_if(
             !is_trial,
             "the replica and the witness share a filesystem, which is a single point of failure",

@@ -47,7 +47,7 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, Rid, Term, VolumeId};
 
 use crate::clock;
-use crate::fence::{FenceMap, Means};
+use crate::fence::{FenceConfig, FenceMap};
 use crate::host::HookCommands;
 use crate::program::ProgramOptions;
 use crate::runtime::RuntimeDir;
@@ -67,10 +67,10 @@ pub(crate) struct Setup {
 
 impl Setup {
     /// The fencing configuration of a mount with this rid, without a reservation yet. `None` for a non-voter.
-    pub(crate) fn fence_config(&self, volume: VolumeId, rid: Rid) -> Option<Means> {
+    pub(crate) fn fence_config(&self, volume: VolumeId, rid: Rid) -> Option<FenceConfig> {
         let options = &self.options;
         let config = self.options.config(rid);
-        config.voter.map(|voter| Means {
+        config.voter.map(|voter| FenceConfig {
             agents: options.agents(),
             reservation: None,
             map: self.map.clone(),

@@ -89,7 +89,7 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
         return about.refuse_error(Cause::Unusable, why, "");
     }
     let state = (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
-    if let Some(record) = state.and_then(|it| it.clone_record())
+    if let Some(record) = state.and_then(|state| state.clone_record())
         && !volume.state().server_addr.is_some_and(sends_challenge)
     {
         return about.no_failover_error(record, "");

@@ -7,7 +7,7 @@ use ostrakon_core::format::LogEntry;
 
 use super::finding::TopicFindings;
 use super::{Findings, Options, Topic};
-use crate::fence::{HostStatus, Means, Power, Slowness};
+use crate::fence::{FenceConfig, HostStatus, Power, Slowness};
 
 const CORRECT_MAP: &str =
     "Set the correct address, password and plug in a fence map (--fence-map), on all hosts";
@@ -22,7 +22,7 @@ const RAISE_TIMEOUT: &str = "Set fence-timeout (--fence-timeout-ms) on all hosts
     faster. With IPMI, cipher= in the fence map often does that: see docs/fences.md#ipmi-and-redfish";
 
 /// Queries the status of this host, and of each host in the fence map.
-pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findings) {
+pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut Findings) {
     // An agent that is missing has its own finding.
     if config.agents.iter().all(|agent| agent.check().is_err()) {
         return;
@@ -69,7 +69,12 @@ pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findin
 }
 
 /// Checks that the agents report the running leader as on, if a takeover would need them.
-pub(super) fn query_leader(options: &Options, config: &Means, leader: &LogEntry, findings: &mut Findings) {
+pub(super) fn query_leader(
+    options: &Options,
+    config: &FenceConfig,
+    leader: &LogEntry,
+    findings: &mut Findings,
+) {
     if is_in_map(options, config, leader, findings) {
         let check = config.chain().check_host(config.volume, leader, config.time_max);
         evaluate(
@@ -85,7 +90,7 @@ pub(super) fn query_leader(options: &Options, config: &Means, leader: &LogEntry,
 /// none has.
 pub(super) fn is_in_map(
     options: &Options,
-    config: &Means,
+    config: &FenceConfig,
     leader: &LogEntry,
     findings: &mut Findings,
 ) -> bool {

@@ -44,23 +44,29 @@ pub(crate) fn live_standalone_leader(volume: &Volume) -> Option<SocketAddr> {
             && volume.await_heartbeat(&view, seat, HEARTBEAT_TIME) == Heartbeat::Seen
             && volume.witness_view().is_some_and(|now| now.was_leading(seat))
     };
-    Some(view.card(SeatNumber::ALL.into_iter().find(is_alive)?)?.addr)
+    Some(
+        view.status_record(SeatNumber::ALL.into_iter().find(is_alive)?)?
+            .addr,
+    )
 }
 
 /// This host's replicas besides `volume`. Without `replica`, they are looked up in the runtime directory.
 fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Volume> {
     let paths = (replica.map(|path| vec![path.to_owned()]))
         .or_else(|| RuntimeDir::default_dir().replicas_of(volume.device().path()));
-    let identity_and_seat = |it: &Volume| {
+    let identity_and_seat = |volume: &Volume| {
         (
-            it.mirror().map(|found| found.0),
-            it.replica_label().map(|label| label.seat),
+            volume.mirror().map(|found| found.0),
+            volume.replica_label().map(|label| label.seat),
         )
     };
     let (identity, seat) = identity_and_seat(volume);
     (paths.iter().flatten())
         .filter_map(|path| witness::open(path, witness::TIMEOUT).ok())
-        .filter(|it| matches!(identity_and_seat(it), (found, other) if found == identity && other != seat))
+        .filter(|replica| {
+            let (found, other) = identity_and_seat(replica);
+            found == identity && other != seat
+        })
         .collect()
 }
 
@@ -86,24 +92,24 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
     let volumes = || std::iter::once(volume).chain(&others);
     let local: Vec<LocalReplica<'_>> = volumes().filter_map(LocalReplica::of).collect();
     let view = volume.witness_view().unwrap_or_default();
-    if view.shows_split_brain() || local.iter().any(|it| it.is_split(&view)) {
+    if view.shows_split_brain() || local.iter().any(|replica| replica.is_split(&view)) {
         return Some(split_brain::advice(volume.device().path(), &view, &local));
     } else if let Some(why) = volumes().find_map(Volume::inconsistency) {
         return Some(printable(format!(
             "Start the voter of the other host. Warning: {why}"
         )));
     }
-    let is_current = |it: &&LocalReplica<'_>| {
+    let is_current = |replica: &&LocalReplica<'_>| {
         view.is_current(
-            it.label.seat.unwrap_or(SeatNumber::One),
-            &it.label.head,
-            it.histories.own.as_ref(),
+            replica.label.seat.unwrap_or(SeatNumber::One),
+            &replica.label.head,
+            replica.histories.own.as_ref(),
         )
     };
     let own = (local
         .first()
-        .filter(|it| is_current(it) || view.newest().is_none()))
-    .map(|it| it.label);
+        .filter(|replica| is_current(replica) || view.newest().is_none()))
+    .map(|replica| replica.label);
     let can_confirm = |id: Option<WitnessId>, own: &CopyLabel| {
         id.is_some_and(|id| view.can_confirm(id, own.seat.unwrap_or(SeatNumber::One), &own.head))
     };
@@ -181,7 +187,8 @@ fn by_replica(label: &CopyLabel) -> String {
 
 fn are_both_out_of_date(view: &WitnessView) -> bool {
     SeatNumber::ALL.into_iter().all(|seat| {
-        view.standing(seat) == Standing::Behind && view.of(seat).is_some_and(|it| it.present.is_some())
+        view.standing(seat) == Standing::Behind
+            && view.of(seat).is_some_and(|histories| histories.present.is_some())
     })
 }
 
@@ -189,12 +196,12 @@ fn seat_with(wanted: Standing, view: &WitnessView) -> Option<(SeatNumber, IpAddr
     let seat = SeatNumber::ALL
         .into_iter()
         .find(|&seat| view.standing(seat) == wanted)?;
-    Some((seat, view.card(seat)?.addr.ip()))
+    Some((seat, view.status_record(seat)?.addr.ip()))
 }
 
 fn shows_no_rank(view: &WitnessView) -> bool {
-    let mut cards = view.cards.iter().flatten();
-    cards.all(|card| card.newest == Default::default())
+    let mut status_records = view.status_records.iter().flatten();
+    status_records.all(|status_record| status_record.newest == Default::default())
 }
 
 fn by_witness(view: &WitnessView) -> String {

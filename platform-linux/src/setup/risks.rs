@@ -31,9 +31,10 @@ impl ReplicatedVolume {
             identity: self.identity,
             seat: options.seat?,
             // A file is longer after an online growth.
-            blocks: self
-                .blocks
-                .max(path.metadata().map_or(0, |it| it.len() / BLOCK_BYTES as u64)),
+            blocks: self.blocks.max(
+                path.metadata()
+                    .map_or(0, |metadata| metadata.len() / BLOCK_BYTES as u64),
+            ),
             initial_blocks: self.blocks,
             is_only_current: false,
         };
@@ -90,7 +91,7 @@ impl Setup {
         advice::disk_contents(&self.options, &mut findings);
         findings
             .iter()
-            .filter(|it| it.level == Level::Risk)
+            .filter(|finding| finding.level == Level::Risk)
             .cloned()
             .collect()
     }
@@ -99,7 +100,7 @@ impl Setup {
 fn beyond_advice(findings: &Findings) -> Vec<Finding> {
     findings
         .iter()
-        .filter(|it| !matches!(it.level, Level::Good | Level::Warning))
+        .filter(|finding| !matches!(finding.level, Level::Good | Level::Warning))
         .cloned()
         .collect()
 }

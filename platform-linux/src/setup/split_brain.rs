@@ -55,20 +55,23 @@ pub(super) fn advice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'
 /// A line for each replica, with its last revision and the command that keeps it.
 pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>]) -> String {
     let choice = |seat: SeatNumber| {
-        let here: Option<&LocalReplica<'_>> = local.iter().find(|it| it.label.seat == Some(seat));
-        let seen = (view.latest(seat)).or(local.iter().find_map(|it| it.histories.rival.as_ref()));
-        let revision = (here.map(|it| it.revision).or(seen.map(|it| it.position.revision))).map_or(
+        let here: Option<&LocalReplica<'_>> = local.iter().find(|replica| replica.label.seat == Some(seat));
+        let seen = (view.latest(seat)).or(local.iter().find_map(|replica| replica.histories.rival.as_ref()));
+        let revision = (here
+            .map(|replica| replica.revision)
+            .or(seen.map(|history| history.position.revision)))
+        .map_or(
             "whose last revision is shown by `status` on its host".to_owned(),
-            |it| format!("at revision {it}"),
+            |revision| format!("at revision {revision}"),
         );
         let ip = view
-            .card(seat)
-            .map(|card| card.addr.ip())
+            .status_record(seat)
+            .map(|status_record| status_record.addr.ip())
             .filter(|ip| !ip.is_unspecified());
         let (paths, host) = match (here, ip) {
             // Otherwise the caller fills in what the operator calls the volume.
-            (Some(it), _) if local.len() > 1 => (
-                format!("{} --copy {} ", shell_word(witness), shell_word(it.path)),
+            (Some(replica), _) if local.len() > 1 => (
+                format!("{} --copy {} ", shell_word(witness), shell_word(replica.path)),
                 "this host".to_owned(),
             ),
             (Some(_), _) => (String::new(), "this host".to_owned()),

@@ -31,7 +31,10 @@ pub(crate) struct BootMount {
 
 impl BootMount {
     pub(crate) fn is_background(&self) -> bool {
-        self.options.split(',').rfind(|it| ["bg", "fg"].contains(it)) == Some("bg")
+        self.options
+            .split(',')
+            .rfind(|option| ["bg", "fg"].contains(option))
+            == Some("bg")
     }
 
     /// The value of a mount option, which is empty for a flag.
@@ -41,7 +44,9 @@ impl BootMount {
 }
 
 fn option<'a>(list: &'a str, name: &str) -> Option<&'a str> {
-    let mut pairs = list.split(',').map(|it| it.split_once('=').unwrap_or((it, "")));
+    let mut pairs = list
+        .split(',')
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.rfind(|pair| pair.0 == name).map(|pair| pair.1)
 }
 

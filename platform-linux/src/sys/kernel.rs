@@ -315,8 +315,10 @@ pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io
     };
     // SAFETY: zeros are valid for these C types.
     let (mut message, mut control): (libc::msghdr, Control) = unsafe { std::mem::zeroed() };
-    (message.msg_iov, message.msg_iovlen) = (&raw mut part, 1);
-    (message.msg_control, message.msg_controllen) = ((&raw mut control).cast(), size_of::<Control>() as _);
+    message.msg_iov = &raw mut part;
+    message.msg_iovlen = 1;
+    message.msg_control = (&raw mut control).cast();
+    message.msg_controllen = size_of::<Control>() as _;
     // SAFETY: the call writes only to the two buffers, which have these lengths and outlive it.
     let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
     let length = usize::try_from(length).map_err(|_| io::Error::last_os_error())?;

@@ -62,7 +62,8 @@ impl Connection {
     /// (RFC 9293, 3.10.7.4). If this host does not know the connection, its kernel then resets it. A live
     /// connection is unaffected.
     pub(crate) fn tickle(&self) -> io::Result<()> {
-        let (from, to) = (self.local.ip(), self.peer.ip());
+        let from = self.local.ip();
+        let to = self.peer.ip();
         let socket = rustix::net::socket_with(
             family(from),
             SocketType::RAW,

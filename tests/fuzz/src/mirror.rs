@@ -14,8 +14,8 @@ use ostrakon_core::{
     NoService, SuperBlock,
 };
 use ostrakon_mirror::blocks::{
-    Card, Codec, CopyLabel, Identity, LABELS, Label, ReplicaHistories, SeatHistories, UNDO_HEADER, UndoId,
-    history_blocks, identify, witness_blocks,
+    Codec, CopyLabel, Identity, LABELS, Label, ReplicaHistories, SeatHistories, StatusRecord, UNDO_HEADER,
+    UndoId, history_blocks, identify, witness_blocks,
 };
 use ostrakon_mirror::history::{BranchId, History, Position};
 use ostrakon_mirror::rules::{Head, PairId, Rank, Rules, Slot, Standing, WitnessId};
@@ -84,7 +84,7 @@ fn read_blocks(u: &mut Unstructured<'_>) -> Result<()> {
     let seat = SeatNumber::One;
     let witness = WitnessId::MIN;
     let Settings { codec, addr, .. } = settings();
-    let card = Card {
+    let status_record = StatusRecord {
         stamp: u.arbitrary()?,
         addr,
         own: any_label(u)?.head.rank(),
@@ -94,7 +94,7 @@ fn read_blocks(u: &mut Unstructured<'_>) -> Result<()> {
     let mut bytes = match u.int_in_range(0..=3)? {
         0 => codec.label(at, &Label::Copy(any_label(u)?)),
         1 => codec.label(at, &Label::Witness(Some(witness))),
-        2 => codec.card(seat, &card),
+        2 => codec.status_record(seat, &status_record),
         _ => codec.slot(at, Slot { witness, epoch: 1 }),
     };
     damage(u, &mut bytes[..192])?;
@@ -167,17 +167,19 @@ fn check_decoders(bytes: &[u8]) {
         checksum,
     };
     let label = codec.read_label(at, bytes);
-    let card = codec.read_card(seat, bytes);
+    let status_record = codec.read_status_record(seat, bytes);
     let slot = codec.read_slot(at, bytes);
-    let kinds = [label.is_some(), card.is_some(), slot.is_some()];
+    let kinds = [label.is_some(), status_record.is_some(), slot.is_some()];
     assert!(kinds.iter().filter(|&&is| is).count() <= 1, "two kinds at once");
     assert_eq!(
         label,
         label.and_then(|label| codec.read_label(at, &codec.label(at, &label)))
     );
     assert_eq!(
-        card,
-        card.and_then(|card| codec.read_card(seat, &codec.card(seat, &card)))
+        status_record,
+        status_record.and_then(
+            |status_record| codec.read_status_record(seat, &codec.status_record(seat, &status_record))
+        )
     );
     assert_eq!(
         slot,

@@ -46,6 +46,13 @@ const TYPES: [&str; 13] = [
     "/type_alias/type",
 ];
 
+/// Types that are defined under a new name, and re-exported under their released one.
+const RENAMED: [(&str, &str); 3] = [
+    ("FenceConfig", "Means"),
+    ("LoopExtension", "Steer"),
+    ("ServicePolicy", "Course"),
+];
+
 /// Stands between a trait and its required members.
 const REQUIRES: &str = " requires only: ";
 
@@ -196,7 +203,10 @@ fn shape(document: &Value, value: &Value) -> String {
                 .map(|(name, field)| format!("{name}={}", shape(document, field)))
                 .collect(),
         ),
-        Value::String(text) => text.clone(),
+        Value::String(text) => {
+            let renamed = RENAMED.iter().find(|(new, _)| new == text);
+            renamed.map_or(text.as_str(), |(_, released)| released).to_owned()
+        }
         other => other.to_string(),
     }
 }

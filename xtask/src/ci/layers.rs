@@ -35,7 +35,7 @@ const HIERARCHIES: [Hierarchy; 5] = [
             ],
             &["disk", "net", "runtime"],
             &["offline", "leftovers"],
-            &["fence", "program"],
+            &["fence", "gateway_support", "program"],
             &["host"],
             &["application", "kv", "placement", "report"],
             &["setup"],

@@ -10,7 +10,10 @@ use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::{Block, SeatNumber};
 
-use super::{Card, Codec, CopyLabel, Kind, LABELS, card_block, choose, decode_rank, encode_rank, fields_of};
+use super::{
+    Codec, CopyLabel, Kind, LABELS, StatusRecord, choose, decode_rank, encode_rank, fields_of,
+    status_record_block,
+};
 use crate::history::{ANCESTORS_MAX, Ancestor, BranchId, BranchKind, History, Position};
 use crate::rules::Rank;
 
@@ -48,20 +51,20 @@ pub struct SeatHistories {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct WitnessView {
     /// The status records, by seat.
-    pub cards: [Option<Card>; 2],
+    pub status_records: [Option<StatusRecord>; 2],
     /// The histories, by seat. Use [`of`](Self::of), which skips outdated ones.
     pub histories: [Option<SeatHistories>; 2],
 }
 
 impl WitnessView {
     /// A seat's status record.
-    pub const fn card(&self, seat: SeatNumber) -> Option<Card> {
-        self.cards[seat.index() as usize]
+    pub const fn status_record(&self, seat: SeatNumber) -> Option<StatusRecord> {
+        self.status_records[seat.index() as usize]
     }
 
     /// A seat's histories, unless an older release has used that seat since.
     pub fn of(&self, seat: SeatNumber) -> Option<&SeatHistories> {
-        if !self.card(seat)?.names_histories {
+        if !self.status_record(seat)?.names_histories {
             return None;
         }
         self.histories[seat.index() as usize].as_ref()
@@ -75,12 +78,17 @@ impl WitnessView {
 
     /// The highest rank that either host has seen.
     pub fn newest(&self) -> Option<Rank> {
-        self.cards.iter().flatten().map(|record| record.newest).max()
+        self.status_records
+            .iter()
+            .flatten()
+            .map(|record| record.newest)
+            .max()
     }
 
     /// Whether this seat's voter was leading standalone at its last write.
     pub fn was_leading(&self, seat: SeatNumber) -> bool {
-        (self.of(seat).and_then(|it| it.present.as_ref())).is_some_and(|history| history.is_open)
+        (self.of(seat).and_then(|published| published.present.as_ref()))
+            .is_some_and(|history| history.is_open)
     }
 }
 
@@ -92,7 +100,7 @@ pub fn history_blocks(seq: u64) -> [BlockNo; 2] {
 
 /// The witness block of a seat's histories.
 pub const fn seat_history_block(seat: SeatNumber) -> BlockNo {
-    BlockNo(card_block(seat).0 + 2)
+    BlockNo(status_record_block(seat).0 + 2)
 }
 
 fn encode(history: &History, out: &mut [u8]) {
@@ -112,7 +120,8 @@ fn encode(history: &History, out: &mut [u8]) {
         history.is_open.into(),
         history.depth,
     ];
-    let ancestors = (history.ancestors.iter()).flat_map(|it| [it.id.get(), it.kind as u64, it.end]);
+    let ancestors = (history.ancestors.iter())
+        .flat_map(|ancestor| [ancestor.id.get(), ancestor.kind as u64, ancestor.end]);
     for (bytes, word) in out.chunks_mut(8).zip(tip.into_iter().chain(ancestors)) {
         bytes.copy_from_slice(&word.to_le_bytes());
     }
@@ -198,7 +207,7 @@ impl Codec {
         let intact = |(at, bytes): (BlockNo, &[u8])| {
             let [own, rival] = decode_both(bytes);
             Some(ReplicaHistories { own, rival })
-                .filter(|it| self.replica_histories(at, label.seq, it) == bytes)
+                .filter(|decoded| self.replica_histories(at, label.seq, decoded) == bytes)
         };
         (history_blocks(label.seq).into_iter().zip(copies).find_map(intact)).unwrap_or_else(|| {
             ReplicaHistories {
@@ -218,7 +227,8 @@ impl Codec {
     /// Decodes both status records and their histories, which `block` returns.
     pub fn read_witness<'a>(&self, block: impl Fn(BlockNo) -> &'a [u8]) -> WitnessView {
         WitnessView {
-            cards: SeatNumber::ALL.map(|seat| self.read_card(seat, block(card_block(seat)))),
+            status_records: SeatNumber::ALL
+                .map(|seat| self.read_status_record(seat, block(status_record_block(seat)))),
             histories: SeatNumber::ALL
                 .map(|seat| self.read_seat_histories(seat, block(seat_history_block(seat)))),
         }
@@ -234,6 +244,6 @@ impl Codec {
             present,
             served,
         })
-        .filter(|it| self.seat_histories(seat, it) == bytes)
+        .filter(|decoded| self.seat_histories(seat, decoded) == bytes)
     }
 }

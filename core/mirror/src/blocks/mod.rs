@@ -1,7 +1,7 @@
 //! The disk format of the mirror's metadata, shared by the running mirror and the offline tools.
 //!
 //! A *label* identifies a replica or a witness. The witness also holds each host's status record
-//! ([`Card`]), and the *slots* in which a host claims the right to run standalone.
+//! ([`StatusRecord`]), and the *slots* in which a host claims the right to run standalone.
 //! `docs/internals/two-copies.md` has the byte layout.
 
 mod bitmap;
@@ -135,7 +135,7 @@ pub fn store(geometry: &Geometry) -> Range<u64> {
 }
 
 /// The block of a seat's status record. One read covers the witness's first label and both records.
-pub const fn card_block(seat: SeatNumber) -> BlockNo {
+pub const fn status_record_block(seat: SeatNumber) -> BlockNo {
     BlockNo(LABELS[0].0 + 2 + seat.index())
 }
 
@@ -224,9 +224,8 @@ pub enum Label {
 }
 
 /// A host's status record on the witness, for its peer to read.
-#[doc(alias = "status record")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Card {
+pub struct StatusRecord {
     /// Begins at a random number, and grows with each write of a voter. An offline command writes 0.
     pub stamp: u64,
     /// Where the host listens for its peer.
@@ -401,7 +400,7 @@ impl Codec {
     }
 
     /// Encodes a seat's status record.
-    pub fn card(&self, seat: SeatNumber, record: &Card) -> Block {
+    pub fn status_record(&self, seat: SeatNumber, record: &StatusRecord) -> Block {
         let own = encode_rank(record.own);
         let newest = encode_rank(Some(record.newest));
         let version = u64::from(record.names_histories) * u64::from(HISTORY_VERSION);
@@ -413,11 +412,11 @@ impl Codec {
             &[version],
         ]
         .concat();
-        self.write(Kind::StatusRecord, card_block(seat), &fields)
+        self.write(Kind::StatusRecord, status_record_block(seat), &fields)
     }
 
     /// Decodes a seat's status record. `None` if it is invalid.
-    pub fn read_card(&self, seat: SeatNumber, bytes: &[u8]) -> Option<Card> {
+    pub fn read_status_record(&self, seat: SeatNumber, bytes: &[u8]) -> Option<StatusRecord> {
         let [
             stamp,
             replica_state,
@@ -429,8 +428,8 @@ impl Codec {
             c,
             version,
             ..,
-        ] = self.read(Kind::StatusRecord, card_block(seat), bytes)?;
-        Some(Card {
+        ] = self.read(Kind::StatusRecord, status_record_block(seat), bytes)?;
+        Some(StatusRecord {
             stamp,
             addr: decode_addr([a, b, c])?,
             own: decode_rank(replica_state, epoch),
@@ -451,7 +450,7 @@ impl Codec {
         geometry: Geometry,
         witness: WitnessId,
     ) -> impl Iterator<Item = (BlockNo, Block)> {
-        let records = SeatNumber::ALL.map(|seat| (card_block(seat), [0; BLOCK_BYTES]));
+        let records = SeatNumber::ALL.map(|seat| (status_record_block(seat), [0; BLOCK_BYTES]));
         let slots = (slot_block(&geometry, SeatNumber::One, 0).0..witness_blocks(&geometry)).map(BlockNo);
         let slots = slots.map(move |at| (at, self.slot(at, Slot { witness, epoch: 0 })));
         let labels = LABELS.map(|at| (at, self.label(at, &Label::Witness(Some(witness)))));

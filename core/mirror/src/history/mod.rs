@@ -200,7 +200,10 @@ impl History {
     }
 
     fn count(&self, kind: BranchKind) -> usize {
-        self.ancestors.iter().filter(|it| it.kind == kind).count()
+        self.ancestors
+            .iter()
+            .filter(|ancestor| ancestor.kind == kind)
+            .count()
     }
 
     /// Whether a history from a disk or a peer is within the limits of the disk format.
@@ -221,8 +224,11 @@ impl History {
         let contained = other
             .ancestors
             .iter()
-            .filter(|it| it.kind != BranchKind::Abandoned);
-        for (id, end) in contained.map(|it| (it.id, it.end)).chain([(other.tip, tip_end)]) {
+            .filter(|ancestor| ancestor.kind != BranchKind::Abandoned);
+        for (id, end) in contained
+            .map(|ancestor| (ancestor.id, ancestor.end))
+            .chain([(other.tip, tip_end)])
+        {
             // An abandoned branch is recorded again, so that the older ones cannot displace it.
             let is_known = |own: &Ancestor| own.id == id && own.end >= end;
             if !(self.ancestors.iter()).any(|own| own.kind != BranchKind::Abandoned && is_known(own)) {
@@ -246,32 +252,41 @@ impl History {
         if self.tip == other.tip {
             return reaches(self.position.logged, committed);
         }
-        (self.ancestors.iter().rev().filter(|it| it.id == other.tip)).any(|it| match it.kind {
+        (self
+            .ancestors
+            .iter()
+            .rev()
+            .filter(|ancestor| ancestor.id == other.tip))
+        .any(|ancestor| match ancestor.kind {
             // If this history left the branch earlier, `other` has writes that may have been acknowledged.
-            BranchKind::Standalone | BranchKind::Paired => reaches(it.end, committed),
+            BranchKind::Standalone | BranchKind::Paired => reaches(ancestor.end, committed),
             // The operator gave up the branch only this far, and has not agreed to lose any later record.
-            BranchKind::Abandoned => reaches(it.end, logged),
+            BranchKind::Abandoned => reaches(ancestor.end, logged),
         })
     }
 
     /// Whether a promotion in this history gave up writes of `other`, which a resync would destroy (C21).
     pub(crate) fn discards(&self, other: &Self) -> bool {
-        let contains_all = |it: &Ancestor| {
-            it.id == other.tip && it.kind != BranchKind::Abandoned && it.end >= other.position.logged
+        let contains_all = |ancestor: &Ancestor| {
+            ancestor.id == other.tip
+                && ancestor.kind != BranchKind::Abandoned
+                && ancestor.end >= other.position.logged
         };
         self.has_abandoned(other.tip) && !self.ancestors.iter().any(contains_all)
     }
 
     fn has_abandoned(&self, branch: BranchId) -> bool {
-        (self.ancestors.iter()).any(|it| it.id == branch && it.kind == BranchKind::Abandoned)
+        (self.ancestors.iter())
+            .any(|ancestor| ancestor.id == branch && ancestor.kind == BranchKind::Abandoned)
     }
 
     /// Whether `other` is from a later promotion, which gave up a branch that this history has begun since
     /// its last pairing.
     pub(crate) fn is_given_up_by(&self, other: &Self) -> bool {
-        let since_pairing = (self.ancestors.iter().rev()).take_while(|it| it.kind != BranchKind::Paired);
-        let earlier = since_pairing.filter(|it| it.kind == BranchKind::Standalone);
-        let mut branches = earlier.map(|it| it.id).chain([self.tip]);
+        let since_pairing =
+            (self.ancestors.iter().rev()).take_while(|ancestor| ancestor.kind != BranchKind::Paired);
+        let earlier = since_pairing.filter(|ancestor| ancestor.kind == BranchKind::Standalone);
+        let mut branches = earlier.map(|ancestor| ancestor.id).chain([self.tip]);
         self.rank.is_alone && other.rank > self.rank && branches.any(|id| other.has_abandoned(id))
     }
 

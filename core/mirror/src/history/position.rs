@@ -84,7 +84,8 @@ impl LogTracker {
         let mut tracker = Self::default();
         for at in Codec::LABELS {
             if tracker.codec.is_none() {
-                tracker.codec = Codec::of_label(state, checksum, read(at)?.as_ref(), at).map(|it| it.0);
+                tracker.codec =
+                    Codec::of_label(state, checksum, read(at)?.as_ref(), at).map(|decoded| decoded.0);
             }
         }
         let Some(codec) = tracker.codec else {
@@ -135,12 +136,12 @@ impl LogTracker {
     pub(crate) fn observe(&mut self, state: &SuperBlock, checksum: Checksum, at: u64, block: &Block) {
         match (self.codec, Origin::of(block)) {
             (None, _) if Codec::LABELS.contains(&at) => {
-                self.codec = Codec::of_label(state, checksum, block, at).map(|it| it.0);
+                self.codec = Codec::of_label(state, checksum, block, at).map(|decoded| decoded.0);
             }
             (Some(codec), Some(Origin::Root(_))) => {
-                codec
-                    .read_root(block, at)
-                    .inspect(|checkpoint| self.observe_checkpoint(checkpoint));
+                if let Some(checkpoint) = &codec.read_root(block, at) {
+                    self.observe_checkpoint(checkpoint);
+                }
             }
             // This skips second copies, and repairs of older blocks.
             (Some(codec), Some(Origin::Log(name))) if (name.generation.number, name.number) >= self.next => {
@@ -171,12 +172,16 @@ impl LogTracker {
 
     /// The log was durable below block `durable` when this one was written.
     fn observe_log_block(&mut self, name: LogName, durable: u64, last: Option<RecordSummary>) {
-        let previous = self.last_header.filter(|it| it.0.generation == name.generation);
+        let previous = self
+            .last_header
+            .filter(|header| header.0.generation == name.generation);
         self.position = self.position.merged(Position {
             // The newest records may be a group commit that a crash interrupts, and that is never
             // acknowledged. So a record counts as committed only if this block shows that the one with its
             // header was durable.
-            committed: previous.filter(|it| it.0.number < durable).map_or(0, |it| it.1),
+            committed: previous
+                .filter(|header| header.0.number < durable)
+                .map_or(0, |header| header.1),
             logged: last.map_or(0, |record| record.index),
             revision: last.map_or(0, |record| record.revision),
         });

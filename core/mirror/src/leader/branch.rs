@@ -33,7 +33,8 @@ impl Leader {
             return false;
         }
         let standalone = node.replica.history().filter(|history| history.rank.is_alone);
-        let Some((branch, coarse_revision)) = standalone.map(|it| (it.tip, it.position.coarse_revision()))
+        let Some((branch, coarse_revision)) =
+            standalone.map(|history| (history.tip, history.position.coarse_revision()))
         else {
             return true;
         };

@@ -77,14 +77,22 @@ struct Session {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MustResign;
 
+/// A leader passes through these in order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum RoleStage {
+    /// It has yet to request the flush that begins a role (C1).
+    Beginning,
+    /// The replica has not been standalone in this role (C2).
+    GoingStandalone,
+    /// Requests may run.
+    Serving,
+}
+
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) ballot: Ballot,
     since: Instant,
-    /// Whether the flush that begins a role has been requested (C1).
-    has_taken_role: bool,
-    /// Whether the replica has been standalone in this role, so that requests may run (C2).
-    pub(crate) is_serving: bool,
+    stage: RoleStage,
     witness_wait: Option<WitnessWait>,
     session: Option<Session>,
     pub(crate) claim: Option<Claim>,
@@ -114,8 +122,7 @@ impl Leader {
         Self {
             ballot,
             since: now,
-            has_taken_role: false,
-            is_serving: false,
+            stage: RoleStage::Beginning,
             witness_wait: None,
             session: None,
             claim: None,
@@ -195,9 +202,11 @@ impl Leader {
         let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
             has_bitmap: sync.peer_has_bitmap,
-            lineage: match self.last_invitation {
-                _ if is_in_sync || sync.shares_history => Lineage::Shared,
-                last_invitation => last_invitation.map_or(Lineage::Unrelated, |(_, lineage)| lineage),
+            lineage: if is_in_sync || sync.shares_history {
+                Lineage::Shared
+            } else {
+                self.last_invitation
+                    .map_or(Lineage::Unrelated, |(_, lineage)| lineage)
             },
             session: session.id,
             seed: invitation.pair.get(),
@@ -223,9 +232,9 @@ impl Leader {
     }
 
     fn close(&mut self, now: Instant, io: &mut Io) {
-        self.session
-            .as_ref()
-            .inspect(|session| io.send(Body::Command(session.id, Command::End)));
+        if let Some(session) = &self.session {
+            io.send(Body::Command(session.id, Command::End));
+        }
         self.forget_session(now, CLAIM_DELAY);
     }
 
@@ -274,8 +283,8 @@ impl Leader {
                 .invitation_backoff
                 .times(2)
                 .clamp(INVITATION_BACKOFF_MIN, INVITATION_BACKOFF_MAX);
-            (self.invite_at, self.request_consent_at) =
-                (now + self.invitation_backoff, now + ATTEMPT_TIMEOUT);
+            self.invite_at = now + self.invitation_backoff;
+            self.request_consent_at = now + ATTEMPT_TIMEOUT;
         }
     }
 
@@ -307,7 +316,8 @@ impl Leader {
                     _ => None,
                 };
                 let sync = Synchronizer::begin(now, &mut node.io, &node.replica, summary);
-                (session.stage, session.sync) = (SessionStage::Resyncing(invitation), Some(sync));
+                session.stage = SessionStage::Resyncing(invitation);
+                session.sync = Some(sync);
             }
             (Reply::Done(ticket, result), _) => self.tasks.handle_peer_completion(ticket, result)?,
             (Reply::MarkedOutOfDate | Reply::Accepted(_), _) => return None,
@@ -321,7 +331,7 @@ impl Leader {
         if self.tasks.has_peer_timed_out(now, &node.io) {
             self.abort_session(now, node, Stall::Peer);
         }
-        if !self.has_taken_role {
+        if self.stage == RoleStage::Beginning {
             let Some(header) = node.replica.settled_header() else {
                 return Ok(());
             };
@@ -336,11 +346,13 @@ impl Leader {
                 _ => node.replica.write_header(&mut node.io, header, Occasion::Role),
             }
             node.replica.forget_versions();
-            self.has_taken_role = true;
+            self.stage = RoleStage::GoingStandalone;
         }
         // C2: no request runs until the replica is durably standalone. Until then, the peer may have taken
         // over, and may have newer data.
-        self.is_serving |= node.replica.settled_header().is_some() && node.replica.is_standalone();
+        if node.replica.settled_header().is_some() && node.replica.is_standalone() {
+            self.stage = RoleStage::Serving;
+        }
         // Retire finished comparisons first, so that `poll_sync` can replace them in the same call.
         self.poll_tasks(now, node);
         if let Some(header) = node.replica.settled_header() {
@@ -355,8 +367,12 @@ impl Leader {
         Ok(())
     }
 
+    pub(crate) fn is_serving(&self) -> bool {
+        self.stage == RoleStage::Serving
+    }
+
     fn poll_tasks(&mut self, now: Instant, node: &mut Node) {
-        if !self.is_serving || !self.poll_branch(now, node) {
+        if !self.is_serving() || !self.poll_branch(now, node) {
             return;
         }
         let mut context = Context {
@@ -462,7 +478,8 @@ impl Leader {
                     None => Command::Pair(header.witness),
                 };
                 node.io.send(Body::Command(session.id, command));
-                (session.stage, self.progress) = (SessionStage::Paired(invitation), Progress::default());
+                session.stage = SessionStage::Paired(invitation);
+                self.progress = Progress::default();
                 for &block in &node.replica.corrupt {
                     self.repair_rejected(now, &mut node.io, BlockNo(block));
                 }

@@ -62,7 +62,8 @@ impl Leader {
             // A claim that has merely failed is tried again.
             (ClaimState::Ended(outcome), _) => {
                 node.witness.peer_claimed_epoch = (outcome == ClaimOutcome::Lost).then_some(header.epoch);
-                (self.claim, self.claim_at) = (None, now + ATTEMPT_TIMEOUT);
+                self.claim = None;
+                self.claim_at = now + ATTEMPT_TIMEOUT;
             }
             // A claim is in flight. It is abandoned only if it is slow and the peer could consent.
             (ClaimState::InFlight { since }, _)
@@ -76,7 +77,8 @@ impl Leader {
                 let ballot = (self.ballot.term.0, self.ballot.rid.value());
                 // The request may outlive this role, so the link remembers it. Otherwise each host could
                 // consent to the other, and leave both replicas out of date (C5).
-                (self.claim, node.link.consent_request) = (None, Some((pair, ballot)));
+                self.claim = None;
+                node.link.consent_request = Some((pair, ballot));
                 self.open(now, &mut node.io, SessionRequest::RequestConsent { pair, ballot });
             }
             // A host without a network could win the claim, but no client could reach it.

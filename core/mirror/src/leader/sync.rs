@@ -217,7 +217,8 @@ impl Synchronizer {
         let chunks = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
         self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / (2 * chunks)));
         if now >= self.pass_at {
-            (self.scrub.due, self.pass_at) = (io.regions.all().collect(), now + period);
+            self.scrub.due = io.regions.all().collect();
+            self.pass_at = now + period;
         }
         if let Some((mut batch, _)) = self.written.take_if(|(_, at)| now.since(*at) >= SCRUB_BATCH_TIME) {
             self.batch.due.append(&mut batch);

@@ -82,12 +82,16 @@ impl Mirror {
             return LateWrites::Possible;
         }
         // Heartbeats prove nothing on a witness that the promotion has not watched, such as a clone.
-        let has_lease = self.leader().is_some_and(|leader| leader.is_serving)
+        let has_lease = self.leader().is_some_and(|leader| leader.is_serving())
             && !witness.has_branch_expired(now, own.tip);
         let on_witness = (witness.view).verdict(io.rules(), io.settings.seat, (header, own), None);
+        if !has_lease || on_witness.is_superseded {
+            return LateWrites::None;
+        }
+        if witness.suspects_promotion() {
+            return LateWrites::Unknown;
+        }
         match witness.id() {
-            _ if !has_lease || on_witness.is_superseded => LateWrites::None,
-            _ if witness.suspects_promotion() => LateWrites::Unknown,
             Some(_) => LateWrites::Possible,
             None => LateWrites::None,
         }

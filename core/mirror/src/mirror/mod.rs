@@ -478,7 +478,7 @@ impl Mirror {
     }
 
     fn poll_components(&mut self, now: Instant) {
-        let is_serving = self.leader().is_some_and(|leader| leader.is_serving);
+        let is_serving = self.leader().is_some_and(|leader| leader.is_serving());
         let resync_percent = self.resync_percent();
         let peer = self.node.peer_addr();
         let highest_rank = self.node.highest_rank;

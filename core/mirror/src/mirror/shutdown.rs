@@ -38,12 +38,15 @@ impl Mirror {
         let is_source = self.leader().is_some() || self.node.replica.is_standalone();
         // Stopping the source of an unfinished resync would leave no replica that can lead. So it waits
         // while the resync runs, or may be about to start.
-        let until = match self.report(now).replicas {
-            _ if !is_source || self.node.is_peer_shutting_down() => now,
-            Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,
-            Redundancy::One(Degraded::Peer) if self.node.peer_addr().is_some() => until,
-            Redundancy::One(Degraded::PeerReplica) => until.max(since + OPEN_TIME),
-            Redundancy::One(_) | Redundancy::Two => now,
+        let until = if !is_source || self.node.is_peer_shutting_down() {
+            now
+        } else {
+            match self.report(now).replicas {
+                Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,
+                Redundancy::One(Degraded::Peer) if self.node.peer_addr().is_some() => until,
+                Redundancy::One(Degraded::PeerReplica) => until.max(since + OPEN_TIME),
+                Redundancy::One(_) | Redundancy::Two => now,
+            }
         };
         self.node.is_shutting_down = now >= until.min(since + RESYNC_TIME_MAX);
         self.shutdown = if self.node.is_shutting_down {

@@ -26,7 +26,7 @@ pub(super) type Scanned = BTreeMap<u64, Vec<u8>>;
 impl Replica {
     /// The durable history, with the current position. `None` while the replica is unusable.
     pub(crate) fn history(&self) -> Option<&History> {
-        if !self.is_ready {
+        if !self.is_ready() {
             return None;
         }
         self.histories.own.as_ref()
@@ -121,9 +121,10 @@ impl Replica {
                     .histories
                     .own
                     .as_ref()
-                    .map(|it| it.position)
+                    .map(|history| history.position)
                     .unwrap_or_default();
-                (self.log, self.scanned) = (log, None);
+                self.log = log;
+                self.scanned = None;
                 self.log.position = log.position.or_recorded(recorded);
                 self.update_position();
                 // An earlier process may have crashed with unflushed writes, or between the label's two

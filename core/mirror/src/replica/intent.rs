@@ -121,7 +121,9 @@ impl IntentBitmap {
         }
         next.marks.extend(&marks);
         next.points = [kept, Some(point.id)];
-        (self.recent, self.committed, self.is_dirty) = (marks, Some(ticket), true);
+        self.recent = marks;
+        self.committed = Some(ticket);
+        self.is_dirty = true;
     }
 
     /// The bitmap, if a write is due.
@@ -160,7 +162,8 @@ impl IntentBitmap {
     }
 
     pub(super) fn checkpoint_written(&mut self, seq: u64) {
-        (self.last_checkpoint_written, self.are_checkpoints_shared) = (Some(seq), self.is_paired);
+        self.last_checkpoint_written = Some(seq);
+        self.are_checkpoints_shared = self.is_paired;
         if self.is_paired {
             self.next.shared_checkpoint = Some(seq);
         }
@@ -170,7 +173,8 @@ impl IntentBitmap {
     /// number of the last shared one.
     pub(super) fn checkpoint_read(&mut self, seq: u64) {
         if self.are_checkpoints_shared && self.next.shared_checkpoint < Some(seq) {
-            (self.next.shared_checkpoint, self.is_dirty) = (Some(seq), true);
+            self.next.shared_checkpoint = Some(seq);
+            self.is_dirty = true;
         }
     }
 }

@@ -15,7 +15,7 @@ use ostrakon_core::{BlockNo, Duration, Instant};
 
 use super::history::Scanned;
 use super::intent::IntentBitmap;
-use super::{IoPurpose, Replica};
+use super::{DeviceState, IoPurpose, Replica};
 use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, ReplicaHistories, history_blocks, undo_id};
 use crate::io::{Device, Io, Settings};
 use crate::regions::RegionMap;
@@ -151,7 +151,7 @@ impl Replica {
         if let Some(update) = self.update.take_if(|update| update.in_flight == 0) {
             self.end_step(now, io, &update);
         }
-        if self.update.is_some() || !self.is_open || self.scanned.is_some() {
+        if self.update.is_some() || self.device == DeviceState::Closed || self.scanned.is_some() {
             return;
         }
         // Queued writes wait until the label drops a failed undo file (C12), and online growth waits until
@@ -175,7 +175,7 @@ impl Replica {
 
     fn step_after_flush(&self) -> Step {
         match self.pending_label.and_then(|(next, _)| next.undo) {
-            Some(next) if Some(next) != self.undo_id() || !self.is_ready => Step::PrepareUndo,
+            Some(next) if Some(next) != self.undo_id() || !self.is_ready() => Step::PrepareUndo,
             _ => Step::Check,
         }
     }
@@ -254,10 +254,12 @@ impl Replica {
                 self.label = self.pending_label.take().map(|(label, _)| label);
                 self.histories = core::mem::take(&mut self.pending_histories);
                 self.update_position();
-                (self.is_ready, self.fault) = (true, None);
+                self.device = DeviceState::Ready;
+                self.fault = None;
                 io.regions =
                     RegionMap::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
-                (self.probed_at, self.written_at) = (Some(now), Some(now));
+                self.probed_at = Some(now);
+                self.written_at = Some(now);
                 self.intent.set_replica_state(self.state().unwrap_or_default());
                 // Only after the label has dropped it. In the opposite order, a crash would leave a replica
                 // that is still marked inconsistent, and cannot be rolled back (C12).
@@ -265,7 +267,8 @@ impl Replica {
             }
             // The first read since the replica was opened.
             (_, None, Some(found)) => {
-                (self.label, self.peer) = (Some(found), self.peer.or(found.peer));
+                self.label = Some(found);
+                self.peer = self.peer.or(found.peer);
                 // C11: whoever writes without marking first clears the bitmap's id in the label. An empty
                 // bitmap has no sync point, so the next resync compares everything.
                 self.intent = match io.settings.codec.read_bitmap(bitmap) {
@@ -284,7 +287,8 @@ impl Replica {
                 self.is_confirmed = found.head.standing != Standing::Alone
                     || found.is_confirmed
                     || (self.histories.own.as_ref()).is_some_and(|own| Some(own.tip) == self.confirmed_tip);
-                (self.diverged_peer, self.scanned) = (self.histories.rival.clone(), Some(Scanned::new()));
+                self.diverged_peer = self.histories.rival.clone();
+                self.scanned = Some(Scanned::new());
                 self.continue_scan(now, io);
             }
             (_, None, None) => self.fail(io, ReplicaTrouble::Foreign),

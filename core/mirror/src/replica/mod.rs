@@ -65,14 +65,21 @@ enum IoPurpose {
     Background,
 }
 
+/// A replica passes through these in order. A failure closes it again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum DeviceState {
+    #[default]
+    Closed,
+    Open,
+    /// This process has written the label. An earlier one may have updated only one of its two copies.
+    Ready,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
-    is_open: bool,
+    device: DeviceState,
     /// The label on the device. `None` until it was read.
     label: Option<CopyLabel>,
-    /// Whether this process has written the label. An earlier process may have updated only one of its
-    /// two copies.
-    is_ready: bool,
     /// The label that is being written, or waits to be.
     pending_label: Option<(CopyLabel, Occasion)>,
     /// The histories of those two labels.
@@ -145,7 +152,8 @@ impl Replica {
 
     /// Resets the highest versions seen: in earlier roles they may have come from an abandoned history.
     pub(crate) const fn forget_versions(&mut self) {
-        (self.newest_checkpoint, self.newest_generation) = (0, None);
+        self.newest_checkpoint = 0;
+        self.newest_generation = None;
     }
 
     /// Whether this version is so far ahead that the peer must have been promoted (C16).
@@ -156,7 +164,11 @@ impl Replica {
 
     /// The last header written. `None` while the replica is unusable.
     pub(crate) fn header(&self) -> Option<Head> {
-        self.is_ready.then_some(self.label?.head)
+        self.is_ready().then_some(self.label?.head)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.device == DeviceState::Ready
     }
 
     /// The header, or `None` while an update is pending. Every state change waits for this, because a crash
@@ -195,12 +207,14 @@ impl Replica {
 
     /// Whether this replica could be promoted if the peer were lost.
     pub(crate) fn fallback(&self) -> Fallback {
-        match self.label {
-            Some(label) if label.is_consistent || label.undo.is_some() && !self.undo.is_unreadable => {
-                Fallback::Promotable
-            }
-            _ if self.undo.has_failed || self.undo.is_unreadable => Fallback::UndoFailed,
-            _ => Fallback::Incomplete,
+        if let Some(label) = self.label
+            && (label.is_consistent || label.undo.is_some() && !self.undo.is_unreadable)
+        {
+            Fallback::Promotable
+        } else if self.undo.has_failed || self.undo.is_unreadable {
+            Fallback::UndoFailed
+        } else {
+            Fallback::Incomplete
         }
     }
 
@@ -218,7 +232,7 @@ impl Replica {
 
     pub(crate) fn opened(&mut self) {
         *self = Self {
-            is_open: true,
+            device: DeviceState::Open,
             peer: self.peer,
             slow: self.slow,
             fault: self.fault,
@@ -254,7 +268,7 @@ impl Replica {
     }
 
     pub(crate) fn can_write_in_background(&self) -> bool {
-        self.is_ready
+        self.is_ready()
             && !self
                 .purposes()
                 .any(|purpose| matches!(purpose, IoPurpose::Background))

@@ -168,7 +168,8 @@ impl Replica {
                 // The entries are durable, so the write may start. A crash before it lands is harmless: a
                 // rollback restores what is already there. In the opposite order, a crash would lose the
                 // old blocks.
-                (write.is_saved, self.undo.is_unreadable) = (true, false);
+                write.is_saved = true;
+                self.undo.is_unreadable = false;
                 for block in write.blocks.clone() {
                     *self.undo.saved.entry(block / WORD_BITS).or_default() |= 1 << (block % WORD_BITS);
                 }

@@ -1,6 +1,6 @@
 //! Monitors the witness, the shared device that breaks ties between the two hosts.
 //!
-//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records (`Card`) and
+//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records and
 //! histories, and, while the replica is paired, the peer's claim slot. It then rewrites this host's histories
 //! and status record if needed, but never a claim slot. This shows whether the witness is healthy and really
 //! shared, and whether the peer has claimed the right to run standalone.
@@ -19,7 +19,9 @@ pub(crate) use publish::Activity;
 
 use self::proof::InheritedProof;
 use self::publish::BranchLease;
-use crate::blocks::{Card, LABELS, Label, SeatHistories, WitnessView, nth_block, other, seat_history_block};
+use crate::blocks::{
+    LABELS, Label, SeatHistories, StatusRecord, WitnessView, nth_block, other, seat_history_block,
+};
 use crate::history::{BranchId, History};
 use crate::io::{Device, Io};
 use crate::report::WitnessTrouble;
@@ -55,7 +57,7 @@ enum Step {
     Metadata,
     Slot(WitnessId, Head),
     Histories(WitnessId),
-    StatusRecord(WitnessId, Card),
+    StatusRecord(WitnessId, StatusRecord),
 }
 
 #[derive(Debug)]
@@ -112,7 +114,7 @@ pub(crate) struct Witness {
     publishing: Option<SeatHistories>,
     lease: Option<BranchLease>,
     /// The local status record, and when it was written.
-    written: Option<(Card, Instant)>,
+    written: Option<(StatusRecord, Instant)>,
     stamp: u64,
     /// Whether the last probe has found the status record that the peer reported having written, which
     /// proves that both hosts use the same device (C8). `None` if the peer had reported none.
@@ -211,7 +213,8 @@ impl Witness {
 
     /// A request of the election has failed, or takes too long.
     pub(crate) fn mark_slow(&mut self, now: Instant) {
-        (self.slow_until, self.probe_at) = (now + SLOW_COOLDOWN, now);
+        self.slow_until = now + SLOW_COOLDOWN;
+        self.probe_at = now;
     }
 
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: ProbeInput, history: Option<&History>) {
@@ -221,7 +224,8 @@ impl Witness {
             && (now >= self.probe_at || has_changed || self.suspects_promotion())
         {
             let count = seat_history_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
-            (self.input, self.history) = (input, history.cloned());
+            self.input = input;
+            self.history = history.cloned();
             self.probe = Some(Probe {
                 step: Step::Metadata,
                 transfer: io.read(Device::Witness, LABELS[0], count as u32),
@@ -250,7 +254,7 @@ impl Witness {
                 self.write_status_record(now, io, witness)
             }
             (Step::StatusRecord(witness, record), DiskOutcome::Done) => {
-                self.view.cards[io.settings.seat.index() as usize] = Some(record);
+                self.view.status_records[io.settings.seat.index() as usize] = Some(record);
                 self.written = Some((record, now));
                 Next::Done(Ok(witness))
             }
@@ -277,7 +281,9 @@ impl Witness {
                     Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
                     _ => PROBE_INTERVAL,
                 };
-                (self.state, self.probe_at, self.probed_by) = (state, now + interval, Instant(0));
+                self.state = state;
+                self.probe_at = now + interval;
+                self.probed_by = Instant(0);
             }
         }
     }
@@ -294,7 +300,7 @@ impl Witness {
             return Next::Done(Err(WitnessTrouble::Invalid));
         };
         self.view = codec.read_witness(|at: BlockNo| nth_block(bytes, (at.0 - LABELS[0].0) as usize));
-        let theirs = self.view.card(other(io.settings.seat));
+        let theirs = self.view.status_record(other(io.settings.seat));
         // C8: a clone has the same id, but lacks the record that the peer has written since it was made.
         // The peer reported its stamp before this read began, so a shared witness has that record or a
         // later one.

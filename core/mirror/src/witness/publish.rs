@@ -13,7 +13,7 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, Instant};
 
 use super::{Next, Step, Witness};
-use crate::blocks::{Card, SeatHistories, card_block, other, seat_history_block};
+use crate::blocks::{SeatHistories, StatusRecord, other, seat_history_block, status_record_block};
 use crate::history::{BRANCH_LEASE, BranchId, History};
 use crate::io::{Device, Io};
 use crate::legacy;
@@ -58,8 +58,8 @@ impl Witness {
     /// Whether a promotion of the other replica would find this branch, and a revision recent enough that the
     /// promoted store starts above all that this one has issued.
     pub(crate) fn shows_open_branch(&self, seat: SeatNumber, branch: BranchId, coarse_revision: u64) -> bool {
-        (self.view.latest(seat)).is_some_and(|it| {
-            it.tip == branch && it.is_open && it.position.coarse_revision() == coarse_revision
+        (self.view.latest(seat)).is_some_and(|history| {
+            history.tip == branch && history.is_open && history.position.coarse_revision() == coarse_revision
         })
     }
 
@@ -136,8 +136,13 @@ impl Witness {
 
     pub(super) fn write_status_record(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
         let seat = io.settings.seat;
-        let ranks = self.view.cards.iter().flatten().map(|record| record.newest);
-        let mut record = Card {
+        let ranks = self
+            .view
+            .status_records
+            .iter()
+            .flatten()
+            .map(|record| record.newest);
+        let mut record = StatusRecord {
             stamp: self.stamp,
             addr: io.settings.addr,
             own: self.input.header.as_ref().and_then(Head::rank),
@@ -148,15 +153,15 @@ impl Witness {
         let is_fresh = self
             .written
             .is_some_and(|(_, at)| now.since(at) < STATUS_RECORD_INTERVAL);
-        if is_fresh && self.view.card(seat) == Some(record) {
+        if is_fresh && self.view.status_record(seat) == Some(record) {
             return Next::Done(Ok(witness));
         }
         self.stamp = self.stamp.wrapping_add(1);
         record.stamp = self.stamp;
-        let block = io.settings.codec.card(seat, &record).to_vec();
+        let block = io.settings.codec.status_record(seat, &record).to_vec();
         Next::Step(
             Step::StatusRecord(witness, record),
-            io.write(Device::Witness, card_block(seat), block, true),
+            io.write(Device::Witness, status_record_block(seat), block, true),
         )
     }
 }

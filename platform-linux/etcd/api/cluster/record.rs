@@ -106,10 +106,13 @@ impl Record {
         let is_same_host = self.shares_loopback_with(serving);
         let for_client = |mut url: Url| {
             if url.addr().is_some_and(|addr| addr.ip().is_unspecified()) {
-                url.host = match self.voter().map(|voter| voter.ip()) {
-                    _ if is_same_host => reached.to_string(),
-                    Some(ip) if !ip.is_loopback() => ip.to_string(),
-                    _ => self.hostname.clone(),
+                url.host = if is_same_host {
+                    reached.to_string()
+                } else {
+                    match self.voter().map(|voter| voter.ip()) {
+                        Some(ip) if !ip.is_loopback() => ip.to_string(),
+                        _ => self.hostname.clone(),
+                    }
                 };
             }
             let is_usable = url.path().is_none() || matches!(origin, Origin::Unix);

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
-use ostrakon_linux::cli::front::Limit;
+use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv::{self, LeaseId, Op, Request};
 
 use super::condition::Condition;

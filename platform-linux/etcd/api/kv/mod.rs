@@ -18,7 +18,7 @@ mod stream;
 use std::sync::Once;
 use std::sync::atomic::Ordering;
 
-use ostrakon_linux::cli::front::warn;
+use ostrakon_linux::gateway_support::warn;
 use ostrakon_linux::kv::{self, Control, LeaseId};
 use prost::Message;
 

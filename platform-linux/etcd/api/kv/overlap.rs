@@ -32,10 +32,9 @@ fn changed_by(steps: &[TxnOp]) -> Result<Changed<'_>> {
         if let TxnOp::Txn(txn) = step {
             let success = changed_by(&txn.success)?;
             let failure = changed_by(&txn.failure)?;
-            success
-                .put
-                .union(&failure.put)
-                .try_for_each(|key| all.add_put(key))?;
+            for key in success.put.union(&failure.put) {
+                all.add_put(key)?;
+            }
             all.deleted
                 .extend(success.deleted.into_iter().chain(failure.deleted));
         }
@@ -51,6 +50,10 @@ fn changed_by(steps: &[TxnOp]) -> Result<Changed<'_>> {
 impl<'a> Changed<'a> {
     fn add_put(&mut self, key: &'a [u8]) -> Result<()> {
         let is_first = self.put.insert(key) && !self.deleted.iter().any(|span| span.keys().contains(key));
-        is_first.then_some(()).ok_or(Error::DuplicateKey)
+        if is_first {
+            Ok(())
+        } else {
+            Err(Error::DuplicateKey)
+        }
     }
 }

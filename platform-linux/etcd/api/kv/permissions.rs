@@ -43,7 +43,9 @@ impl TxnPermissions {
         }
         if let Some(put) = &op.request_put {
             self.add_change(&put.key, &Bytes::new(), put.prev_kv);
-            self.leases.extend((put.lease != 0).then_some(put.lease));
+            if put.lease != 0 {
+                self.leases.insert(put.lease);
+            }
         }
         if let Some(delete) = &op.request_delete_range {
             self.add_change(&delete.key, &delete.range_end, delete.prev_kv);
@@ -55,14 +57,15 @@ impl TxnPermissions {
 
     fn add_change(&mut self, key: &Bytes, range_end: &Bytes, shows_previous: bool) {
         self.keys.push(Right::Write.on(key, range_end));
-        self.keys
-            .extend(shows_previous.then(|| Right::Read.on(key, range_end)));
+        if shows_previous {
+            self.keys.push(Right::Read.on(key, range_end));
+        }
     }
 
     pub(super) async fn demand(&self, context: &AuthContext) -> Result<()> {
-        self.keys
-            .iter()
-            .try_for_each(|need| context.rights().demand(need))?;
+        for need in &self.keys {
+            context.rights().demand(need)?;
+        }
         for &id in &self.leases {
             Box::pin(lease::demand_keys(
                 context,

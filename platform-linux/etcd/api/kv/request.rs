@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
-use ostrakon_linux::cli::front::Limit;
+use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv::LeaseId;
 
 use super::condition::Condition;
@@ -44,7 +44,11 @@ pub(super) struct Delete {
 }
 
 pub(super) fn demand_key(key: &[u8]) -> Result<()> {
-    (!key.is_empty()).then_some(()).ok_or(Error::EmptyKey)
+    if key.is_empty() {
+        Err(Error::EmptyKey)
+    } else {
+        Ok(())
+    }
 }
 
 /// The length of the longest key or bound, on any level.

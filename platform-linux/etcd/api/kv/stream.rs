@@ -77,7 +77,8 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         let taken = chunk.kvs.last();
         request.key = taken.map_or(request.key, |last| Bytes::from([&last.key, &[0][..]].concat()));
         let is_at_limit = request.limit > 0 && request.limit == kvs;
-        (count, request.limit) = (count + kvs, (request.limit.max(0) - kvs).max(0));
+        count += kvs;
+        request.limit = (request.limit.max(0) - kvs).max(0);
         if chunk.is_truncated && !is_at_limit {
             send(RangeResponse {
                 kvs: chunk.kvs,

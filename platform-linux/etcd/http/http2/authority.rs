@@ -100,7 +100,8 @@ impl Filter {
             if self.unchanged_bytes > 0 {
                 let (unchanged, rest) = input.split_at(self.unchanged_bytes.min(input.len()));
                 output.extend_from_slice(unchanged);
-                (self.unchanged_bytes, input) = (self.unchanged_bytes - unchanged.len(), rest);
+                self.unchanged_bytes -= unchanged.len();
+                input = rest;
                 continue;
             }
             self.fill_frame(&mut input, HEAD_BYTES);
@@ -189,7 +190,9 @@ fn write_block(first: FrameHead, mut fields: &[u8], output: &mut Vec<u8>) {
         if rest.is_empty() {
             return;
         }
-        (kind, flags, fields) = (CONTINUATION, 0, rest);
+        kind = CONTINUATION;
+        flags = 0;
+        fields = rest;
     }
 }
 

@@ -79,7 +79,8 @@ fn read_integer(input: &mut &[u8], mask: u8) -> Option<u32> {
         let byte = *input.split_off_first()?;
         let group = weight.saturating_mul((byte & !HIGH_BIT).into());
         number = number.checked_add(group.try_into().ok()?)?;
-        (has_more, weight) = (byte & HIGH_BIT != 0, weight.saturating_mul(HIGH_BIT.into()));
+        has_more = byte & HIGH_BIT != 0;
+        weight = weight.saturating_mul(HIGH_BIT.into());
     }
     Some(number)
 }

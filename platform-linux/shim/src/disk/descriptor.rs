@@ -28,7 +28,11 @@ pub fn devices_blocking_exit(limit: Duration) -> BTreeSet<PathBuf> {
         .clone();
     let begun = Instant::now();
     loop {
-        busy.retain(|(_, calls)| calls.upgrade().is_some_and(|it| it.load(Ordering::Relaxed) > 0));
+        busy.retain(|(_, calls)| {
+            calls
+                .upgrade()
+                .is_some_and(|count| count.load(Ordering::Relaxed) > 0)
+        });
         if busy.is_empty() || begun.elapsed() >= limit {
             return busy.into_iter().map(|(path, _)| path).collect();
         }

@@ -176,7 +176,8 @@ impl Net {
     }
 
     fn unlisten(&mut self) {
-        (self.listener, self.local) = (None, None);
+        self.listener = None;
+        self.local = None;
         self.backlog = false;
         self.accept_after = None;
         self.accept_queue = AcceptQueue::new(0);

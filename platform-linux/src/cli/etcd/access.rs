@@ -40,7 +40,10 @@ pub struct Certificates {
 
 /// The same for any order of the items, and in every build.
 pub fn fingerprint(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Fingerprint {
-    let hashes: BTreeSet<u64> = items.into_iter().map(|it| machine::fnv1a(it.as_ref())).collect();
+    let hashes: BTreeSet<u64> = items
+        .into_iter()
+        .map(|item| machine::fnv1a(item.as_ref()))
+        .collect();
     (hashes.into_iter()).fold(0, |sum, hash| {
         sum.wrapping_add((hash ^ (hash >> 32)) as Fingerprint)
     })
@@ -68,9 +71,12 @@ pub(super) fn report(
                 .collect(),
             tls: None,
         },
-        fault: found.and_then(|it| it.fault.clone()),
-        risk: found.and_then(|it| it.risk.clone()),
-        warnings: found.and_then(|it| it.warning.clone()).into_iter().collect(),
+        fault: found.and_then(|report| report.fault.clone()),
+        risk: found.and_then(|report| report.risk.clone()),
+        warnings: found
+            .and_then(|report| report.warning.clone())
+            .into_iter()
+            .collect(),
     };
     let found = match found {
         Some(found) if client_urls(settings).any(|url| url.scheme.has_tls()) => found,
@@ -106,13 +112,13 @@ fn own_names(
 ) -> Vec<(NameKind, String)> {
     let is_https = |url: &&Url| -> bool { url.scheme.has_tls() && url.path().is_none() };
     let mut names: Vec<(NameKind, String)> = (settings.advertise_client_urls.iter().filter(is_https))
-        .filter(|url| !url.addr().is_some_and(|it| it.ip().is_unspecified()))
+        .filter(|url| !url.addr().is_some_and(|addr| addr.ip().is_unspecified()))
         .map(|url| (NameKind::Advertised, url.host.clone()))
         .collect();
     for addr in client_urls(settings).filter(is_https).filter_map(Url::addr) {
         let ip = addr.ip();
         if ip.is_unspecified() {
-            names.extend(voter.map(|it| (NameKind::Address, it.ip().to_string())));
+            names.extend(voter.map(|voter| (NameKind::Address, voter.ip().to_string())));
             names.push((NameKind::Loopback, "127.0.0.1".to_owned()));
         } else {
             let kind = if ip.is_loopback() {
@@ -132,7 +138,9 @@ fn own_names(
     let mut qualified: Vec<String> = (certified.iter().map(|name| name.replacen('*', short, 1)))
         .filter(|name| name.split('.').next() == Some(short))
         .collect();
-    qualified.extend(qualified.is_empty().then_some(host));
+    if qualified.is_empty() {
+        qualified.push(host);
+    }
     names.extend(qualified.into_iter().map(|name| (NameKind::HostName, name)));
     names
 }
@@ -168,7 +176,10 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
         trusts_issuer: found.trusts_issuer,
         client_cas: match found.client_cas.len() {
             0..=CLIENT_CAS_MAX => found.client_cas.clone(),
-            _ => [fingerprint(found.client_cas.iter().map(|it| it.to_le_bytes()))].into(),
+            _ => [fingerprint(
+                found.client_cas.iter().map(|authority| authority.to_le_bytes()),
+            )]
+            .into(),
         },
         restrictions: restrictions(settings, found),
     }
@@ -176,7 +187,7 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
 
 fn restrictions(settings: &Settings, found: &Certificates) -> BTreeMap<String, Fingerprint> {
     let list = |items: &[String]| -> Option<Fingerprint> {
-        (!items.is_empty()).then(|| fingerprint(items.iter().map(|it| it.trim())))
+        (!items.is_empty()).then(|| fingerprint(items.iter().map(|item| item.trim())))
     };
     let ignores_users = !found.client_cas.is_empty() && !settings.has_certificate_users();
     [

@@ -11,14 +11,12 @@ use ostrakon_core::store::LIST_LENGTH_MAX;
 use super::auto_compaction::Retention;
 use super::url::{Scheme, Url};
 use crate::cli::{help, mount_args, time};
+use crate::gateway_support::REQUEST_BYTES_MAX;
 use crate::offline::store::limit::Limit;
 use crate::sys::root::Root;
 
 /// Shorter intervals would only waste the gateway's CPU time.
 const TIME_MIN: Duration = Duration::from_millis(10);
-
-/// The default of `--max-request-bytes`, as in etcd. The store may allow less.
-pub const REQUEST_BYTES_MAX: usize = 1536 * 1024;
 
 const PROGRESS_INTERVAL: &str = "10m";
 

@@ -46,7 +46,7 @@ fn compared(settings: &Settings) -> roster::Settings {
 /// Leaves out the defaults, to keep the voter's report short.
 pub(super) fn changed_settings(settings: &Settings) -> roster::Settings {
     let mut changed = compared(settings);
-    if let Ok(defaults) = super::parse(&["DEVICE".into()], &[]).map(|it| compared(&it.settings)) {
+    if let Ok(defaults) = super::parse(&["DEVICE".into()], &[]).map(|args| compared(&args.settings)) {
         changed.retain(|key, value| defaults.get(key) != Some(value));
     }
     changed

@@ -61,7 +61,10 @@ impl<'a> Copied<'a> {
                 .map(|string| (string.len() as u64).to_le_bytes())
                 .as_flattened(),
         )?;
-        strings.into_iter().try_for_each(|string| out.write_all(string))
+        for string in strings {
+            out.write_all(string)?;
+        }
+        Ok(())
     }
 
     pub(in crate::cli) fn read(input: &mut impl Read, buffer: &'a mut Vec<u8>) -> io::Result<Self> {

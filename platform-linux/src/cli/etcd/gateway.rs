@@ -1,4 +1,4 @@
-//! The interface between this library and the etcd gateway, `ostrakon-etcd`, which imports it as
+//! The options and the startup of the etcd gateway, `ostrakon-etcd`, which imports this as
 //! `cli::front`. Not for other programs.
 //!
 //! `ostrakon` passes its arguments on to that program, after expanding a configuration NAME and resolving
@@ -8,30 +8,23 @@ use std::fmt::Display;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
 
 pub use super::access::{Certificates, fingerprint, report_line};
-pub use super::args::{REQUEST_BYTES_MAX, Settings, Source, TlsVersion};
+pub use super::args::{Settings, Source, TlsVersion};
 pub use super::auto_compaction::Retention;
 pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
-pub use crate::cli::kv::sorted::{Sorted, Sorter};
-pub use crate::cli::kv::users::Users;
-pub use crate::cli::kv::window::Window;
 use crate::cli::{self, Cli, Command, Exit, kv};
-pub use crate::offline::store::limit::Limit;
+use crate::gateway_support::warn;
 pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
-use crate::stderr_log::{self, Priority};
-use crate::{clock, disk, machine, node, text_file};
+use crate::{disk, machine, node, text_file};
 
 /// Size limit for certificate and configuration files.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
-
-/// The end of the year 9999. A later time cannot be printed.
-const LAST_MS: u64 = 253_402_300_799_999;
 
 /// The task that `ostrakon-etcd` was started for.
 #[derive(Debug)]
@@ -131,30 +124,6 @@ fn prepare_serve_job() -> Result<Job, Exit> {
         seat: options.seat,
     };
     Ok(Job::Serve(settings, target))
-}
-
-/// Logs a timestamped line to stderr without blocking.
-pub fn log(text: impl Display) {
-    log_as(Priority::Info, text);
-}
-
-fn log_as(priority: Priority, text: impl Display) {
-    let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms().min(LAST_MS));
-    stderr_log::log(
-        priority,
-        format_args!("{} etcd: {text}", humantime::format_rfc3339_millis(now)),
-    );
-}
-
-/// Formats seconds since 1970 as in RFC 3339.
-pub fn format_date(seconds: i64) -> String {
-    let seconds = u64::try_from(seconds).unwrap_or(0).min(LAST_MS / 1000);
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
-}
-
-/// Like [`log`], at warning priority.
-pub fn warn(text: impl Display) {
-    log_as(Priority::Warning, text);
 }
 
 /// Prints why the program has failed, and returns its exit code.

@@ -31,6 +31,7 @@ pub(super) use sources::{
 use super::service::file::ServiceFile;
 use super::{Exit, mount};
 use crate::disk::Access;
+use crate::gateway_support;
 use crate::node::{self, GatewayProcess, GatewayStartError};
 use crate::placement::GatewayReport;
 use crate::setup::{Failure, Options, Setup};
@@ -132,20 +133,20 @@ pub(super) fn check_gateway_files(
         .output()
         .map_err(|error| cannot_start(&error))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    match stderr.lines().last() {
-        _ if output.status.success() => {
-            let found: Option<access::Certificates> =
-                serde_json::from_slice(&output.stdout).map_err(|_| {
-                    format!("{GATEWAY_PROGRAM} is from another release. Install both programs together")
-                })?;
-            Ok(access::report(
-                &parsed.settings,
-                parsed.options.server_addr,
-                found.as_ref(),
-            ))
+    if output.status.success() {
+        let found: Option<access::Certificates> = serde_json::from_slice(&output.stdout).map_err(|_| {
+            format!("{GATEWAY_PROGRAM} is from another release. Install both programs together")
+        })?;
+        Ok(access::report(
+            &parsed.settings,
+            parsed.options.server_addr,
+            found.as_ref(),
+        ))
+    } else {
+        match stderr.lines().last() {
+            Some(line) => Err(line.split_once("etcd: ").map_or(line, |(_, why)| why).to_owned()),
+            None => Err(format!("{GATEWAY_PROGRAM}: {}", describe(output.status))),
         }
-        Some(line) => Err(line.split_once("etcd: ").map_or(line, |(_, why)| why).to_owned()),
-        None => Err(format!("{GATEWAY_PROGRAM}: {}", describe(output.status))),
     }
 }
 
@@ -198,10 +199,10 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     } = parse(words, &std::env::vars_os().collect::<Vec<_>>())
         .map_err(|why| Exit::Usage.because(file.locate(&why)))?;
     if !taken.is_empty() {
-        gateway::log(format_args!("options are taken from {}", taken.join(", ")));
+        gateway_support::log(format_args!("options are taken from {}", taken.join(", ")));
     }
     for note in &notes {
-        gateway::warn(note);
+        gateway_support::warn(note);
     }
     options.gateway_settings = Some(compared::changed_settings(&settings));
     options.client_addr = options

@@ -134,10 +134,12 @@ fn means_default(name: &str, value: &OsStr) -> bool {
 
 fn is_equivalent(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
     let as_bool = |value: &OsStr| parse_switch(value.to_str()?).ok();
-    match option.get_long() {
-        Some(name) if name.ends_with("-file") => one == other,
-        _ if option.is_require_equals_set() => as_bool(one) == as_bool(other),
-        _ => one.eq_ignore_ascii_case(other),
+    if option.get_long().is_some_and(|name| name.ends_with("-file")) {
+        one == other
+    } else if option.is_require_equals_set() {
+        as_bool(one) == as_bool(other)
+    } else {
+        one.eq_ignore_ascii_case(other)
     }
 }
 
@@ -154,12 +156,16 @@ pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)
         .iter()
         .filter_map(of_variable)
         .partition(|given| given.name == CONFIG_FILE);
-    file.into_iter().try_for_each(|given| joiner.take(given))?;
+    for given in file {
+        joiner.take(given)?;
+    }
     let file = joiner.chosen.get(CONFIG_FILE).map(|file| file.value.clone());
     if let Some(path) = &file {
         joiner.take_file(path.as_ref())?;
     }
-    variables.into_iter().try_for_each(|given| joiner.take(given))?;
+    for given in variables {
+        joiner.take(given)?;
+    }
     joiner.joined.words.extend_from_slice(rest);
     joiner.finish()
 }
@@ -321,7 +327,9 @@ impl Joiner {
             if let Some(why) = ignored::refusal(name, &value.to_string_lossy(), has_certificate) {
                 return Err(format!("{label}: {why}"));
             }
-            labels.extend((!labels.contains(&label.as_str())).then_some(label.as_str()));
+            if !labels.contains(&label.as_str()) {
+                labels.push(label.as_str());
+            }
             reasons.extend(ignored::reason_ignored(name).filter(|reason| !reasons.contains(reason)));
         }
         if !labels.is_empty() {

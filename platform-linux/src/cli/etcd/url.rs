@@ -71,8 +71,10 @@ impl Url {
 
     /// The address, unless the host is a name that must be looked up.
     pub fn addr(&self) -> Option<SocketAddr> {
+        if self.path().is_some() {
+            return None;
+        }
         let ip: IpAddr = match self.host.as_str() {
-            _ if self.path().is_some() => return None,
             "localhost" => Ipv4Addr::LOCALHOST.into(),
             host => host.parse().ok()?,
         };

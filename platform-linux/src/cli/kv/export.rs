@@ -82,7 +82,9 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandE
             if args.salvage || args.revision.is_some() =>
         {
             let (users, are_intact) = users_on_device(&args.volume)?;
-            lost.extend((!are_intact).then_some(block.0));
+            if !are_intact {
+                lost.insert(block.0);
+            }
             users
         }
         read => read?,
@@ -120,7 +122,9 @@ fn users_on_device(volume: &Volume) -> Result<(Users, bool), CommandError> {
     let volume = volume.open()?;
     let salvage = Salvage::scan(Source::open(&volume)?, &mut progress::of("pages checked"))?;
     let loss = salvage.lost_users();
-    loss.inspect(|loss| eprintln!("ostrakon: not exported: {loss}"));
+    if let Some(loss) = loss {
+        eprintln!("ostrakon: not exported: {loss}");
+    }
     Ok((salvage.users()?, loss.is_none()))
 }
 

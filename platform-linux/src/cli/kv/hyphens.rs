@@ -27,7 +27,8 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
     let mut command = root;
     let mut rest = arguments;
     while let Some(inner) = rest.first().and_then(|word| command.find_subcommand(word)) {
-        (command, rest) = (inner, &rest[1..]);
+        command = inner;
+        rest = &rest[1..];
     }
     if rest.len() <= 1 || command.has_subcommands() {
         return Ok(());

@@ -60,11 +60,15 @@ pub(in crate::cli) struct Get {
 
 pub(super) fn get(args: &Get) -> Result<Exit, CommandError> {
     let keys = args.selection.keys();
-    let (detail, style) = match keys {
-        _ if args.count => (Detail::Count, Style::Count),
-        _ if args.keys_only => (Detail::Keys, Style::Keys),
-        Keys::One(_) => (Detail::Values, Style::Value),
-        _ => (Detail::Values, Style::List),
+    let (detail, style) = if args.count {
+        (Detail::Count, Style::Count)
+    } else if args.keys_only {
+        (Detail::Keys, Style::Keys)
+    } else {
+        match keys {
+            Keys::One(_) => (Detail::Values, Style::Value),
+            _ => (Detail::Values, Style::List),
+        }
     };
     let range = Range {
         revision: args.revision.unwrap_or(0),

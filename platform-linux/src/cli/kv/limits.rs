@@ -26,9 +26,9 @@ pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(),
         check_limit(Limit::List, count, layout)
             .map_err(|why| format!("found {option} {count} times, {why}"))?;
     }
-    compares
-        .iter()
-        .try_for_each(|compare| check_length(compare.keys.longest_bytes(), layout))?;
+    for compare in compares {
+        check_length(compare.keys.longest_bytes(), layout)?;
+    }
     then.iter().chain(otherwise).try_for_each(|op| match op {
         Op::Put { key, .. } => check_key(key, layout),
         _ => check_length(op.keys().longest_bytes(), layout),
@@ -54,8 +54,10 @@ pub(super) fn check_request_bytes(bytes: usize, layout: Option<Layout>) -> Resul
 
 fn check_limit(limit: Limit, found: usize, layout: Option<Layout>) -> Result<(), String> {
     let allowed = layout.map_or(limit.ceiling(), |layout| limit.of(&layout));
+    if found <= allowed {
+        return Ok(());
+    }
     match layout {
-        _ if found <= allowed => Ok(()),
         Some(layout) => Err(format!(
             "expected at most {allowed}. {}",
             limit.remedy(&layout, found)

@@ -17,11 +17,9 @@ pub(super) mod lock;
 mod print;
 mod progress;
 mod session;
-pub(super) mod sorted;
 mod txn;
 pub(super) mod users;
 mod verify;
-pub(super) mod window;
 
 use super::Exit;
 use crate::kv::{Control, Request};

@@ -87,16 +87,19 @@ impl Output {
     }
 
     fn write(&mut self, part: &Part) -> io::Result<()> {
-        match part {
-            _ if self.json => writeln!(
+        if self.json {
+            writeln!(
                 self.out,
                 "{}",
                 printable_json(&json_of(part, self.style).to_string())
-            )?,
-            Part::Entry(_, entry) if self.style == Style::Value && !io::stdout().is_terminal() => {
-                self.out.write_all(&entry.value)?;
+            )?
+        } else {
+            match part {
+                Part::Entry(_, entry) if self.style == Style::Value && !io::stdout().is_terminal() => {
+                    self.out.write_all(&entry.value)?;
+                }
+                _ => text_of(part, self.style).map_or(Ok(()), |line| writeln!(self.out, "{line}"))?,
             }
-            _ => text_of(part, self.style).map_or(Ok(()), |line| writeln!(self.out, "{line}"))?,
         }
         match part {
             // The watch has caught up, so the next part may take long.

@@ -2,7 +2,7 @@
 //! They are kept in one of the store's *private values*: numbered slots outside the key space.
 
 use crate::kv::{Connection, Error, Failure, TOKENS_SLOT, USERS_SLOT};
-pub use crate::offline::archive::Users;
+pub(super) use crate::offline::archive::Users;
 
 impl Users {
     /// Reads both fields from the leader, and retries if they change meanwhile. A store format without

@@ -64,7 +64,9 @@ impl Args {
             let mut object = json!({ "type": "damaged", "block": block.0, "loses_data": part.loses_data(), "message": part.to_string() });
             if let Some((from, below)) = part.keys() {
                 set_bytes(&mut object, "from", from);
-                below.inspect(|below| set_bytes(&mut object, "below", below));
+                if let Some(below) = below {
+                    set_bytes(&mut object, "below", below);
+                }
             }
             self.print(&object, &format!("damaged  block {block}: {part}"));
         }

@@ -30,7 +30,9 @@ pub(in crate::cli) fn describe(
             .iter()
             .map(|address| format!("add and announce {address}")),
     );
-    steps.extend(options.has_program().then(|| start(options)));
+    if options.has_program() {
+        steps.push(start(options));
+    }
     steps.extend(readiness(&service.health));
     let mut lines = vec![format!(
         "When {} is elected on {}, it will:",

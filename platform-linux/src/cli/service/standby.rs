@@ -35,19 +35,20 @@ pub(super) fn set(
         cluster.await_status(ARRIVAL_TIME, |edition| find_host(&edition.bulletin, node).is_ok())?;
     let snapshot = snapshot.unwrap_or_default();
     let host = find_host(&snapshot.bulletin, node).ok().map(|(id, _)| id);
-    match host {
-        _ if node == own => {}
-        Some(host) if snapshot.extras.profiles.contains_key(&host) => {
-            send(cluster, (host, node), on, timeout)?;
-        }
-        // The host or the leader is too old to relay commands. It may be a local node, named with --node.
-        Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
-        None => {
-            save_locally()?;
-            show::print_line(&format!(
-                "saved on this host only; the setting applies if this host is {node}"
-            ));
-            return Ok((node.to_owned(), false));
+    if node != own {
+        match host {
+            Some(host) if snapshot.extras.profiles.contains_key(&host) => {
+                send(cluster, (host, node), on, timeout)?;
+            }
+            // The host or the leader is too old to relay commands. It may be a local node, named with --node.
+            Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
+            None => {
+                save_locally()?;
+                show::print_line(&format!(
+                    "saved on this host only; the setting applies if this host is {node}"
+                ));
+                return Ok((node.to_owned(), false));
+            }
         }
     }
     show::print_line(&format!("{node} is {}on standby", if on { "" } else { "not " }));

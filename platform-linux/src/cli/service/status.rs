@@ -106,11 +106,9 @@ pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
                 exit = status.exit;
             }
         }
-        texts.extend(
-            names
-                .is_empty()
-                .then(|| format!("This host has no service file in {CONFIG_DIR}")),
-        );
+        if names.is_empty() {
+            texts.push(format!("This host has no service file in {CONFIG_DIR}"));
+        }
         Ok(Some(Status {
             text: texts.join("\n\n"),
             document: json!({ "services": documents }),
@@ -127,8 +125,10 @@ fn repeat(options: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit
             (false, None) => status.text,
             (false, Some(_)) => show::redraw_screen(&status.text),
         });
+        if printed != Exit::Done {
+            return Ok(printed);
+        }
         match options.pause {
-            _ if printed != Exit::Done => return Ok(printed),
             Some(pause) if !show::reader_is_gone() => std::thread::sleep(pause),
             _ => return Ok(status.exit),
         }
@@ -143,7 +143,7 @@ fn repeat(options: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit
 
 fn query(cluster: &Cluster, options: StatusOptions) -> Result<Option<Status>, Exit> {
     let mut health = cluster.health()?;
-    let is_decided = |it: &ClusterView<'_>| !it.hosts.iter().any(|host| host.is_checking());
+    let is_decided = |view: &ClusterView<'_>| !view.hosts.iter().any(|host| host.is_checking());
     if options.requires_successor && !is_decided(&health.view()) {
         let waited = cluster.client().await_view(SELF_CHECK_TIME, is_decided);
         waited.map_err(|why| Exit::Failed.because(why))?;
@@ -151,7 +151,9 @@ fn query(cluster: &Cluster, options: StatusOptions) -> Result<Option<Status>, Ex
     }
     let lacks_successor = options.requires_successor && health.view().successors().is_empty();
     let mut text = health.text();
-    text.extend(lacks_successor.then_some("\n\nNo host is known to be able to take over"));
+    if lacks_successor {
+        text += "\n\nNo host is known to be able to take over";
+    }
     Ok((!cluster.was_interrupted()).then(|| Status {
         text,
         document: health.document(),

@@ -39,20 +39,25 @@ impl UnitFile {
         let named = argument
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'));
-        let path = match named {
-            _ if argument.as_encoded_bytes().ends_with(b".conf") => PathBuf::from(argument),
-            Some(name) => {
-                let path = Path::new(CONFIG_DIR).join(format!("{name}.conf"));
-                // For compatibility, a file of this name in the working directory counts as a device.
-                let is_device = || {
-                    file::path_of(argument).is_none() && Path::new(name).exists() && !Path::new(name).is_dir()
-                };
-                if !file::entry_exists(&path) || is_device() {
-                    return Ok(None);
+        let path = if argument.as_encoded_bytes().ends_with(b".conf") {
+            PathBuf::from(argument)
+        } else {
+            match named {
+                Some(name) => {
+                    let path = Path::new(CONFIG_DIR).join(format!("{name}.conf"));
+                    // For compatibility, a file of this name in the working directory counts as a device.
+                    let is_device = || {
+                        file::path_of(argument).is_none()
+                            && Path::new(name).exists()
+                            && !Path::new(name).is_dir()
+                    };
+                    if !file::entry_exists(&path) || is_device() {
+                        return Ok(None);
+                    }
+                    path
                 }
-                path
+                None => return Ok(None),
             }
-            None => return Ok(None),
         };
         Self::parse(&path, &file::read(&path)?).map(Some)
     }

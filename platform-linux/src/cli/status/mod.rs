@@ -199,17 +199,20 @@ fn text(status: &Value) -> String {
             string_of(&status["device"])
         ),
         format!("server        {}", server_line(status)),
-        match status["seats"] {
-            _ if status["mirror"].is_object() => format!(
+        if status["mirror"].is_object() {
+            format!(
                 "fence         none: this is a {}",
                 string_of(&status["mirror"]["device_is"])
-            ),
-            Value::Null => format!(
-                "silent        leaders up to term {}, rid {}, can no longer write",
-                status["silent_up_to"]["term"],
-                string_of(&status["silent_up_to"]["rid"])
-            ),
-            _ => "fence         none: only the two voters with a seat can lead".to_owned(),
+            )
+        } else {
+            match status["seats"] {
+                Value::Null => format!(
+                    "silent        leaders up to term {}, rid {}, can no longer write",
+                    status["silent_up_to"]["term"],
+                    string_of(&status["silent_up_to"]["rid"])
+                ),
+                _ => "fence         none: only the two voters with a seat can lead".to_owned(),
+            }
         },
         format!("votes needed  {}", status["quorum_count"]),
         format!("barrier       {}", status["unmount_barrier"]),
@@ -308,11 +311,14 @@ fn server_line(status: &Value) -> String {
 
 fn seat_line(seat: &Value, status: &Value) -> String {
     let is_server = status["server"]["live"] == json!(true) && seat["addr"] == status["server_addr"];
-    let role = match status["leader"]["leader_answers"].as_bool() {
-        _ if !is_server || seat["addr"].is_null() => "",
-        Some(true) => ": the leader",
-        Some(false) => ": the last leader, which does not respond",
-        None => ": the last known leader",
+    let role = if !is_server || seat["addr"].is_null() {
+        ""
+    } else {
+        match status["leader"]["leader_answers"].as_bool() {
+            Some(true) => ": the leader",
+            Some(false) => ": the last leader, which does not respond",
+            None => ": the last known leader",
+        }
     };
     format!(
         "seat {}        {}{role}",

@@ -1,6 +1,6 @@
 //! The replica states that `ostrakon status` can read from disk, without a leader.
 //!
-//! The source is a replica's label, or the status record (`Card`) that each host keeps on the witness.
+//! The source is a replica's label, or the status record that each host keeps on the witness.
 //! A replica is standalone (`Alone`), out of date (`Behind`), or was last recorded as `Paired`.
 
 use ostrakon_core::store::SeatNumber;
@@ -29,17 +29,17 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
     let is_split = view.shows_split_brain();
     let copies = SeatNumber::ALL
         .into_iter()
-        .zip(&view.cards)
-        .filter_map(|(seat, card)| {
-            let card = card.as_ref()?;
-            let is_rival = is_split && card.own.is_some_and(|own| own.is_alone);
+        .zip(&view.status_records)
+        .filter_map(|(seat, status_record)| {
+            let status_record = status_record.as_ref()?;
+            let is_rival = is_split && status_record.own.is_some_and(|own| own.is_alone);
             let present = view.of(seat).and_then(|histories| histories.present.as_ref());
             Some(json!({
                 "seat": seat.index() + 1,
                 "standing": if is_rival { Standing::Alone } else { view.standing(seat) },
                 "revision": present.map(|history| history.position.revision),
-                "epoch": card.own.map(|own| own.epoch),
-                "addr": card.addr,
+                "epoch": status_record.own.map(|own| own.epoch),
+                "addr": status_record.addr,
             }))
         });
     Some(
@@ -50,11 +50,14 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
 /// The text form of [`document`].
 pub(super) fn lines(mirror: &Value) -> Vec<String> {
     let line = |copy: &Value| {
-        let meaning = match copy["standing"].as_str() {
-            _ if mirror["split_brain"] == true => "diverged from the other replica (split brain)",
-            Some("alone") => "standalone: the only up-to-date replica",
-            Some("paired") => "in sync as of its host's last update",
-            _ => "out of date",
+        let meaning = if mirror["split_brain"] == true {
+            "diverged from the other replica (split brain)"
+        } else {
+            match copy["standing"].as_str() {
+                Some("alone") => "standalone: the only up-to-date replica",
+                Some("paired") => "in sync as of its host's last update",
+                _ => "out of date",
+            }
         };
         let at = copy["addr"]
             .as_str()

@@ -150,7 +150,7 @@ impl AgentCall {
             && self
                 .agent
                 .metadata()
-                .is_some_and(|it| it.supports("on") || it.supports("reboot"))
+                .is_some_and(|metadata| metadata.supports("on") || metadata.supports("reboot"))
     }
 
     /// Starts a host that is off. Nothing cancels that.
@@ -226,7 +226,7 @@ impl AgentCall {
         let has_both = self
             .agent
             .metadata()
-            .is_some_and(|it| it.replacement("port") == Some("plug"));
+            .is_some_and(|metadata| metadata.replacement("port") == Some("plug"));
         if has_both && pairs.iter().any(|(key, _)| key == "plug") {
             pairs.retain(|(key, _)| key != "port");
         }

@@ -74,12 +74,16 @@ impl Metadata {
     /// The name that has replaced this one.
     pub(super) fn replacement(&self, key: &str) -> Option<&str> {
         let old = Some(keys::normalize(key));
-        let replaces = |it: &&Parameter| it.obsoletes.as_deref().map(keys::normalize) == old;
+        let replaces = |parameter: &&Parameter| parameter.obsoletes.as_deref().map(keys::normalize) == old;
         Some(&self.parameters.iter().find(replaces)?.name)
     }
 
     fn find(&self, key: &str) -> Option<&Parameter> {
-        let by = |name: fn(&str) -> String| self.parameters.iter().find(|it| name(&it.name) == name(key));
+        let by = |name: fn(&str) -> String| {
+            self.parameters
+                .iter()
+                .find(|parameter| name(&parameter.name) == name(key))
+        };
         by(keys::normalize).or_else(|| by(keys::canonical))
     }
 }

@@ -402,8 +402,9 @@ fn file_name(path: &str) -> &str {
 impl fmt::Display for FenceAgent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.program)?;
-        self.arguments
-            .iter()
-            .try_for_each(|argument| write!(f, " {argument}"))
+        for argument in &self.arguments {
+            write!(f, " {argument}")?;
+        }
+        Ok(())
     }
 }

@@ -9,9 +9,9 @@ use std::sync::{Arc, mpsc};
 use ostrakon_core::platform::fence::FenceRequest;
 
 use super::*;
-use crate::fence::fixtures::{means, victim};
+use crate::fence::fixtures::{config, victim};
 use crate::fence::trial::problem_in;
-use crate::fence::{FenceReport, Fencer, Means, Power};
+use crate::fence::{FenceConfig, FenceReport, Fencer, Power};
 use crate::sys::child;
 
 const POWER: &str = r#"<action name="on" automatic="0"/><action name="off"/><action name="status"/>"#;
@@ -19,7 +19,7 @@ const LONG: Duration = Duration::from_secs(60);
 
 struct Rack {
     folder: tempfile::TempDir,
-    means: Means,
+    config: FenceConfig,
 }
 
 fn with_parameters(names: &[&str]) -> String {
@@ -30,25 +30,27 @@ fn with_parameters(names: &[&str]) -> String {
         + POWER
 }
 
-fn own_statuses(means: &Means) -> Vec<HostStatus> {
-    let check = means.chain().check_host(means.volume, &means.own, means.time_max);
+fn own_statuses(config: &FenceConfig) -> Vec<HostStatus> {
+    let check = config
+        .chain()
+        .check_host(config.volume, &config.own, config.time_max);
     check.statuses
 }
 
-fn find_problem(means: &Means) -> Option<String> {
-    problem_in(own_statuses(means))
+fn find_problem(config: &FenceConfig) -> Option<String> {
+    problem_in(own_statuses(config))
 }
 
 impl Rack {
     fn new(map: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let means = Means {
+        let config = FenceConfig {
             time_max: LONG,
-            ..means(&[], folder.path())
+            ..config(&[], folder.path())
         };
-        let mut rack = Self { folder, means };
+        let mut rack = Self { folder, config };
         rack.write("map", map);
-        rack.means.map = Some(FenceMap::open(&rack.folder.path().join("map")).unwrap());
+        rack.config.map = Some(FenceMap::open(&rack.folder.path().join("map")).unwrap());
         rack
     }
 
@@ -71,13 +73,13 @@ impl Rack {
         );
         self.write(line.split(',').next().unwrap(), &script);
         let agent = FenceAgent::parse(&format!("{}/{line}", self.folder.path().display()));
-        self.means.agents.push(agent.unwrap());
+        self.config.agents.push(agent.unwrap());
         self
     }
 
     fn start_fence(&self) -> (Fencer, FenceReport) {
         let (wake, woken) = mpsc::channel();
-        let mut fencer = Fencer::new(self.means.clone(), Arc::new(move || wake.send(()).unwrap()));
+        let mut fencer = Fencer::new(self.config.clone(), Arc::new(move || wake.send(()).unwrap()));
         let victim = victim("10.0.0.2:7", "");
         fencer.start(&FenceRequest { victim, attempt: 1 });
         woken.recv_timeout(LONG / 2).unwrap();
@@ -97,7 +99,7 @@ impl Rack {
     }
 
     fn expect_refusal(&self, words: &str) {
-        let error = self.means.chain().check().unwrap_err();
+        let error = self.config.chain().check().unwrap_err();
         assert!(error.contains(words), "{error}");
     }
 }
@@ -146,7 +148,7 @@ fn each_agent_gets_only_its_section() {
     let rack = Rack::new(map).agent("bmc", "", "false").agent("pdu", "", "");
     rack.expect_refusal("line 6: no agent reads");
     let rack = rack.agent("pdu,section=b", "", "grep -q plug=3 log");
-    assert_eq!(rack.means.chain().check(), Ok(()));
+    assert_eq!(rack.config.chain().check(), Ok(()));
     assert!(rack.fences());
     let told = ["ip=bmc plug=0 password=1", "plug=2 ip=a", "plug=3 section=b"];
     assert_eq!(rack.log(), told.map(|told| format!("action=off {told}")));
@@ -189,7 +191,7 @@ fn non_fencing_agent_is_rejected_and_never_run() {
     ] {
         let rack = Rack::new("*").agent(name, metadata, "");
         assert!(
-            rack.means.agents[0]
+            rack.config.agents[0]
                 .check()
                 .unwrap_err()
                 .contains("cannot be used for fencing")
@@ -234,13 +236,13 @@ fn reboot_is_confirmed_when_the_victim_is_off() {
 #[test]
 fn agent_timeout_comes_from_metadata() {
     assert_eq!(
-        Rack::new("*").agent("x", "", "").means.chain().time_needed(),
+        Rack::new("*").agent("x", "", "").config.chain().time_needed(),
         TIME_DEFAULT
     );
     let slow = r#"<parameter name="power_timeout"><content default="150"/></parameter>"#;
     let metadata = with_parameters(&["delay"]) + slow;
     let rack = Rack::new("10.0.0.1 plug=1\n10.0.0.2 delay=10 pulg=2").agent("fence_x", &metadata, "");
-    let chain = rack.means.chain();
+    let chain = rack.config.chain();
     assert_eq!(chain.time_needed(), Duration::from_secs(235));
     assert!(chain.warnings(LONG)[0].text.contains("may need 235 s"));
     assert!(
@@ -251,11 +253,11 @@ fn agent_timeout_comes_from_metadata() {
 #[test]
 fn status_check_reports_every_failing_agent() {
     let rack = Rack::new("*").agent("fence_a", r#"<action name="off"/>"#, "false");
-    assert_eq!(find_problem(&rack.means), None);
+    assert_eq!(find_problem(&rack.config), None);
     let rack = rack
         .agent("fence_b", "", "false")
         .agent("fence_c", POWER, "exit 2");
-    let trouble = find_problem(&rack.means).unwrap();
+    let trouble = find_problem(&rack.config).unwrap();
     assert!(
         trouble.contains("fence_b: not confirmed") && trouble.contains("fence_c reports"),
         "{trouble}"
@@ -268,8 +270,8 @@ fn every_host_of_the_map_is_tried_with_every_agent() {
     let rack = rack
         .agent("fence_x", POWER, "case $asked in *plug=2*) exit 2; esac")
         .agent("pdu", "", "");
-    let chain = rack.means.chain();
-    let all = chain.status_of_all(rack.means.volume, LONG).unwrap();
+    let chain = rack.config.chain();
+    let all = chain.status_of_all(rack.config.volume, LONG).unwrap();
     let powers: Vec<_> = all.iter().map(|status| &status.power).collect();
     assert!(
         matches!(
@@ -279,7 +281,7 @@ fn every_host_of_the_map_is_tried_with_every_agent() {
         "{all:?}"
     );
     assert_eq!(all[3].host, "10.0.0.2");
-    let can_fence = |addr| chain.can_fence(&rack.means.own, &victim(addr, ""));
+    let can_fence = |addr| chain.can_fence(&rack.config.own, &victim(addr, ""));
     assert_eq!(can_fence("10.0.0.2:7"), Ok(()));
     assert!(can_fence("10.0.0.3:7").unwrap_err().contains("[pdu] in"));
     assert!(
@@ -303,7 +305,7 @@ fn retry_does_not_trust_already_off_after_interrupted_fence() {
             let body = format!("[ -e sent ] && exec echo Success: {second}; touch sent; {first}");
             let mut rack = Rack::new("*").agent(name, POWER, &body);
             if name == "script" {
-                rack.means.agents[0] = FenceAgent::parse_script(&rack.means.agents[0].to_string()).unwrap();
+                rack.config.agents[0] = FenceAgent::parse_script(&rack.config.agents[0].to_string()).unwrap();
             }
             assert_eq!(
                 [rack.fences(), rack.fences()],
@@ -335,7 +337,7 @@ fn recognizes_agent_behind_launcher() {
         ("", &["plug=2 action=reboot method=onoff"]),
     ] {
         let mut rack = Rack::new("10.0.0.2 plug=2 action=reboot").agent("fence_x", POWER, body);
-        rack.means.agents[0] = FenceAgent::parse(&format!("env A=1 {}", rack.means.agents[0])).unwrap();
+        rack.config.agents[0] = FenceAgent::parse(&format!("env A=1 {}", rack.config.agents[0])).unwrap();
         assert!(rack.fences());
         assert_eq!(rack.log(), calls);
     }
@@ -360,7 +362,7 @@ fn warns_about_excessive_delay_and_shared_login() {
     ] {
         let is_doubted = |map| {
             let rack = Rack::new(map).agent("bmc", "", "").agent("pdu", "", "");
-            let doubts = rack.means.chain().warnings(LONG);
+            let doubts = rack.config.chain().warnings(LONG);
             doubts.iter().any(|doubt| doubt.text.contains(words))
         };
         assert_eq!([bad, good].map(is_doubted), [true, false], "{words}");

@@ -125,7 +125,7 @@ impl Chain<'_> {
         for agent in self
             .agents
             .iter()
-            .filter(|it| it.effect() == FenceEffect::Storage)
+            .filter(|agent| agent.effect() == FenceEffect::Storage)
         {
             warnings.push(FenceWarning {
                 text: format!("{agent} only disables a port, so programs on the fenced host keep running"),

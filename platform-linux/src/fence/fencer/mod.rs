@@ -35,9 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SWITCH_ON_TIME: Duration = Duration::from_secs(120);
 
 /// This node's fencing configuration and identity.
-#[doc(alias = "fence configuration")]
 #[derive(Clone, Debug)]
-pub struct Means {
+pub struct FenceConfig {
     /// Fence agents, tried in this order until one confirms.
     pub agents: Vec<FenceAgent>,
     /// This host's disk registrations, if it fences by persistent reservation.
@@ -63,7 +62,7 @@ pub struct Means {
     pub disks: Disks,
 }
 
-impl Means {
+impl FenceConfig {
     /// Asks the agents to fence a host, and leaves that host off.
     pub(crate) fn fence_for_drill(&self, victim: &LogEntry, failures: &mut Vec<String>) -> Option<How> {
         let tried = run_agents(self, victim, &Attempt::begin(Supervisor::None, self.time_max));
@@ -135,7 +134,7 @@ impl FenceReport {
 }
 
 /// Fences a victim, or verifies that it no longer writes. Blocks.
-type FenceMethod = fn(&Means, &LogEntry, &Attempt) -> MethodResult;
+type FenceMethod = fn(&FenceConfig, &LogEntry, &Attempt) -> MethodResult;
 
 /// The result of one fence method.
 struct MethodResult {
@@ -182,7 +181,7 @@ struct PendingFence {
 /// Executes fence requests in threads. A request starts at most two threads, and each victim has at most
 /// one pending request.
 pub struct Fencer {
-    means: Arc<Means>,
+    config: Arc<FenceConfig>,
     wake: Arc<dyn Fn() + Send + Sync>,
     completions: mpsc::Receiver<Completion>,
     completion_sender: mpsc::Sender<Completion>,
@@ -193,10 +192,10 @@ pub struct Fencer {
 
 impl Fencer {
     /// `wake` is called, from any thread, when [`next_report`](Self::next_report) may have a result.
-    pub fn new(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+    pub fn new(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         let (completion_sender, completions) = mpsc::channel();
         Self {
-            means: Arc::new(means),
+            config: Arc::new(config),
             wake,
             completions,
             completion_sender,
@@ -208,17 +207,17 @@ impl Fencer {
 
     /// A node's fencer. If it [has a power fence](Self::has_power_fence), an agent starts only through
     /// [`supervise`](Self::supervise).
-    pub(crate) fn of_node(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+    pub(crate) fn of_node(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         // `status` would otherwise blame this mount for the failures of the one before.
-        means.runtime.forget_unfenced(means.volume);
-        let supervisor = if means.agents.iter().all(FenceAgent::is_kill) {
+        config.runtime.forget_unfenced(config.volume);
+        let supervisor = if config.agents.iter().all(FenceAgent::is_kill) {
             Supervisor::None
         } else {
             Supervisor::Node
         };
         Self {
             supervisor,
-            ..Self::new(means, wake)
+            ..Self::new(config, wake)
         }
     }
 
@@ -242,7 +241,7 @@ impl Fencer {
 
     /// Whether a host is being rebooted. `wake` is called when that ends.
     pub(crate) fn is_rebooting(&self) -> bool {
-        self.means.agents.iter().any(FenceAgent::is_rebooting)
+        self.config.agents.iter().any(FenceAgent::is_rebooting)
     }
 
     /// Starts a fence. If one is already in progress for this victim, both requests share one report.
@@ -253,7 +252,7 @@ impl Fencer {
         }
         self.serial += 1;
         let methods = self.methods(&victim);
-        let attempt = Arc::new(Attempt::begin(self.supervisor, self.means.time_max));
+        let attempt = Arc::new(Attempt::begin(self.supervisor, self.config.time_max));
         let running = PendingFence {
             serial: self.serial,
             attempt: Arc::clone(&attempt),
@@ -261,7 +260,11 @@ impl Fencer {
             failures: Vec::new(),
         };
         self.running.insert(victim.ballot, running);
-        if self.means.runtime.is_confirmed(self.means.volume, victim.ballot) {
+        if self
+            .config
+            .runtime
+            .is_confirmed(self.config.volume, victim.ballot)
+        {
             return self.report(victim.ballot, MethodResult::done(How::Operator));
         }
         if methods.is_empty() {
@@ -276,29 +279,29 @@ impl Fencer {
     /// The methods to run in parallel. No power agent runs for a dead local process or an earlier boot,
     /// because it would power off this host.
     fn methods(&self, victim: &LogEntry) -> Vec<FenceMethod> {
-        let has_agents = !self.means.agents.is_empty();
+        let has_agents = !self.config.agents.is_empty();
         let left_writes = self
-            .means
+            .config
             .runtime
-            .has_note(self.means.volume, victim.ballot.rid, Note::Writes);
-        match local_victim::classify(&self.means, victim) {
+            .has_note(self.config.volume, victim.ballot.rid, Note::Writes);
+        match local_victim::classify(&self.config, victim) {
             // A kill proves nothing about writes that the victim left in the kernel, so skip the agents.
             VictimState::Dead | VictimState::Alive
-                if left_writes && self.means.agents.iter().any(FenceAgent::is_kill) =>
+                if left_writes && self.config.agents.iter().any(FenceAgent::is_kill) =>
             {
                 vec![await_exit]
             }
             // The kill agent confirms a dead process immediately, whereas `await_exit` takes W.
-            VictimState::Dead if self.means.agents.iter().any(FenceAgent::is_kill) => {
+            VictimState::Dead if self.config.agents.iter().any(FenceAgent::is_kill) => {
                 vec![await_exit, run_agents]
             }
             VictimState::Dead => vec![await_exit],
-            VictimState::EarlierBoot if self.means.reservation.is_some() => vec![preempt],
+            VictimState::EarlierBoot if self.config.reservation.is_some() => vec![preempt],
             VictimState::EarlierBoot => vec![await_earlier_boot],
             VictimState::Alive if has_agents => vec![await_exit, run_agents],
             VictimState::Alive => vec![await_exit],
             VictimState::Unknown => {
-                let has_reservation = self.means.reservation.is_some();
+                let has_reservation = self.config.reservation.is_some();
                 let candidates = [
                     (has_reservation, preempt as FenceMethod),
                     (has_agents, run_agents),
@@ -326,11 +329,11 @@ impl Fencer {
         let send = self.completion_sender.clone();
         let wake = Arc::clone(&self.wake);
         let serial = self.serial;
-        let means = Arc::clone(&self.means);
+        let config = Arc::clone(&self.config);
         let body = move || {
             // Core waits for every result, so report one even after a panic: a program that links this
             // crate may unwind.
-            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&means, &victim, &attempt)));
+            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&config, &victim, &attempt)));
             let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fencing thread panicked"));
             let restart = tried.restart.take();
             let answer = Completion {
@@ -343,7 +346,7 @@ impl Fencer {
                 wake();
             }
             let Some(call) = restart else { return };
-            if let Err(error) = call.switch_on(means.time_max + SWITCH_ON_TIME) {
+            if let Err(error) = call.switch_on(config.time_max + SWITCH_ON_TIME) {
                 log_error(format_args!(
                     "the host at {} is fenced, but may stay powered off: {error}",
                     victim.addr
@@ -367,17 +370,17 @@ impl Fencer {
 
     /// If this node has lost its disk registration and must register again, the reason.
     pub fn lost_registration(&self) -> Option<&str> {
-        self.means.reservation.as_ref()?.lost()
+        self.config.reservation.as_ref()?.lost()
     }
 
     /// Describes the next fence that a disk has forgotten.
     pub fn next_forgotten(&self) -> Option<String> {
-        self.means.reservation.as_ref()?.next_forgotten()
+        self.config.reservation.as_ref()?.next_forgotten()
     }
 
     /// Records a failed volume request. A reservation conflict (`EBADE`) may mean a lost registration.
     pub fn note_disk_error(&self, error: IoError) {
-        if let (IoError::Os(Errno::BADE), Some(reservation)) = (error, &self.means.reservation) {
+        if let (IoError::Os(Errno::BADE), Some(reservation)) = (error, &self.config.reservation) {
             reservation.note_conflict();
         }
     }
@@ -406,7 +409,7 @@ impl Fencer {
             let blocks_failover = tried.how.is_none() && !running.attempt.is_obsolete();
             self.running.remove(&victim);
             let why = blocks_failover.then(|| failures.join("; "));
-            self.means.runtime.note_unfenced(self.means.volume, victim, why);
+            self.config.runtime.note_unfenced(self.config.volume, victim, why);
             return Some(FenceReport {
                 victim,
                 how: tried.how,
@@ -418,9 +421,9 @@ impl Fencer {
 }
 
 /// Waits until the victim, a local process, has exited and its writes have drained (at least W).
-fn await_exit(means: &Means, victim: &LogEntry, _: &Attempt) -> MethodResult {
-    let deadline = Instant::now() + means.time_max;
-    while local_victim::classify(means, victim) != VictimState::Dead {
+fn await_exit(config: &FenceConfig, victim: &LogEntry, _: &Attempt) -> MethodResult {
+    let deadline = Instant::now() + config.time_max;
+    while local_victim::classify(config, victim) != VictimState::Dead {
         if Instant::now() >= deadline {
             return MethodResult::failed(format!(
                 "the former leader's process is still running on this host: kill it with `ostrakon \
@@ -430,30 +433,33 @@ fn await_exit(means: &Means, victim: &LogEntry, _: &Attempt) -> MethodResult {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    match local_victim::prove_gone(means, victim) {
+    match local_victim::prove_gone(config, victim) {
         Ok(()) => MethodResult::done(How::DeadProcess),
         Err(why) => MethodResult::failed(why),
     }
 }
 
 /// Waits until an earlier boot of this host is known not to write.
-fn await_earlier_boot(means: &Means, victim: &LogEntry, _: &Attempt) -> MethodResult {
-    match local_victim::await_quiesced(means, victim) {
+fn await_earlier_boot(config: &FenceConfig, victim: &LogEntry, _: &Attempt) -> MethodResult {
+    match local_victim::await_quiesced(config, victim) {
         Ok(()) => MethodResult::done(How::EarlierBoot),
         Err(why) => MethodResult::failed(why),
     }
 }
 
 /// Removes the victim's registrations. If a disk did not abort its commands, waits W for them.
-fn preempt(means: &Means, victim: &LogEntry, attempt: &Attempt) -> MethodResult {
-    let reservation = means.reservation.as_ref().expect("asked only where there is one");
+fn preempt(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> MethodResult {
+    let reservation = config
+        .reservation
+        .as_ref()
+        .expect("asked only where there is one");
     let barred = match reservation.bar(victim) {
         Ok(barred) => barred,
         Err(why) => return MethodResult::failed(format!("scsi: {why}")),
     };
     if barred == PreemptOutcome::OwnHost {
-        if local_victim::classify(means, victim) == VictimState::EarlierBoot {
-            return await_earlier_boot(means, victim, attempt);
+        if local_victim::classify(config, victim) == VictimState::EarlierBoot {
+            return await_earlier_boot(config, victim, attempt);
         }
         return MethodResult::failed(
             "the former leader ran on this host, which cannot fence itself: start another host, or reboot \
@@ -461,23 +467,25 @@ fn preempt(means: &Means, victim: &LogEntry, attempt: &Attempt) -> MethodResult 
         );
     }
     if barred != PreemptOutcome::Aborted {
-        std::thread::sleep(means.write_time_max);
+        std::thread::sleep(config.write_time_max);
     }
     MethodResult::done(How::Barred)
 }
 
-fn run_agents(means: &Means, victim: &LogEntry, attempt: &Attempt) -> MethodResult {
+fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> MethodResult {
     let parties = Parties {
-        own: &means.own,
+        own: &config.own,
         victim,
         share_host: matches!(
-            local_victim::classify(means, victim),
+            local_victim::classify(config, victim),
             VictimState::Dead | VictimState::Alive
         ),
     };
     let mut failures = Vec::new();
-    let confirmed = means.chain().fence(means.volume, parties, attempt, &mut failures);
-    let how = if only_kills(means) {
+    let confirmed = config
+        .chain()
+        .fence(config.volume, parties, attempt, &mut failures);
+    let how = if only_kills(config) {
         How::Killed
     } else {
         How::Agent
@@ -491,11 +499,11 @@ fn run_agents(means: &Means, victim: &LogEntry, attempt: &Attempt) -> MethodResu
 
 /// Whether every fence within the last W was a kill. If not, the victim may have died while a write of
 /// its own victim was still in flight. Relies on all voters having the same agents.
-fn only_kills(means: &Means) -> bool {
-    means.agents.iter().all(FenceAgent::is_kill)
-        && !means
+fn only_kills(config: &FenceConfig) -> bool {
+    config.agents.iter().all(FenceAgent::is_kill)
+        && !config
             .runtime
-            .has_confirmed_within(means.volume, means.write_time_max)
+            .has_confirmed_within(config.volume, config.write_time_max)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 use ostrakon_core::format::ids::{BootId, Rid};
 
-use super::super::fixtures::{means, victim};
+use super::super::fixtures::{config, victim};
 use super::super::reservation::fake;
 use super::*;
 use crate::offline::format::{FormatOptions, format};
@@ -17,8 +17,8 @@ fn answer(fencer: &mut Fencer) -> FenceReport {
     ostrakon_harness::wait::find("the fencer's report", || fencer.next_report())
 }
 
-fn fence(means: Means, request: &FenceRequest) -> FenceReport {
-    let mut fencer = Fencer::new(means, Arc::new(|| {}));
+fn fence(config: FenceConfig, request: &FenceRequest) -> FenceReport {
+    let mut fencer = Fencer::new(config, Arc::new(|| {}));
     fencer.start(request);
     answer(&mut fencer)
 }
@@ -27,7 +27,7 @@ fn fence(means: Means, request: &FenceRequest) -> FenceReport {
 #[test]
 fn panicking_fence_thread_reports_failure() {
     let folder = tempfile::tempdir().unwrap();
-    let mut fencer = Fencer::new(means(&[], folder.path()), Arc::new(|| {}));
+    let mut fencer = Fencer::new(config(&[], folder.path()), Arc::new(|| {}));
     let victim = request().victim;
     let attempt = Arc::new(Attempt::begin(Supervisor::None, Duration::ZERO));
     let running = PendingFence {
@@ -48,19 +48,19 @@ fn panicking_fence_thread_reports_failure() {
 #[test]
 fn no_agent_is_asked_to_power_off_the_local_host() {
     let folder = tempfile::tempdir().unwrap();
-    let asks = |means: &Means, victim: LogEntry| {
-        let report = fence(means.clone(), &FenceRequest { victim, attempt: 1 });
+    let asks = |config: &FenceConfig, victim: LogEntry| {
+        let report = fence(config.clone(), &FenceRequest { victim, attempt: 1 });
         let refused = report.failures.iter().any(|why| why.contains("was not run"));
         assert_eq!(refused, report.how.is_none(), "{report:?}");
         !refused
     };
-    let mut means = means(&["true"], folder.path());
-    assert!(!asks(&means, victim("10.0.0.1:70", "")), "its address");
-    assert!(asks(&means, victim("10.0.0.2:70", "")));
-    means.own = victim("10.0.0.1:7", "node-1");
-    assert!(!asks(&means, victim("10.0.0.2:70", "node-1")), "its plug");
+    let mut config = config(&["true"], folder.path());
+    assert!(!asks(&config, victim("10.0.0.1:70", "")), "its address");
+    assert!(asks(&config, victim("10.0.0.2:70", "")));
+    config.own = victim("10.0.0.1:7", "node-1");
+    assert!(!asks(&config, victim("10.0.0.2:70", "node-1")), "its plug");
     assert!(
-        asks(&means, victim("10.0.0.1:70", "node-2")),
+        asks(&config, victim("10.0.0.1:70", "node-2")),
         "its address, and another plug"
     );
     let map = folder.path().join("map");
@@ -70,24 +70,24 @@ fn no_agent_is_asked_to_power_off_the_local_host() {
     )
     .unwrap();
     std::fs::set_permissions(&map, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
-    means.map = Some(FenceMap::open(&map).unwrap());
+    config.map = Some(FenceMap::open(&map).unwrap());
     assert!(
-        !asks(&means, victim("10.0.0.3:70", "node-3")),
+        !asks(&config, victim("10.0.0.3:70", "node-3")),
         "what the operator says of this host"
     );
-    assert!(asks(&means, victim("10.0.0.2:70", "node-1")));
-    assert!(!asks(&means, victim("10.0.0.1:71", "node-4")), "a second voter");
-    assert!(asks(&means, victim("10.0.0.4:70", "node-4")), "another line");
+    assert!(asks(&config, victim("10.0.0.2:70", "node-1")));
+    assert!(!asks(&config, victim("10.0.0.1:71", "node-4")), "a second voter");
+    assert!(asks(&config, victim("10.0.0.4:70", "node-4")), "another line");
     std::fs::write(&map, "10.0.0.1 username=x\n10.0.0.2 username=x\n").unwrap();
     assert!(
-        asks(&means, victim("10.0.0.2:70", "node-2")),
+        asks(&config, victim("10.0.0.2:70", "node-2")),
         "lines that name no host"
     );
-    assert!(asks(&means, victim("10.0.0.2:70", "")), "nor does the victim");
-    let lock = means
+    assert!(asks(&config, victim("10.0.0.2:70", "")), "nor does the victim");
+    let lock = config
         .runtime
-        .lock(means.volume, victim("10.0.0.2:70", "").ballot.rid);
-    assert!(!asks(&means, victim("10.0.0.2:70", "node-2")), "it runs here");
+        .lock(config.volume, victim("10.0.0.2:70", "").ballot.rid);
+    assert!(!asks(&config, victim("10.0.0.2:70", "node-2")), "it runs here");
     drop(lock);
 }
 
@@ -95,7 +95,7 @@ fn no_agent_is_asked_to_power_off_the_local_host() {
 fn agents_are_tried_in_order_until_one_confirms() {
     let folder = tempfile::tempdir().unwrap();
     let report = fence(
-        means(&["false", "true", "/nonexistent"], folder.path()),
+        config(&["false", "true", "/nonexistent"], folder.path()),
         &request(),
     );
     assert_eq!(report.how, Some(How::Agent("true".to_owned())));
@@ -107,7 +107,7 @@ fn forbidden_victim_parameters_are_ignored_and_reported() {
     let folder = tempfile::tempdir().unwrap();
     let victim = victim("10.0.0.2:70", "ip=10.6.6.6");
     let report = fence(
-        means(&["true"], folder.path()),
+        config(&["true"], folder.path()),
         &FenceRequest { victim, attempt: 1 },
     );
     assert!(report.how.is_some());
@@ -120,7 +120,7 @@ fn forbidden_victim_parameters_are_ignored_and_reported() {
 #[test]
 fn fence_fails_with_reasons_when_all_agents_fail() {
     let folder = tempfile::tempdir().unwrap();
-    let report = fence(means(&["false", "/nonexistent"], folder.path()), &request());
+    let report = fence(config(&["false", "/nonexistent"], folder.path()), &request());
     assert_eq!(report.outcome(), FenceOutcome::Failed);
     assert_eq!(report.failures.len(), 3, "{:?}", report.failures);
     assert!(report.failures[2].contains("add the line \"10.0.0.2 plug=NAME\""));
@@ -129,7 +129,7 @@ fn fence_fails_with_reasons_when_all_agents_fail() {
 #[test]
 fn fence_fails_without_agents() {
     let folder = tempfile::tempdir().unwrap();
-    let report = fence(means(&[], folder.path()), &request());
+    let report = fence(config(&[], folder.path()), &request());
     assert_eq!(report.outcome(), FenceOutcome::Failed);
     assert!(report.failures[0].contains("no fence agent"));
 }
@@ -137,12 +137,12 @@ fn fence_fails_without_agents() {
 #[test]
 fn dead_local_process_is_fenced_by_waiting() {
     let folder = tempfile::tempdir().unwrap();
-    let means = means(&["touch asked"], folder.path());
+    let config = config(&["touch asked"], folder.path());
     let rid = request().victim.ballot.rid;
-    let lock = means.runtime.lock(means.volume, rid).unwrap();
+    let lock = config.runtime.lock(config.volume, rid).unwrap();
     lock.end();
     let begun = Instant::now();
-    let report = fence(means, &request());
+    let report = fence(config, &request());
     assert_eq!(report.how, Some(How::DeadProcess));
     assert!(begun.elapsed() >= Duration::from_millis(150));
     assert!(!std::path::Path::new("asked").exists());
@@ -151,12 +151,12 @@ fn dead_local_process_is_fenced_by_waiting() {
 #[test]
 fn failed_agent_falls_back_to_local_process_exit() {
     let folder = tempfile::tempdir().unwrap();
-    let means = means(&["false"], folder.path());
-    let lock = means
+    let config = config(&["false"], folder.path());
+    let lock = config
         .runtime
-        .lock(means.volume, request().victim.ballot.rid)
+        .lock(config.volume, request().victim.ballot.rid)
         .unwrap();
-    let mut fencer = Fencer::new(means, Arc::new(|| {}));
+    let mut fencer = Fencer::new(config, Arc::new(|| {}));
     fencer.start(&request());
     std::thread::sleep(Duration::from_millis(100));
     // The end of the process must not come before the agent's refusal.
@@ -173,10 +173,10 @@ fn failed_agent_falls_back_to_local_process_exit() {
 #[test]
 fn fencing_earlier_boot_of_local_host_fails_if_volume_is_unreadable() {
     let folder = tempfile::tempdir().unwrap();
-    let means = means(&["touch asked"], folder.path());
+    let config = config(&["touch asked"], folder.path());
     let victim = LogEntry {
         boot: BootId([2; 16]),
-        ..means.own
+        ..config.own
     };
     let victim = LogEntry {
         ballot: Ballot {
@@ -185,7 +185,7 @@ fn fencing_earlier_boot_of_local_host_fails_if_volume_is_unreadable() {
         },
         ..victim
     };
-    let report = fence(means, &FenceRequest { victim, attempt: 1 });
+    let report = fence(config, &FenceRequest { victim, attempt: 1 });
     assert_eq!(
         report.how, None,
         "the device cannot be read: {:?}",
@@ -197,7 +197,7 @@ fn fencing_earlier_boot_of_local_host_fails_if_volume_is_unreadable() {
 #[test]
 fn concurrent_fence_requests_are_coalesced() {
     let folder = tempfile::tempdir().unwrap();
-    let mut fencer = Fencer::new(means(&["sleep 0.2"], folder.path()), Arc::new(|| {}));
+    let mut fencer = Fencer::new(config(&["sleep 0.2"], folder.path()), Arc::new(|| {}));
     fencer.start(&request());
     fencer.start(&request());
     assert_eq!(answer(&mut fencer).outcome(), FenceOutcome::Done);
@@ -208,53 +208,53 @@ fn concurrent_fence_requests_are_coalesced() {
 }
 
 /// A host with a volume, and a request to fence its earlier boot.
-fn rebooted(folder: &std::path::Path) -> (Means, FenceRequest) {
-    let mut means = means(&[], folder);
-    means.device = folder.join("image");
+fn rebooted(folder: &std::path::Path) -> (FenceConfig, FenceRequest) {
+    let mut config = config(&[], folder);
+    config.device = folder.join("image");
     let options = FormatOptions {
         quorum_count: 1,
         clients_max: 8,
         size: Some(8 << 20),
         force: false,
     };
-    format(&means.device, &options).unwrap();
+    format(&config.device, &options).unwrap();
     let victim = LogEntry {
         boot: BootId([2; 16]),
-        ..means.own
+        ..config.own
     };
-    (means, FenceRequest { victim, attempt: 1 })
+    (config, FenceRequest { victim, attempt: 1 })
 }
 
 #[test]
 fn earlier_boot_is_fenced_only_once_its_reservation_key_is_removed() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut means, mut request) = rebooted(folder.path());
-    let (reservation, disk) = fake::register_beside(means.own, &mut request.victim);
-    means.reservation = Some(Arc::new(reservation));
+    let (mut config, mut request) = rebooted(folder.path());
+    let (reservation, disk) = fake::register_beside(config.own, &mut request.victim);
+    config.reservation = Some(Arc::new(reservation));
     disk.state().fails = true;
-    assert_eq!(fence(means.clone(), &request).how, None);
+    assert_eq!(fence(config.clone(), &request).how, None);
     disk.state().fails = false;
-    assert_eq!(fence(means.clone(), &request).how, Some(How::Barred));
-    assert_eq!(fence(means, &request).how, Some(How::EarlierBoot), "no key");
+    assert_eq!(fence(config.clone(), &request).how, Some(How::Barred));
+    assert_eq!(fence(config, &request).how, Some(How::EarlierBoot), "no key");
 }
 
 #[test]
 fn reservation_fence_does_not_report_in_flight_writes_as_drained() {
     let folder = tempfile::tempdir().unwrap();
-    let mut means = means(&[], folder.path());
+    let mut config = config(&[], folder.path());
     let mut request = request();
-    let (reservation, _) = fake::register_beside(means.own, &mut request.victim);
-    means.reservation = Some(Arc::new(reservation));
-    assert_eq!(fence(means, &request).outcome(), FenceOutcome::Done);
+    let (reservation, _) = fake::register_beside(config.own, &mut request.victim);
+    config.reservation = Some(Arc::new(reservation));
+    assert_eq!(fence(config, &request).outcome(), FenceOutcome::Done);
 }
 
 #[test]
 fn unreadable_quorum_region_leaves_fence_of_earlier_boot_unconfirmed() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut means, request) = rebooted(folder.path());
-    means.write_time_max = Duration::from_secs(5);
-    let image = means.device.clone();
-    let mut fencer = Fencer::new(means, Arc::new(|| {}));
+    let (mut config, request) = rebooted(folder.path());
+    config.write_time_max = Duration::from_secs(5);
+    let image = config.device.clone();
+    let mut fencer = Fencer::new(config, Arc::new(|| {}));
     fencer.start(&request);
     std::thread::sleep(Duration::from_millis(500));
     std::fs::write(image, "").unwrap();

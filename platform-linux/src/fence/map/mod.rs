@@ -231,7 +231,10 @@ impl Section {
         self.first_line.get_or_insert(number);
         self.common_line.get_or_insert(number);
         let common = self.common.get_or_insert_default();
-        pairs.into_iter().try_for_each(|pair| syntax::add(common, pair))
+        for pair in pairs {
+            syntax::add(common, pair)?;
+        }
+        Ok(())
     }
 
     fn add_line(&mut self, line: Line) -> Result<(), String> {

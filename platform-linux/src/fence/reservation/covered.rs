@@ -71,8 +71,11 @@ impl Covered {
     /// # Errors
     /// Names the disk whose timeouts are too long, and the remedy.
     pub fn check_stalls(&self, limit: Duration) -> Result<(), String> {
-        let mut paths = self.units.iter().flat_map(|unit| &unit.paths);
-        paths.try_for_each(|path| stall::check(path, limit))
+        let paths = self.units.iter().flat_map(|unit| &unit.paths);
+        for path in paths {
+            stall::check(path, limit)?;
+        }
+        Ok(())
     }
 
     /// Binds the units to this volume until the next reboot. A path has only one registration, so a node

@@ -59,7 +59,7 @@ use pending_registration::PendingRegistration;
 use unit::Unit;
 pub use victims::Victims;
 
-use super::{Means, published};
+use super::{FenceConfig, published};
 use crate::runtime::RuntimeDir;
 use crate::untrusted::printable;
 
@@ -113,18 +113,18 @@ impl Reservation {
     /// The reason why a disk was refused, and what to do.
     pub fn take(
         covered: Covered,
-        means: &Means,
+        config: &FenceConfig,
         victims: Victims,
         volatile: Volatile,
     ) -> Result<Self, String> {
-        let limit = means.write_time_max;
+        let limit = config.write_time_max;
         covered.check_stalls(limit)?;
         let paths: Vec<_> = covered.units.iter().map(|unit| paths_of(unit, limit)).collect();
         Self::take_on(
             covered,
             paths,
-            &means.own,
-            &means.runtime,
+            &config.own,
+            &config.runtime,
             victims,
             volatile,
             limit,

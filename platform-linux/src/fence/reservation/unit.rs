@@ -130,7 +130,10 @@ impl Unit {
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
         result.inspect_err(|_| self.leave())?;
         // On failure the keys stay, because the operator needs them for a manual rescan.
-        paths.iter().try_for_each(|path| path.enable_flushes())
+        for path in paths {
+            path.enable_flushes()?;
+        }
+        Ok(())
     }
 
     fn reserve(&self, path: &dyn UnitPath) -> Result<(), String> {
@@ -212,9 +215,10 @@ impl Unit {
         // unless we hold the reservation.
         others.sort_by_key(|&key| (Some(key) != holder, key));
         others.dedup();
-        others
-            .into_iter()
-            .try_for_each(|key| self.remove(&*path, key, InFlightCommands::Finish).map(drop))
+        for key in others {
+            self.remove(&*path, key, InFlightCommands::Finish)?;
+        }
+        Ok(())
     }
 
     /// Bars a victim from this unit, on all of the victim's paths.

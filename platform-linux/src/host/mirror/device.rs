@@ -227,7 +227,8 @@ impl DeviceDriver {
             match completed.outcome {
                 Outcome::Done => {}
                 Outcome::Failed(error) => {
-                    (self.error, has_failed) = (Some(error.to_string()), pool.stuck() == 0);
+                    self.error = Some(error.to_string());
+                    has_failed = pool.stuck() == 0;
                 }
                 Outcome::TimedOut { .. } => self.error = Some("it does not respond".to_owned()),
             }

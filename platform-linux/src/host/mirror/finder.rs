@@ -72,16 +72,18 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
     };
     let rivalry = LazyCell::new(|| Rivalry::of(&device));
     let copies = SUPER_COPIES.map(|at| (at, mirror::read(&device, place(at), 1)));
-    if Followed::with(volume, |it| it.needs_witness(clock::now())) && rivalry.is_witness {
-        Followed::with(volume, |it| it.note_witness(clock::now(), rivalry.promotion));
+    if Followed::with(volume, |followed| followed.needs_witness(clock::now())) && rivalry.is_witness {
+        Followed::with(volume, |followed| {
+            followed.note_witness(clock::now(), rivalry.promotion)
+        });
     }
     copies.map(|(at, bytes)| {
         let bytes = bytes.ok()?;
         let state = SuperBlock::decode(&bytes, at, Some(volume), checksum).ok()?;
         // The device is read without the lock.
-        let shown = Followed::with(volume, |it| it.is_other(state.server)).then(|| *rivalry);
-        let is_of_rival =
-            shown.is_some_and(|shown| Followed::with(volume, |it| it.is_rival(state.server, shown)));
+        let shown = Followed::with(volume, |followed| followed.is_other(state.server)).then(|| *rivalry);
+        let is_of_rival = shown
+            .is_some_and(|shown| Followed::with(volume, |followed| followed.is_rival(state.server, shown)));
         Some(Found {
             state,
             bytes,
@@ -108,7 +110,9 @@ impl SuperblockFinder {
 
     /// The client is connected to this leader.
     pub(in crate::host) fn follow(&self, leader: Ballot, responded_at: Instant) {
-        Followed::with(self.volume, |it| it.note_response(leader, responded_at));
+        Followed::with(self.volume, |followed| {
+            followed.note_response(leader, responded_at)
+        });
     }
 
     fn start_read(&self, index: usize) -> bool {
@@ -158,20 +162,20 @@ impl BlockIo for SuperblockFinder {
         );
         let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let found = sources.iter().filter_map(|source| source.found[copy].as_ref());
-        let newest = found.max_by_key(|it| (it.state.server.map(Mark::at), it.state.seq));
+        let newest = found.max_by_key(|read| (read.state.server.map(Mark::at), read.state.seq));
         let newest = newest
-            .filter(|it| it.bytes.len() == bytes.len())
+            .filter(|read| read.bytes.len() == bytes.len())
             .ok_or(IoError::Medium)?;
-        Followed::with(self.volume, |it| {
-            if !newest.is_of_rival || it.superblocks[copy].is_empty() {
-                it.superblocks[copy].clone_from(&newest.bytes);
-            } else if !std::mem::replace(&mut it.is_held, true) {
+        Followed::with(self.volume, |followed| {
+            if !newest.is_of_rival || followed.superblocks[copy].is_empty() {
+                followed.superblocks[copy].clone_from(&newest.bytes);
+            } else if !std::mem::replace(&mut followed.is_held, true) {
                 log_error(
                     "not connecting to the other replica's leader, which may lack writes that this process \
                      has acknowledged: see docs/two-copies.md#split-brain",
                 );
             }
-            bytes.copy_from_slice(&it.superblocks[copy]);
+            bytes.copy_from_slice(&followed.superblocks[copy]);
         });
         Ok(())
     }

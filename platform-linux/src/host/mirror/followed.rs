@@ -39,10 +39,12 @@ impl Followed {
 
     pub(super) fn note_response(&mut self, leader: Ballot, at: Instant) {
         if self.leader.replace(leader) != Some(leader) {
-            (self.has_outlived_promotion, self.is_held) = (false, false);
+            self.has_outlived_promotion = false;
+            self.is_held = false;
         }
         if self.responded_at < Some(at) {
-            (self.responded_at, self.has_seen_witness) = (Some(at), false);
+            self.responded_at = Some(at);
+            self.has_seen_witness = false;
         }
     }
 
@@ -55,7 +57,7 @@ impl Followed {
         if self.needs_witness(now) {
             self.has_seen_witness = true;
             self.has_outlived_promotion |=
-                (self.leader.zip(promotion)).is_some_and(|(it, floor)| it.term <= floor);
+                (self.leader.zip(promotion)).is_some_and(|(leader, floor)| leader.term <= floor);
         }
     }
 

@@ -164,7 +164,8 @@ impl Link {
     }
 
     pub(super) fn disconnect(&mut self) {
-        (self.open, self.is_broken) = (None, false);
+        self.open = None;
+        self.is_broken = false;
     }
 
     pub(super) fn send(&mut self, message: &Message) {
@@ -192,7 +193,8 @@ impl Link {
     }
 
     fn receive(&mut self, now: Instant, mirror: &mut Mirror) -> Result<(), Closed> {
-        let (Some(open), is_read_closed) = (&mut self.open, std::mem::take(&mut self.is_read_closed)) else {
+        let is_read_closed = std::mem::take(&mut self.is_read_closed);
+        let Some(open) = &mut self.open else {
             return Ok(());
         };
         for _ in 0..READS_MAX {
@@ -209,7 +211,8 @@ impl Link {
                 return Ok(());
             }
         }
-        (self.is_ready, self.is_read_closed) = (true, is_read_closed);
+        self.is_ready = true;
+        self.is_read_closed = is_read_closed;
         Ok(())
     }
 
@@ -236,7 +239,8 @@ impl Link {
         if let Some(mut open) = authenticated.and_then(|index| self.candidates.remove(index)) {
             self.candidates.clear();
             open.input.resize(READ_BYTES, 0);
-            (self.open, self.is_ready) = (Some(open), true);
+            self.open = Some(open);
+            self.is_ready = true;
             mirror.handle_linked(now);
         }
     }

@@ -261,17 +261,18 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
         return location.require_space(blocks * BLOCK_BYTES as u64);
     }
     let device = DeviceFile::open(path, Access::Read).map_err(OfflineError::Open)?;
-    match size_blocks(&device)? {
-        _ if content == Content::Blank || device.kind() == DeviceKind::Block => {
-            require_capacity(&device, blocks)
-        }
-        found if found < blocks => Err(MirrorError::Refused(format!(
+    let found = size_blocks(&device)?;
+    if content == Content::Blank || device.kind() == DeviceKind::Block {
+        return require_capacity(&device, blocks);
+    }
+    if found < blocks {
+        return Err(MirrorError::Refused(format!(
             "{} was truncated to {found} of its {blocks} blocks. If the other host's replica is up to date, \
              discard the truncated file's data: run `rm REPLICA` on its host. A resync recreates the file",
             path.display()
-        ))),
-        _ => Ok(()),
+        )));
     }
+    Ok(())
 }
 
 /// Records the replica's mount point. If the state directory is not writable, the host still runs, and

@@ -53,7 +53,9 @@ impl Exports {
     /// The complete exports, the newest first.
     pub(crate) fn list(&self) -> Vec<PathBuf> {
         let mut paths = self.ending_in(COMPLETE);
-        paths.sort_by_cached_key(|path| std::cmp::Reverse(path.metadata().and_then(|it| it.modified()).ok()));
+        paths.sort_by_cached_key(|path| {
+            std::cmp::Reverse(path.metadata().and_then(|metadata| metadata.modified()).ok())
+        });
         paths
     }
 

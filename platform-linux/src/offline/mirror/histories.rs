@@ -11,7 +11,8 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::{BlockNo, Term};
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{
-    LABELS, Label, ReplicaHistories, WitnessView, card_block, history_blocks, identify, seat_history_block,
+    LABELS, Label, ReplicaHistories, WitnessView, history_blocks, identify, seat_history_block,
+    status_record_block,
 };
 use ostrakon_mirror::history::{LogTracker, Position};
 use ostrakon_mirror::rules::Standing;
@@ -102,7 +103,7 @@ impl Volume {
         if !self.is_witness() {
             return None;
         }
-        let first = card_block(SeatNumber::One);
+        let first = status_record_block(SeatNumber::One);
         let last = seat_history_block(SeatNumber::Two);
         let bytes = read(self.device(), first, last.0 + 1 - first.0).ok()?;
         let block = |at: BlockNo| &bytes[(at.0 - first.0) as usize * BLOCK_BYTES..][..BLOCK_BYTES];

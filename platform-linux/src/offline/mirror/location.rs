@@ -67,14 +67,17 @@ impl Location {
 
     /// The filesystem type or the RAM disk, if a reboot erases this location.
     pub(crate) fn volatile_medium(&self) -> Option<String> {
-        let device = match self.mounts.last() {
-            _ if self.is_device() => &self.path,
-            // A missing device node says nothing about its disk.
-            Some(mount) if mount.path == Path::new("/dev") && !self.path.exists() => return None,
-            Some(mount) if ["tmpfs", "ramfs", "devtmpfs"].contains(&&*mount.kind) => {
-                return Some(mount.kind.clone());
+        let device = if self.is_device() {
+            &self.path
+        } else {
+            match self.mounts.last() {
+                // A missing device node says nothing about its disk.
+                Some(mount) if mount.path == Path::new("/dev") && !self.path.exists() => return None,
+                Some(mount) if ["tmpfs", "ramfs", "devtmpfs"].contains(&&*mount.kind) => {
+                    return Some(mount.kind.clone());
+                }
+                mount => &mount?.source,
             }
-            mount => &mount?.source,
         };
         let name = device.to_str()?;
         let driver = name.trim_end_matches(|letter: char| letter.is_ascii_digit());

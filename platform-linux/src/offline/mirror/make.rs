@@ -187,7 +187,8 @@ fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bo
 
 /// Formats a device as a replica's witness, and erases any store that it held.
 fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result<()> {
-    let (Some((identity, _)), geometry) = (replica.mirror(), replica.state().geometry) else {
+    let geometry = replica.state().geometry;
+    let Some((identity, _)) = replica.mirror() else {
         return Err(StoreError::NoStore.into());
     };
     let source = Source::open(replica)?;
@@ -361,9 +362,9 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
     let device = open_locked(to)?;
     preallocate(&device, state.geometry.total_blocks())?;
     // Erase an earlier attempt's labels first, so that a partial copy is never a valid replica.
-    SUPER_COPIES
-        .into_iter()
-        .try_for_each(|at| write(&device, at, &[0; BLOCK_BYTES]))?;
+    for at in SUPER_COPIES {
+        write(&device, at, &[0; BLOCK_BYTES])?;
+    }
     flush(&device)?;
     copy_store(volume.device(), &device, &state.geometry)?;
     // The new device is never an ordinary volume, so no interruption leaves two of them.

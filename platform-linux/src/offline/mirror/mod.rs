@@ -1,8 +1,7 @@
 //! Offline tools for a replicated volume: two replicas, and a witness that breaks ties.
 //!
 //! Each device has a *label* with its role and replication state where a plain volume has its superblock.
-//! A *card* is a host's status record on the witness. The rules C1 to C21 are in
-//! `docs/internals/two-copies.md`.
+//! The rules C1 to C21 are in `docs/internals/two-copies.md`.
 //!
 //! - `content`: identifies, locks and allocates a device.
 //! - `export`: saves the writes that a promotion gave up.
@@ -34,7 +33,7 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label};
+use ostrakon_mirror::blocks::{Codec, CopyLabel, Identity, LABELS, Label, StatusRecord};
 use ostrakon_mirror::rules::Standing;
 
 pub(crate) use content::{
@@ -189,8 +188,8 @@ impl Volume {
     }
 
     /// Both hosts' status records, if this is a witness.
-    pub(crate) fn cards(&self) -> [Option<Card>; 2] {
-        self.witness_view().unwrap_or_default().cards
+    pub(crate) fn status_records(&self) -> [Option<StatusRecord>; 2] {
+        self.witness_view().unwrap_or_default().status_records
     }
 }
 

@@ -129,7 +129,8 @@ const fn has_served(locked: &LockedReplica) -> bool {
 /// Watches the witness for the other voter. Without its heartbeat, the branch that it shows is final (C17).
 fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
     let seat = other(locked.seat());
-    let Some((time, card)) = locked.view.watch_time(seat).zip(locked.view.card(seat)) else {
+    let Some((time, status_record)) = locked.view.watch_time(seat).zip(locked.view.status_record(seat))
+    else {
         return Ok(());
     };
     match witness::open(witness, witness::TIMEOUT)?.await_heartbeat(
@@ -142,7 +143,7 @@ fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
             "the voter of seat {seat}, at {}, is still running: it has just written to the witness. Restore \
              the network between the hosts. To discard that voter's replica instead, with any writes that \
              only it has, stop that voter first",
-            card.addr.ip()
+            status_record.addr.ip()
         ))),
         Heartbeat::Unknown => Err(MirrorError::Refused(format!(
             "{} became unreadable while this command was monitoring it for the other voter's heartbeat. \
@@ -219,10 +220,10 @@ fn known_revisions(locked: &LockedReplica, unix_ms: Option<u64>) -> KnownRevisio
     let published = SeatNumber::ALL
         .into_iter()
         .filter_map(|seat| locked.view.of(seat));
-    let histories = published.flat_map(|it| it.present.iter().chain(&it.served));
+    let histories = published.flat_map(|published| published.present.iter().chain(&published.served));
     let revisions = histories
         .chain(&locked.histories.rival)
-        .map(|it| it.position.revision);
+        .map(|history| history.position.revision);
     let knows_peer = locked.is_informed && locked.view.latest(other(locked.seat())).is_some();
     KnownRevisions {
         highest: revisions.max().unwrap_or(0),

@@ -2,7 +2,7 @@
 //! to a plain volume.
 //!
 //! The replica header (`Head`) says whether it is standalone, paired or out of date. Its *history* says
-//! what it contains. Each host publishes both on the witness, the header on its *card* (status record).
+//! what it contains. Each host publishes both on the witness, the header in its status record.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
@@ -11,8 +11,8 @@ use std::time::Duration;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{
-    Card, CopyLabel, Identity, Label, ReplicaHistories, SLOTS, SeatHistories, WitnessView, card_block,
-    history_blocks, other, seat_history_block, slot_block,
+    CopyLabel, Identity, Label, ReplicaHistories, SLOTS, SeatHistories, StatusRecord, WitnessView,
+    history_blocks, other, seat_history_block, slot_block, status_record_block,
 };
 use ostrakon_mirror::history::{History, Position, Relation};
 use ostrakon_mirror::legacy::{OFFLINE_STAMP, superseded};
@@ -31,7 +31,7 @@ use crate::offline::store::Source;
 use crate::offline::store::rewrite::Voters;
 use crate::offline::{Volume, content, witness};
 
-/// The address on a card whose host has not written one yet.
+/// The address in a status record whose host has not written one yet.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,8 +63,8 @@ impl LockedReplica {
         let is_named = (witness.as_ref().and_then(Volume::mirror))
             .is_some_and(|(_, found)| found == Label::Witness(label.head.witness));
         let view = witness.and_then(|witness| witness.witness_view());
-        let knows_peer =
-            (view.as_ref().zip(label.seat)).is_some_and(|(view, seat)| view.card(other(seat)).is_some());
+        let knows_peer = (view.as_ref().zip(label.seat))
+            .is_some_and(|(view, seat)| view.status_record(other(seat)).is_some());
         Ok(Self {
             is_informed: is_named || knows_peer,
             has_witness: view.is_some(),
@@ -91,10 +91,10 @@ impl LockedReplica {
         };
         if let Some(addr) = self
             .view
-            .cards
+            .status_records
             .iter()
             .flatten()
-            .map(|card| card.addr)
+            .map(|status_record| status_record.addr)
             .find(listens)
         {
             return Err(MirrorError::Refused(format!(
@@ -185,7 +185,7 @@ impl LockedReplica {
     /// Detects split brain. Checks the witness too, because the voter may have stopped before recording it.
     fn has_diverged(&self) -> bool {
         let head = &self.label.head;
-        let theirs = self.view.card(other(self.seat()));
+        let theirs = self.view.status_record(other(self.seat()));
         self.label.has_diverged
             || match &self.histories.own {
                 Some(own) => {
@@ -194,7 +194,8 @@ impl LockedReplica {
                         .is_split
                 }
                 None => {
-                    self.label.seat.is_some() && Rules::ALL.is_split(head, theirs.and_then(|card| card.own))
+                    self.label.seat.is_some()
+                        && Rules::ALL.is_split(head, theirs.and_then(|status_record| status_record.own))
                 }
             }
     }
@@ -215,7 +216,8 @@ impl LockedReplica {
         // The label drops the undo file only once the restored blocks are durable, and the file is deleted
         // only after that (C12). So a crash leaves either a consistent replica, or the means to repeat the
         // rollback.
-        (self.label.is_consistent, self.label.undo) = (true, None);
+        self.label.is_consistent = true;
+        self.label.undo = None;
         self.write_head(self.label.head)?;
         if let Some(seat) = self.label.seat {
             // If this fails, the voter deletes the file when it starts.
@@ -247,7 +249,9 @@ impl LockedReplica {
     /// Writes the header, and invalidates the write-intent bitmap: offline tools do not maintain it, so
     /// the next resync must compare everything (C11).
     pub(super) fn write_head(&mut self, head: Head) -> Result<()> {
-        (self.label.head, self.label.bitmap, self.label.has_diverged) = (head, None, false);
+        self.label.head = head;
+        self.label.bitmap = None;
+        self.label.has_diverged = false;
         self.write_label()
     }
 
@@ -277,9 +281,12 @@ impl LockedReplica {
         let (Some(seat), Some(rank)) = (self.label.seat, self.label.head.rank()) else {
             return Ok(());
         };
-        let card = Card {
+        let status_record = StatusRecord {
             stamp: OFFLINE_STAMP,
-            addr: self.view.card(seat).map_or(NOWHERE, |card| card.addr),
+            addr: self
+                .view
+                .status_record(seat)
+                .map_or(NOWHERE, |status_record| status_record.addr),
             own: Some(rank),
             newest: rank.max(self.view.newest().unwrap_or_default()),
             names_histories: true,
@@ -290,7 +297,7 @@ impl LockedReplica {
             ..SeatHistories::default()
         };
         let device = open_exclusive(witness)?;
-        // The card declares the histories valid, so they must be durable first. Otherwise a crash could
+        // The record declares the histories valid, so they must be durable first. Otherwise a crash could
         // make it vouch for older ones.
         write(
             &device,
@@ -298,19 +305,27 @@ impl LockedReplica {
             &codec(self.identity).seat_histories(seat, &histories),
         )?;
         flush(&device)?;
-        write(&device, card_block(seat), &codec(self.identity).card(seat, &card))?;
+        write(
+            &device,
+            status_record_block(seat),
+            &codec(self.identity).status_record(seat, &status_record),
+        )?;
         flush(&device)
     }
 
     /// Records on the witness that this promotion has seen the other replica's rank (C18).
     pub(super) fn supersede_peer(&self, witness: &Path) -> Result<()> {
         if let Some(seat) = self.label.seat.map(other)
-            && let Some((card, rank)) = self.view.card(seat).zip(self.label.head.rank())
-            && card.own.is_some_and(|own| own.is_alone)
+            && let Some((status_record, rank)) = self.view.status_record(seat).zip(self.label.head.rank())
+            && status_record.own.is_some_and(|own| own.is_alone)
         {
             let device = open_exclusive(witness)?;
-            let card = superseded(card, rank);
-            write(&device, card_block(seat), &codec(self.identity).card(seat, &card))?;
+            let status_record = superseded(status_record, rank);
+            write(
+                &device,
+                status_record_block(seat),
+                &codec(self.identity).status_record(seat, &status_record),
+            )?;
             flush(&device)?;
         }
         Ok(())

@@ -255,9 +255,9 @@ impl<'a> Seats<'a> {
             if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
                 blocks.reverse();
             }
-            blocks
-                .into_iter()
-                .try_for_each(|at| self.write(at, record, write))?;
+            for at in blocks {
+                self.write(at, record, write)?;
+            }
         }
         Ok(())
     }

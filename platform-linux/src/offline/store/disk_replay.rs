@@ -31,8 +31,10 @@ impl CorruptionPolicy {
     /// Whether an on-disk replay under this policy is possible, given the corruption that was found.
     fn is_applicable(self, source: &Source<'_>, survey: &Survey) -> bool {
         let mut kinds = survey.flaws.iter().map(|Flaw { kind, .. }| kind);
+        if source.is_closed {
+            return false;
+        }
         match self {
-            _ if source.is_closed => false,
             Self::Keep => {
                 survey.loses_data()
                     && !survey.is_under_repair()
@@ -114,8 +116,9 @@ impl CheckpointWriter<'_> {
         // The in-memory replay has its own copy of the log, which never reaches the disk. So the record must
         // point to the original log, all of which a recovery replays again.
         let mut checkpoint = *found;
-        (checkpoint.name, checkpoint.log_from, checkpoint.log_until) =
-            (self.name, self.log.start, self.log.end);
+        checkpoint.name = self.name;
+        checkpoint.log_from = self.log.start;
+        checkpoint.log_until = self.log.end;
         // The tree lacks the dropped rows, and the others are not yet consistent with that. The mark keeps a
         // leader from serving it after a crash.
         if self.is_under_repair {

@@ -173,11 +173,9 @@ impl Draft {
         {
             // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(checkpoint.counters.revision);
-            self.losses.extend(
-                survey
-                    .lacks_changes
-                    .then_some(Loss::ChangesAfter(counters.revision)),
-            );
+            if survey.lacks_changes {
+                self.losses.push(Loss::ChangesAfter(counters.revision));
+            }
             // Clients may have seen the lost revisions, and may hold them as fencing tokens. They must never
             // be issued again.
             Logs::read(source)?.skip_lost(counters);
@@ -187,12 +185,10 @@ impl Draft {
             // that its client rereads the keys.
             self.discard_history(source, &survey.flaws)?;
         }
-        (
-            self.checkpoint.name.seq,
-            self.checkpoint.log_from,
-            self.checkpoint.log_until,
-            self.checkpoint.damaged,
-        ) = (checkpoint.name.seq + 1, 0, 0, 0);
+        self.checkpoint.name.seq = checkpoint.name.seq + 1;
+        self.checkpoint.log_from = 0;
+        self.checkpoint.log_until = 0;
+        self.checkpoint.damaged = 0;
         self.checkpoint.forget_growth();
         Ok(self)
     }
@@ -476,7 +472,8 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
 pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Target<'_>) -> Result<Vec<Loss>> {
     let codec = source.codec;
     let mut draft = Draft::from_survey(survey);
-    (draft.checkpoint.log_until, draft.checkpoint.damaged) = (survey.log_end, 0);
+    draft.checkpoint.log_until = survey.log_end;
+    draft.checkpoint.damaged = 0;
     // The next leader recounts the usage, because rows may be lost.
     draft.checkpoint.charged_bytes = 0;
     merge_orphans(source, &survey.orphans, &mut draft)?;

@@ -182,14 +182,18 @@ pub(crate) fn check_format(
     leaders: Leaders,
 ) -> Result<(), StoreError> {
     let needs_format_4 = options.request_bytes > Some(REQUEST_BYTES_LIMIT) && !present.is_large();
-    match leaders {
-        _ if present.version() == 1 => Err(StoreError::NeedsUpgrade),
-        Leaders::Firmware if present.is_large() => Err(StoreError::NotForFirmware),
-        _ if needs_format_4 && (leaders == Leaders::Firmware || present.is_for_small_caches()) => {
-            Err(StoreError::RequestNotForFirmware)
-        }
-        _ if needs_format_4 => Err(StoreError::RequestNeedsUpgrade),
-        _ => Ok(()),
+    if present.version() == 1 {
+        return Err(StoreError::NeedsUpgrade);
+    }
+    if leaders == Leaders::Firmware && present.is_large() {
+        return Err(StoreError::NotForFirmware);
+    }
+    if !needs_format_4 {
+        Ok(())
+    } else if leaders == Leaders::Firmware || present.is_for_small_caches() {
+        Err(StoreError::RequestNotForFirmware)
+    } else {
+        Err(StoreError::RequestNeedsUpgrade)
     }
 }
 

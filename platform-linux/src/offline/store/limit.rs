@@ -106,12 +106,12 @@ impl Limit {
             "enlarge the device, and run `ostrakon grow --store-request-max {}K`",
             needed.div_ceil(1024)
         );
-        match self {
-            _ if needs_format_4 && layout.is_for_firmware() => {
-                "This store is for firmware: import its keys into one that is formatted with \
+        if needs_format_4 && layout.is_for_firmware() {
+            return "This store is for firmware: import its keys into one that is formatted with \
                  --store-for-linux, and without a --store-request-max of 32K or less"
-                    .to_owned()
-            }
+                .to_owned();
+        }
+        match self {
             Self::Request if needs_format_4 || layout.version() == 1 => {
                 format!("To raise the limit, {upgrade}. If it is still too low, {grow}")
             }

@@ -115,7 +115,8 @@ impl LockedVolume {
                     .extend(survey.flaws.into_iter().filter(|flaw| flaw.kind.loses_data()));
             }
             let expected = draft.checkpoint.counters;
-            (draft, survey) = (Draft::build(source, &next)?, next);
+            draft = Draft::build(source, &next)?;
+            survey = next;
             // The on-disk replay loses no record, unless the device has returned different data this time.
             if (draft.checkpoint.counters.applied, draft.revision()) != (expected.applied, expected.revision)
             {
@@ -158,7 +159,8 @@ impl LockedVolume {
             if rest.is_empty() || count == 0 && is_committed {
                 return Ok(());
             }
-            (*source, is_committed) = (Source::open(source.volume)?, true);
+            *source = Source::open(source.volume)?;
+            is_committed = true;
             survey = survey_for_rewrite(source)?;
             draft = Draft::build(source, &survey)?;
         }
@@ -200,7 +202,9 @@ impl LockedVolume {
             // An interrupted upgrade may have left its label in a checkpoint record's slot. An unreadable
             // slot, which reads as empty, could make recovery suspect a lost checkpoint (S9).
             let is_label = Codec::of_label(source.volume.state(), checksum, &bytes, at).is_some();
-            slots_to_erase.extend((is_label || bytes.is_empty()).then_some(at));
+            if is_label || bytes.is_empty() {
+                slots_to_erase.push(at);
+            }
         }
         // Never erase the new checkpoint record, or the label copy that shares the fixed area.
         slots_to_erase.retain(|&at| {

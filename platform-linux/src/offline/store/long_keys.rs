@@ -69,7 +69,9 @@ pub(super) fn keys_of(rows: &mut EditedRows<'_>, tails: &HashSet<Vec<u8>>) -> Re
     while let Some((row, _)) = all.next(rows)? {
         if Tail::of(&row).is_none() {
             each_below(rows, &row, &[], &mut |tail, key, _| -> Result<()> {
-                keys.extend(tails.contains(tail).then(|| key.to_vec()));
+                if tails.contains(tail) {
+                    keys.push(key.to_vec());
+                }
                 Ok(())
             })?;
         }

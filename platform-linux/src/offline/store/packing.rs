@@ -54,12 +54,14 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     while survey.checkpoint.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
         let run_leaves = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
         let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {
-            (strategy, failures) = ((strategy + 1) % (RUN_LEAVES.len() + 1), failures + 1);
+            strategy = (strategy + 1) % (RUN_LEAVES.len() + 1);
+            failures += 1;
             continue;
         };
         source.write_overlay(step.blocks);
         target.handle_checkpoint(source, &step.record)?;
-        (has_gained, failures) = (true, 0);
+        has_gained = true;
+        failures = 0;
         survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     }
     // A map of only the tree's pages releases the zones. They protect against the delayed writes of earlier
@@ -157,7 +159,8 @@ fn sparse_runs(
             let Some(page) = source.page(*link)? else { break };
             for (key, value) in page.rows() {
                 while !last.push(key, value) {
-                    (last, needed) = (Sheet::new(0), needed + 1);
+                    last = Sheet::new(0);
+                    needed += 1;
                 }
             }
             if needed > leaves_max {

@@ -215,13 +215,12 @@ impl<'a> Rescue<'a> {
         let logs = &self.logs;
         let generation = name.generation;
         let end = logs.end(name.generation);
-        (
-            checkpoint.name,
-            checkpoint.tree,
-            checkpoint.used,
-            checkpoint.damaged,
-        ) = (name, tree, pages.count as u32, 0);
-        (checkpoint.log_from, checkpoint.log_until) = (end, end);
+        checkpoint.name = name;
+        checkpoint.tree = tree;
+        checkpoint.used = pages.count as u32;
+        checkpoint.damaged = 0;
+        checkpoint.log_from = end;
+        checkpoint.log_until = end;
         let counters = &mut checkpoint.counters;
         counters.revision = counters.revision.max(pages.revision).max(1);
         counters.is_guarded = pages.is_guarded || counters.is_guarded && pages.levels.len() < pages.count;
@@ -232,7 +231,8 @@ impl<'a> Rescue<'a> {
         };
         let joined = logs.tail(generation).filter(reaches);
         if let Some(tail) = joined {
-            (checkpoint.log_from, checkpoint.log_until) = (tail.from, tail.until);
+            checkpoint.log_from = tail.from;
+            checkpoint.log_until = tail.until;
             counters.applied = tail.first.index.saturating_sub(1);
         }
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);

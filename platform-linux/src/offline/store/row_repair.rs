@@ -110,10 +110,12 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
     let mut candidates =
         vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
     let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
-    losses.extend(
-        (counters.private_version > 0 && rows.may_be_lost(&first, &last)).then_some(Loss::PrivateValues),
-    );
-    losses.extend(rows.may_lack_leases().then_some(Loss::Leases));
+    if counters.private_version > 0 && rows.may_be_lost(&first, &last) {
+        losses.push(Loss::PrivateValues);
+    }
+    if rows.may_lack_leases() {
+        losses.push(Loss::Leases);
+    }
     let mut row_repair = Mender::new(counters.clock);
     let mut lost_tails: HashSet<Vec<u8>> = HashSet::new();
     let history_bytes = loop {
@@ -138,7 +140,9 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
     draft.garbage = Vec::new();
     edits.retain(|row, value| {
         let is_garbage = value.is_none() && matches!(Row::decode(row, &[]), Some(Row::Chunk(..)));
-        draft.garbage.extend(is_garbage.then(|| row.clone()));
+        if is_garbage {
+            draft.garbage.push(row.clone());
+        }
         !is_garbage
     });
     draft.checkpoint.counters.history_bytes = history_bytes;

@@ -240,7 +240,8 @@ impl<'a> Pass<'a> {
             self.add_flaw(Codec::ROOTS.start, FlawKind::Checkpoint, 0);
             return Ok(self.found);
         };
-        (self.found.stored, self.found.checkpoint) = (Some(checkpoint), checkpoint);
+        self.found.stored = Some(checkpoint);
+        self.found.checkpoint = checkpoint;
         match lost.map(|lost| (lost.at, lost.content)) {
             Some((at, Some(content))) => {
                 self.found.checkpoint = content;
@@ -290,7 +291,8 @@ impl<'a> Pass<'a> {
             has_all_changes,
         }: Candidate,
     ) -> Result<Survey> {
-        (self.found.checkpoint, self.found.lacks_changes) = (checkpoint, !has_all_changes);
+        self.found.checkpoint = checkpoint;
+        self.found.lacks_changes = !has_all_changes;
         self.add_lost_checkpoint(&checkpoint);
         self.check()
     }
@@ -352,13 +354,9 @@ impl<'a> Pass<'a> {
             }
         }
         for at in source.codec.seat_blocks() {
-            corrupt.extend(
-                source
-                    .codec
-                    .read_seat_marker(&source.read(at)?, at)
-                    .is_none()
-                    .then_some(at),
-            );
+            if source.codec.read_seat_marker(&source.read(at)?, at).is_none() {
+                corrupt.push(at);
+            }
         }
         if source.label.is_none_or(|at| !Codec::LABELS.contains(&at)) {
             self.add_flaw(0, FlawKind::Label, 0);
@@ -413,7 +411,8 @@ impl<'a> Pass<'a> {
         if !is_intact {
             self.add_flaw(codec.log_block(checkpoint.name, end), FlawKind::Log, end);
         }
-        (self.found.log_end, self.found.lacks_changes) = (end, self.found.lacks_changes || !is_intact);
+        self.found.log_end = end;
+        self.found.lacks_changes = self.found.lacks_changes || !is_intact;
         Ok(())
     }
 

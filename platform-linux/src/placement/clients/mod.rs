@@ -103,13 +103,15 @@ impl ConnectionTracker {
         let Some((id, Some(status))) = self.request else {
             return;
         };
-        (self.request, self.next_at) = (None, now + INTERVAL);
+        self.request = None;
+        self.next_at = now + INTERVAL;
         // A server of version 0.1.0 does not know the command.
         if status == Status::Ok
             && let Ok(mut table) = self.known.table.try_lock()
             && let Some(number) = table.apply(mount.answer(id))
         {
-            (self.seen, self.next_at) = (number, now);
+            self.seen = number;
+            self.next_at = now;
         }
     }
 

@@ -7,7 +7,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::client_fences::ClientFences;
 use crate::disk::Access;
-use crate::fence::{ClientHosts, Means};
+use crate::fence::{ClientHosts, FenceConfig};
 use crate::host::{Fill, Notice, Orders};
 use crate::offline::Volume;
 use crate::offline::state::{State, read_state};
@@ -74,10 +74,16 @@ pub(crate) struct ApplicationWatch {
 
 impl ApplicationWatch {
     /// For a voter that runs the application `own`, and has passed its preflight check.
-    pub(crate) fn start(&mut self, own: Label, means: &Means, hosts: &'static ClientHosts, orders: &Orders) {
+    pub(crate) fn start(
+        &mut self,
+        own: Label,
+        config: &FenceConfig,
+        hosts: &'static ClientHosts,
+        orders: &Orders,
+    ) {
         self.state_check = Some(StateCheck {
             own,
-            device: means.device.clone(),
+            device: config.device.clone(),
             read: Background::new(orders.clone()),
             read_at: Instant(0),
             servable: self.required.clone(),
@@ -85,7 +91,7 @@ impl ApplicationWatch {
         });
         // An earlier mount's agent may still be running.
         if own.has_fenced_clients() && self.fences.is_none() {
-            self.fences = Some(ClientFences::new(means, hosts, orders));
+            self.fences = Some(ClientFences::new(config, hosts, orders));
         }
     }
 
@@ -128,7 +134,7 @@ impl ApplicationWatch {
             check.poll(now, server, is_elected);
             own.servable_state.clone_from(&check.servable);
             own.application_usage =
-                (server.usage()).map(|it| Fill::new(it.used_bytes as u64, it.used_bytes_max as u64));
+                (server.usage()).map(|usage| Fill::new(usage.used_bytes as u64, usage.used_bytes_max as u64));
             own.is_application_down = leads && !server.is_serving();
             return (check.fault.clone()).or_else(|| Some(server.problem()?.to_string()));
         }
@@ -150,7 +156,7 @@ impl ApplicationWatch {
         own: &Voter,
         roster: Option<&Roster>,
     ) -> Option<Message> {
-        let roster = roster.filter(|it| own.application.is_some() && it.target.is_none())?;
+        let roster = roster.filter(|roster| own.application.is_some() && roster.target.is_none())?;
         let is_dropped = roster.voters.get(&mount.rid().value())?.application.is_none();
         (is_dropped && now >= self.next_request_at && mount.could_lead(now)).then(|| {
             self.next_request_at = now + REQUEST_INTERVAL;

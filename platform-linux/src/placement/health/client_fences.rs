@@ -10,7 +10,7 @@ use ostrakon_core::durable::FencedClient;
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use crate::fence::{ClientHosts, FenceMap, FenceReport, Fencer, Means, client_as_victim};
+use crate::fence::{ClientHosts, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
 use crate::host::{Notice, Orders};
 use crate::leftovers::Disks;
 use crate::placement::ApplicationServer;
@@ -57,18 +57,18 @@ impl fmt::Debug for ClientFences {
 }
 
 impl ClientFences {
-    pub(super) fn new(means: &Means, hosts: &'static ClientHosts, orders: &Orders) -> Self {
+    pub(super) fn new(config: &FenceConfig, hosts: &'static ClientHosts, orders: &Orders) -> Self {
         // A client has no reservation key, and none of a leader's hooks or disks.
-        let means = Means {
+        let config = FenceConfig {
             reservation: None,
             on_deposed: None,
             disks: Disks::Named(Vec::new()),
-            ..means.clone()
+            ..config.clone()
         };
         let wake = orders.clone();
         Self {
-            map: means.map.clone(),
-            fencer: Fencer::of_node(means, Arc::new(move || wake.wake_up())),
+            map: config.map.clone(),
+            fencer: Fencer::of_node(config, Arc::new(move || wake.wake_up())),
             hosts,
             reload: Background::new(orders.clone()),
             reload_at: Instant(0),

@@ -78,7 +78,10 @@ impl ClonedDisk {
     pub(super) fn poll(&mut self, now: Instant, mount: &mut VoterMount) -> Option<CloneRecord> {
         self.poll_recheck(now, mount);
         match mount.shares_disk() {
-            Some(true) => (self.record, self.unproven) = (None, None),
+            Some(true) => {
+                self.record = None;
+                self.unproven = None;
+            }
             Some(false) => self.record = self.record.or(Some(CloneRecord::Proven)),
             None if self.record.is_some() => mount.distrust_disk(),
             // A new mount has not been told to trust the disk.
@@ -105,7 +108,8 @@ impl ClonedDisk {
     }
 
     fn distrust(&mut self, mount: &mut VoterMount, record: CloneRecord) {
-        (self.record, self.trusted_seq) = (Some(record), None);
+        self.record = Some(record);
+        self.trusted_seq = None;
         self.is_same_rival = true;
         mount.distrust_disk();
     }
@@ -116,8 +120,8 @@ impl ClonedDisk {
         let evidence = self
             .recheck
             .take()
-            .filter(|it| it.0 == self.record)
-            .and_then(|it| it.1);
+            .filter(|recheck| recheck.0 == self.record)
+            .and_then(|recheck| recheck.1);
         match (mount.connected_to(), evidence) {
             // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
             (Some((_, Some(_))), _)

@@ -3,7 +3,7 @@
 use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::HealthMonitor;
-use crate::host::{HostEvent, Steer, Steering};
+use crate::host::{HostEvent, LoopExtension, Steering};
 use crate::placement::{Member, NodeService, VoterMount};
 
 /// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
@@ -12,7 +12,7 @@ pub(crate) struct VoterExtension<'a> {
     pub(crate) member: Option<&'a mut Member>,
 }
 
-impl Steer<NodeService> for VoterExtension<'_> {
+impl LoopExtension<NodeService> for VoterExtension<'_> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         let is_own =
             self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));

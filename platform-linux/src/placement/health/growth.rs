@@ -64,13 +64,15 @@ impl Grower {
         command: Option<GrowthCommand>,
         mirror: Option<&MirrorHealthChannel>,
     ) {
-        let is_current = |(id, _): &(u64, GrowthResponse)| command.is_some_and(|it| it.id == *id);
+        let is_current = |(id, _): &(u64, GrowthResponse)| command.is_some_and(|command| command.id == *id);
         self.response = self
             .job
             .take()
             .filter(is_current)
             .or(self.response.take().filter(is_current));
-        mirror.inspect(|mirror| mirror.requested_extent.store(0, Ordering::Relaxed));
+        if let Some(mirror) = mirror {
+            mirror.requested_extent.store(0, Ordering::Relaxed);
+        }
         self.update_witness(now, mount);
         if self.response.is_some() {
             return;

@@ -30,7 +30,10 @@ impl Successor {
     pub(super) fn find(quorum: usize, roster: &Roster, bulletin: &Bulletin) -> Option<Self> {
         let view: ClusterView<'_> = ClusterView::new(quorum, Some(roster), None);
         let leader = roster.leading()?;
-        if view.cluster_blocker().is_some_and(|it| it.blocks_move()) {
+        if view
+            .cluster_blocker()
+            .is_some_and(|blocker| blocker.blocks_move())
+        {
             return None;
         } else if !bulletin.hosts.is_empty() && leader.application.is_none() {
             return service_host_can_lead(&view, bulletin).then_some(Self::ServiceHost);
@@ -38,11 +41,14 @@ impl Successor {
         let has_failed = |part: Part| -> bool { leader.impaired.contains_key(&part) };
         let is_better = |host: &HostView<'_>| -> bool {
             has_failed(Part::Store) && !leader.is_application_down
-                || has_failed(Part::Gateway) && host.voter.is_some_and(|it| it.gateway.is_some())
+                || has_failed(Part::Gateway) && host.voter.is_some_and(|voter| voter.gateway.is_some())
         };
         let mut better = view.standbys().filter(is_better);
-        let fit: HostView<'_> =
-            better.find(|&host| !view.host_blocker(host).is_some_and(|it| it.blocks_move()))?;
+        let fit: HostView<'_> = better.find(|&host| {
+            !view
+                .host_blocker(host)
+                .is_some_and(|blocker| blocker.blocks_move())
+        })?;
         Some(Self::Voter(fit.id))
     }
 }

@@ -175,7 +175,9 @@ impl HealthMonitor {
             }
             HostEvent::Mount(Event::Connected { .. }) => {
                 self.exchange.on_new_leader();
-                (self.posted, self.roster, self.switchover) = (None, None, None);
+                self.posted = None;
+                self.roster = None;
+                self.switchover = None;
             }
             HostEvent::Mount(Event::Fault(Fault::Unproven(addr))) => self.cloned_disk.unproven = Some(*addr),
             // A fenced predecessor has its own reason not to connect.
@@ -225,8 +227,10 @@ impl HealthMonitor {
             .as_ref()
             .map(|why| format!("{why}. {DISK_REMEDY}"));
         let store = mount.service().store();
-        self.own.has_large_store =
-            self.own.has_large_store || store.dimensions().is_some_and(|it| it.layout.is_large());
+        self.own.has_large_store = self.own.has_large_store
+            || store
+                .dimensions()
+                .is_some_and(|dimensions| dimensions.layout.is_large());
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.space.update(now, fill, store.refusals());
         let dropped = self.history_drops.report(now, store.young_revisions_dropped());
@@ -241,8 +245,8 @@ impl HealthMonitor {
             .poll(now, mount, &mut self.own, self.roster.as_ref());
         let clone_record = self.cloned_disk.poll(now, mount);
         let gateway = self.gateway.report();
-        if self.own.access.as_ref() != gateway.as_ref().map(|it| &it.access) {
-            self.own.access = gateway.as_ref().map(|it| it.access.clone());
+        if self.own.access.as_ref() != gateway.as_ref().map(|report| &report.access) {
+            self.own.access = gateway.as_ref().map(|report| report.access.clone());
         }
         let gateway_fault = self
             .gateway
@@ -253,7 +257,7 @@ impl HealthMonitor {
                 Part::Disk,
                 mount.disk_trouble().map(describe_disk_trouble).or(write_fault),
             ),
-            (Part::SharedDisk, clone_record.map(|it| it.to_string())),
+            (Part::SharedDisk, clone_record.map(|record| record.to_string())),
             (Part::Room, self.space.warning()),
             (Part::Store, store_fault.map(str::to_owned).or(application_fault)),
             (Part::Gateway, gateway_fault.map(str::to_owned)),
@@ -310,7 +314,7 @@ impl HealthMonitor {
         self.own.client_ports = self.probes.client_ports();
         self.port_fault = match roster {
             Some(roster) if leads || remote_leader.is_some() => {
-                roster.blocked_port(&self.own).map(|it| it.to_string())
+                roster.blocked_port(&self.own).map(|port| port.to_string())
             }
             _ => None,
         };
@@ -321,7 +325,7 @@ impl HealthMonitor {
         let leader = self.roster.as_ref().and_then(Roster::leading);
         self.listener.awaits_probe()
             && self.port_fault.is_none()
-            && leader.map_or(!self.exchange.is_unsupported(), |it| it.release.is_some())
+            && leader.map_or(!self.exchange.is_unsupported(), |leader| leader.release.is_some())
     }
 
     /// Whether this host leads after a switchover, and no other voter can reach it.
@@ -361,11 +365,11 @@ impl HealthMonitor {
             None => return None,
         }
         let mut found = self.setup_risks.clone();
-        found.extend(self.gateway.report().and_then(|it| it.risk.clone()));
+        found.extend(self.gateway.report().and_then(|report| report.risk.clone()));
         found.extend(
             self.roster
                 .as_ref()
-                .and_then(|it| Some(it.access_gap(&self.own)?.to_string())),
+                .and_then(|roster| Some(roster.access_gap(&self.own)?.to_string())),
         );
         let before = std::mem::replace(
             &mut self.own.risks,
@@ -385,7 +389,9 @@ impl HealthMonitor {
         leader: Option<MountId>,
         is_standby: bool,
     ) -> Option<Notice> {
-        (self.own.self_check_pending, self.own.cannot_lead, self.own.unfit) = (false, false, None);
+        self.own.self_check_pending = false;
+        self.own.cannot_lead = false;
+        self.own.unfit = None;
         let Some(leader) = leader else {
             if mount.writes_until(now).is_some() {
                 self.write_fault = None;
@@ -534,7 +540,7 @@ impl HealthMonitor {
                 .roster
                 .as_ref()
                 .and_then(Roster::leading)
-                .is_some_and(|it| it.role == Role::Service);
+                .is_some_and(|leader| leader.role == Role::Service);
         let snapshot = match &member {
             Some(member) => member.snapshot.as_ref(),
             None if has_service => self.snapshot.as_ref(),

@@ -121,7 +121,8 @@ struct Probe {
 impl Probe {
     fn poll(&mut self, now: Instant, port: Port) {
         if self.connecting.is_none() && now >= self.due {
-            (self.connecting, self.due) = (Some(TcpStream::connect(port.addr)), now + CONNECT_TIME);
+            self.connecting = Some(TcpStream::connect(port.addr));
+            self.due = now + CONNECT_TIME;
             self.began = now;
         }
         let result: Result<(), ErrorKind> = match &self.connecting {
@@ -134,15 +135,20 @@ impl Probe {
                 Ok(None) => Err(ErrorKind::TimedOut),
             },
         };
-        (self.connecting, self.is_open) = (None, port.is_reached(result));
-        (self.failures, self.due) = match result {
-            _ if self.is_open => (0, now + PROBE_INTERVAL),
-            _ if port.is_for_clients => (
+        self.connecting = None;
+        self.is_open = port.is_reached(result);
+        (self.failures, self.due) = if self.is_open {
+            (0, now + PROBE_INTERVAL)
+        } else if port.is_for_clients {
+            (
                 self.failures.saturating_add(1),
                 self.began + CLIENT_RETRY_INTERVAL,
-            ),
-            Err(ErrorKind::TimedOut) => (self.failures.saturating_add(1), now),
-            _ => (self.failures.saturating_add(1), now + RETRY_INTERVAL),
+            )
+        } else {
+            match result {
+                Err(ErrorKind::TimedOut) => (self.failures.saturating_add(1), now),
+                _ => (self.failures.saturating_add(1), now + RETRY_INTERVAL),
+            }
         };
     }
 }
@@ -180,10 +186,10 @@ impl PortProbes {
         let mut known = std::mem::take(&mut self.0);
         for (&id, voter) in roster
             .into_iter()
-            .flat_map(|it| &it.voters)
-            .filter(|it| *it.0 != own.0)
+            .flat_map(|roster| &roster.voters)
+            .filter(|entry| *entry.0 != own.0)
         {
-            let is_standby = roster.is_some_and(|it| it.leader != id);
+            let is_standby = roster.is_some_and(|roster| roster.leader != id);
             let mut ports = Vec::new();
             if is_standby {
                 ports.extend(voter.ports_to_test(own.1.addr));
@@ -202,7 +208,8 @@ impl PortProbes {
                 if !std::mem::replace(&mut probe.is_awaited, voter.self_check_pending)
                     && voter.self_check_pending
                 {
-                    (probe.connecting, probe.due) = (None, now);
+                    probe.connecting = None;
+                    probe.due = now;
                 }
                 probe.poll(now, port);
                 self.0.insert((id, port), probe);

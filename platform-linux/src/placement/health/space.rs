@@ -45,7 +45,8 @@ impl SpaceMonitor {
         self.is_low = fill.percent() + slack >= Fill::WARNING_PERCENT;
         fill.is_full = self.full_at.is_some();
         if now >= self.publish_at || has_grown || self.warning_level() != before {
-            (self.published, self.publish_at) = (Some(fill), now + PUBLISH_INTERVAL);
+            self.published = Some(fill);
+            self.publish_at = now + PUBLISH_INTERVAL;
         }
     }
 

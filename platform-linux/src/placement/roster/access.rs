@@ -104,11 +104,14 @@ impl ClientAccess {
 
 impl TlsAccess {
     fn gap<'a>(&'a self, peer: &'a Self) -> Option<GapCause<'a>> {
-        let has_same_root = match peer.issuers.last() {
+        let has_same_root = if self.trusts_issuer && peer.trusts_issuer {
             // Clients usually get the same CA bundle as the servers.
-            _ if self.trusts_issuer && peer.trusts_issuer => true,
-            Some(&root) => self.issuers.iter().any(|it| it.matches(root)),
-            None => true,
+            true
+        } else {
+            match peer.issuers.last() {
+                Some(&root) => self.issuers.iter().any(|issuer| issuer.matches(root)),
+                None => true,
+            }
         };
         let admits_clients = self.client_cas.is_empty()
             || !peer.client_cas.is_empty() && peer.client_cas.is_subset(&self.client_cas);
@@ -127,8 +130,10 @@ impl TlsAccess {
         // If each has a name that the other lacks, those are taken for aliases of the hosts.
         let is_ip = |name: &str| -> bool { name.parse::<IpAddr>().is_ok() };
         own.or_else(|| {
-            peer.extra_names(self)
-                .find(|name| self.extra_names(peer).all(|it| is_ip(it) != is_ip(name)))
+            peer.extra_names(self).find(|name| {
+                self.extra_names(peer)
+                    .all(|own_name| is_ip(own_name) != is_ip(name))
+            })
         })
     }
 
@@ -142,7 +147,7 @@ impl TlsAccess {
         (self.names.iter())
             .filter(|&(_, &is_own)| !is_own && !other.names.is_empty())
             .map(|(name, _)| name.as_str())
-            .filter(|name| !other.names.keys().any(|it| name_covers(it, name)))
+            .filter(|name| !other.names.keys().any(|pattern| name_covers(pattern, name)))
     }
 }
 

@@ -15,7 +15,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use super::{GrowthCommand, Roster};
 use crate::clock;
 use crate::disk::Access;
-use crate::host::{HeapMemory, Host, HostEvent, HostOptions, Orders, Steer, Steering};
+use crate::host::{HeapMemory, Host, HostEvent, HostOptions, LoopExtension, Orders, Steering};
 use crate::offline::{Table, Volume};
 use crate::placement::poller::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyCommand, Subject};
@@ -199,7 +199,7 @@ fn has_record(device: &Path, own: MountId) -> Option<bool> {
     (is_there || table.damaged().next().is_none()).then_some(is_there)
 }
 
-impl<T> Steer<NoService> for AdminSession<'_, T> {
+impl<T> LoopExtension<NoService> for AdminSession<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.poller.handle_event(event)
     }

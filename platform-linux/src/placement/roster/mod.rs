@@ -220,12 +220,13 @@ impl Voter {
                 .chain(&mut voter.write_failure)
                 .chain(&mut voter.stop_obstacle)
                 .chain(voter.settings.values_mut())
-                .chain(voter.copies.iter_mut().flat_map(|it| {
-                    it.obstacle
+                .chain(voter.copies.iter_mut().flat_map(|replicas| {
+                    replicas
+                        .obstacle
                         .iter_mut()
-                        .chain(&mut it.resync_risk)
-                        .chain(&mut it.exports)
-                        .chain([&mut it.message])
+                        .chain(&mut replicas.resync_risk)
+                        .chain(&mut replicas.exports)
+                        .chain([&mut replicas.message])
                 }))
                 .max_by_key(|text| text.len());
             match longest.filter(|text| !text.is_empty()) {
@@ -258,7 +259,7 @@ impl Roster {
         self.voters.values().find_map(|peer| {
             let port = standby
                 .ports_to_test(peer.addr)
-                .find(|it| peer.unreachable.contains(&it.addr))
+                .find(|port| peer.unreachable.contains(&port.addr))
                 .or_else(|| standby.blocked_client_port(peer))?;
             Some(Blocker::Unreachable {
                 addr: port.addr,

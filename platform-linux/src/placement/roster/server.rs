@@ -78,7 +78,10 @@ impl RosterServer {
                 self.last_polls.insert(from, (now, None));
             }
             Message::Voter(_) => {}
-            Message::Grow(command) => (self.roster.growth, self.growth_client) = (Some(command), Some(from)),
+            Message::Grow(command) => {
+                self.roster.growth = Some(command);
+                self.growth_client = Some(from);
+            }
             Message::HandOver(to) => self.roster.target = Some(to),
         }
         self.publish();
@@ -87,7 +90,8 @@ impl RosterServer {
     pub(in crate::placement) fn get(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
         let request = GetRequest::parse(body)?;
         if let Some((at, version)) = self.last_polls.get_mut(&from) {
-            (*at, *version) = (now, self.published.confirmed_by(&request).or(*version));
+            *at = now;
+            *version = self.published.confirmed_by(&request).or(*version);
         }
         self.retain_voters(|_, at| now.since(at) < ABSENT_TIME);
         self.published.answer(&request)
@@ -117,7 +121,11 @@ impl RosterServer {
     fn publish(&mut self) {
         let view = ClusterView::new(0, Some(&self.roster), None);
         let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
-        let target = target.filter(|&host| !view.host_blocker(host).is_some_and(|it| it.blocks_move()));
+        let target = target.filter(|&host| {
+            !view
+                .host_blocker(host)
+                .is_some_and(|blocker| blocker.blocks_move())
+        });
         // With a service, switchovers use the service status (`Bulletin`) instead.
         self.roster.target = match target {
             Some(host) if !view.has_service() => Some(host.id),

@@ -95,8 +95,10 @@ impl AdminClient<'_> {
                 _ => "no leader responds".to_owned(),
             }));
         };
+        if reply.lacks_admin {
+            return Err(refused(LeaderReply::LACKS_ADMIN));
+        }
         match (self.subject, &reply.roster) {
-            _ if reply.lacks_admin => Err(LeaderReply::LACKS_ADMIN),
             (Subject::Voters, None) => Err(
                 "the leader runs a release before 0.4.0, which cannot hand over. Restart its voter instead",
             ),
@@ -154,8 +156,8 @@ impl AdminClient<'_> {
                     let is_opening = has_store && serves_store(view) == Some(false)
                         || view
                             .leader()
-                            .and_then(|it| it.voter)
-                            .is_some_and(|it| it.is_application_down);
+                            .and_then(|leader| leader.voter)
+                            .is_some_and(|voter| voter.is_application_down);
                     if !is_opening && (view.service_works() || !view.has_service()) {
                         Progress::Done(Ok(Some(Switchover {
                             begun,

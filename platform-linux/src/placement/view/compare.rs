@@ -23,13 +23,13 @@ impl<'a> ClusterView<'a> {
                 keys.entry(key).or_default().insert((self.name_of(host), value));
             };
             let reports = [
-                host.profile.map(|it| &it.settings),
-                host.voter.map(|it| &it.settings),
+                host.profile.map(|profile| &profile.settings),
+                host.voter.map(|voter| &voter.settings),
             ];
             for (key, value) in reports.into_iter().flatten().flatten() {
                 add(key, value);
             }
-            if let Some(gateway) = host.voter.and_then(|it| it.gateway.as_ref()) {
+            if let Some(gateway) = host.voter.and_then(|voter| voter.gateway.as_ref()) {
                 for &key in &gateway_keys {
                     add(key, gateway.get(key).map_or("the default", String::as_str));
                 }
@@ -51,17 +51,18 @@ impl<'a> ClusterView<'a> {
         let host = *self
             .hosts
             .iter()
-            .find(|host| host.voter.is_some_and(|it| it.gateway.is_some()))?;
+            .find(|host| host.voter.is_some_and(|voter| voter.gateway.is_some()))?;
         let is_alone = self
             .hosts
             .iter()
-            .all(|it| it.id == host.id || it.has_no_gateway());
+            .all(|other| other.id == host.id || other.has_no_gateway());
         (is_alone && self.standbys().next().is_some()).then_some(host)
     }
 
     /// What the verdict cannot cover, because a host runs an older release, or only clients can judge its certificate.
     pub(crate) fn unchecked(&self) -> Option<&'static str> {
-        let is_older = |host: HostView<'_>| -> bool { host.voter.is_none_or(|it| it.release.is_none()) };
+        let is_older =
+            |host: HostView<'_>| -> bool { host.voter.is_none_or(|voter| voter.release.is_none()) };
         if is_older(self.leader()?) {
             Some("ports, the leader's gateway, and risky or differing settings, until the leader is upgraded")
         } else if self.followers().any(is_older) {

@@ -55,8 +55,9 @@ pub(crate) enum Blocker<'a> {
 
 impl<'a> HostView<'a> {
     pub(crate) fn node(self) -> &'a str {
-        let node = self.voter.map(|it| &*it.node);
-        node.or(self.report.map(|it| &*it.node)).unwrap_or_default()
+        let node = self.voter.map(|voter| &*voter.node);
+        node.or(self.report.map(|report| &*report.node))
+            .unwrap_or_default()
     }
 
     pub(crate) fn addr(self) -> Option<SocketAddr> {
@@ -86,12 +87,13 @@ impl<'a> HostView<'a> {
     /// `false` for an older release, which may have one.
     pub(super) fn has_no_gateway(self) -> bool {
         self.voter
-            .is_some_and(|it| it.release.is_some() && it.gateway.is_none())
+            .is_some_and(|voter| voter.release.is_some() && voter.gateway.is_none())
     }
 
     /// A vote is a write to the shared disk.
     pub(crate) fn can_vote(self) -> bool {
-        let has_unnamed_fault = self.voter.is_none() && self.profile.is_some_and(|it| it.impaired.is_some());
+        let has_unnamed_fault =
+            self.voter.is_none() && self.profile.is_some_and(|profile| profile.impaired.is_some());
         !has_unnamed_fault
             && !self
                 .faults()
@@ -100,13 +102,13 @@ impl<'a> HostView<'a> {
 
     /// Whether the host's self-check under this leader is still running.
     pub(crate) fn is_checking(self) -> bool {
-        self.voter.is_some_and(|it| it.self_check_pending)
-            || self.profile.is_some_and(|it| it.self_check_pending)
+        self.voter.is_some_and(|voter| voter.self_check_pending)
+            || self.profile.is_some_and(|profile| profile.self_check_pending)
     }
 
     /// The most severe blocker among the host's own reports.
     pub(super) fn blocker(self) -> Option<Blocker<'a>> {
-        let obstacle = self.report.and_then(|it| it.obstacle.as_ref());
+        let obstacle = self.report.and_then(|report| report.obstacle.as_ref());
         let faults = self
             .faults()
             .map(|(part, why)| Some((why, part != Part::Witness)));
@@ -117,10 +119,10 @@ impl<'a> HostView<'a> {
         });
         let of_voter = self
             .voter
-            .and_then(|it| Some((it.unfit.as_deref()?, it.cannot_lead)));
+            .and_then(|voter| Some((voter.unfit.as_deref()?, voter.cannot_lead)));
         let of_service = self
             .profile
-            .and_then(|it| Some((it.unfit.as_deref()?, it.cannot_run)));
+            .and_then(|profile| Some((profile.unfit.as_deref()?, profile.cannot_run)));
         let reasons = faults.chain([replica, of_voter, of_service]).flatten();
         match (obstacle, reasons.min_by_key(|&(_, blocks_move)| !blocks_move)) {
             (Some(obstacle), _) => Some(Blocker::Ineligible(obstacle)),

@@ -34,11 +34,14 @@ impl<'a> ClusterView<'a> {
         roster: Option<&'a Roster>,
         snapshot: Option<&'a ServiceSnapshot>,
     ) -> Self {
-        let bulletin = snapshot.map(|it| &it.bulletin);
-        let leader = bulletin.map(|it| it.leader).or(roster.map(|it| it.leader));
+        let bulletin = snapshot.map(|snapshot| &snapshot.bulletin);
+        let leader = bulletin
+            .map(|bulletin| bulletin.leader)
+            .or(roster.map(|roster| roster.leader));
         let voters = || roster.into_iter().flat_map(|roster| &roster.voters);
         // After a host restarts, the bulletin lists its previous id for a few more seconds.
-        let is_in_roster = |node: &str| voters().any(|(_, it)| it.role == Role::Service && it.node == node);
+        let is_in_roster =
+            |node: &str| voters().any(|(_, voter)| voter.role == Role::Service && voter.node == node);
         let reports = bulletin.into_iter().flat_map(|bulletin| &bulletin.hosts);
         let reports = reports.filter(|&(&id, report)| Some(id) == leader || !is_in_roster(&report.node));
         let ids: BTreeSet<_> = voters()
@@ -52,12 +55,12 @@ impl<'a> ClusterView<'a> {
                 leads: Some(id) == leader,
                 voter: roster.and_then(|roster| roster.voters.get(&id)),
                 report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
-                profile: snapshot.and_then(|it| it.extras.profiles.get(&id)),
+                profile: snapshot.and_then(|snapshot| snapshot.extras.profiles.get(&id)),
             })
             .collect();
         hosts.sort_by_key(|host| {
             (
-                host.report.map_or(usize::MAX, |it| it.rank),
+                host.report.map_or(usize::MAX, |report| report.rank),
                 host.node(),
                 host.addr(),
             )
@@ -100,9 +103,9 @@ impl<'a> ClusterView<'a> {
         let has_failed = |host: &HostView<'_>| -> bool {
             let serves_plain_url: Option<bool> = host
                 .voter
-                .filter(|it| it.has_invalid_certificate())
-                .and_then(|it| Some(it.access.as_ref()?.tls.as_ref()?.has_plain_url));
-            host.faults().any(|it| it.0 == Part::Gateway) && serves_plain_url != Some(true)
+                .filter(|voter| voter.has_invalid_certificate())
+                .and_then(|voter| Some(voter.access.as_ref()?.tls.as_ref()?.has_plain_url));
+            host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true)
         };
         self.hosts.iter().any(has_failed)
             && self
@@ -119,14 +122,14 @@ impl<'a> ClusterView<'a> {
     /// The target of the switchover that is in progress.
     pub(crate) fn target(&self) -> Option<MountId> {
         self.bulletin()
-            .and_then(|it| it.target)
+            .and_then(|bulletin| bulletin.target)
             .or_else(|| self.roster?.target)
     }
 
     /// A host's name, or its address if the name does not identify it.
     pub(crate) fn name_of(&self, host: HostView<'_>) -> String {
         match host.addr() {
-            Some(addr) if !self.find(host.node()).is_ok_and(|it| it.id == host.id) => addr.to_string(),
+            Some(addr) if !self.find(host.node()).is_ok_and(|found| found.id == host.id) => addr.to_string(),
             _ => host.node().to_owned(),
         }
     }
@@ -143,7 +146,8 @@ impl<'a> ClusterView<'a> {
     }
 
     fn role_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
-        let has_application = |host: &HostView<'_>| host.voter.is_some_and(|it| it.application.is_some());
+        let has_application =
+            |host: &HostView<'_>| host.voter.is_some_and(|voter| voter.application.is_some());
         match host.role() {
             Role::OnlyVotes => Some(Blocker::NoSeat),
             Role::Server if self.has_service() => Some(Blocker::NoService),
@@ -156,8 +160,13 @@ impl<'a> ClusterView<'a> {
 
     /// A standby's own check of the state lags behind an upgrade, and one of release 0.8.0 makes none.
     fn version_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
-        let leader = self.leader()?.voter.filter(|it| it.application_usage.is_some())?;
-        let standby = host.voter.filter(|it| !it.impaired.contains_key(&Part::Store))?;
+        let leader = self
+            .leader()?
+            .voter
+            .filter(|voter| voter.application_usage.is_some())?;
+        let standby = host
+            .voter
+            .filter(|voter| !voter.impaired.contains_key(&Part::Store))?;
         (standby.application != leader.application && standby.servable_state != leader.application).then_some(
             Blocker::Faulty(
                 "its build cannot serve the leader's version of the application: install that version there",
@@ -171,11 +180,11 @@ impl<'a> ClusterView<'a> {
         let unreported = is_unreported.then_some(Blocker::Unreported);
         let has_large_store = self
             .leader()
-            .and_then(|it| it.voter)
-            .is_some_and(|it| it.has_large_store);
-        let too_old = (has_large_store && host.voter.is_some_and(|it| !it.grows)).then_some(Blocker::Faulty(
-            "its release cannot serve store format 4: install 0.6.0 or later there",
-        ));
+            .and_then(|leader| leader.voter)
+            .is_some_and(|voter| voter.has_large_store);
+        let too_old = (has_large_store && host.voter.is_some_and(|voter| !voter.grows)).then_some(
+            Blocker::Faulty("its release cannot serve store format 4: install 0.6.0 or later there"),
+        );
         self.role_blocker(host)
             .or(unreported)
             .or(too_old)
@@ -192,7 +201,10 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn cluster_blocker(&self) -> Option<Blocker<'a>> {
         let votes = self.remaining_votes();
         let quorum = self.quorum;
-        if self.bulletin().is_some_and(|it| it.directives.maintenance) {
+        if self
+            .bulletin()
+            .is_some_and(|bulletin| bulletin.directives.maintenance)
+        {
             Some(Blocker::Maintenance)
         } else if let Some(host) = self.bulletin().and_then(Bulletin::mounted_by_hand) {
             Some(Blocker::ManualMount(&host.node))
@@ -201,7 +213,8 @@ impl<'a> ClusterView<'a> {
             Some(Blocker::Degraded(replicas))
         } else {
             // The old leader votes in a switchover. So may firmware, which no roster lists.
-            let blocks_move = votes < quorum.saturating_sub(1) && self.followers().any(|it| !it.can_vote());
+            let blocks_move =
+                votes < quorum.saturating_sub(1) && self.followers().any(|follower| !follower.can_vote());
             (votes < quorum).then_some(Blocker::NoQuorum {
                 votes,
                 quorum,
@@ -245,7 +258,11 @@ impl<'a> ClusterView<'a> {
     /// The most preferred standby that could run the service. Failing that, the best eligible host,
     /// whatever its health.
     pub(super) fn best_successor(&self) -> Option<MountId> {
-        let is_fit = |&host: &HostView<'a>| !self.host_blocker(host).is_some_and(|it| it.blocks_move());
+        let is_fit = |&host: &HostView<'a>| {
+            !self
+                .host_blocker(host)
+                .is_some_and(|blocker| blocker.blocks_move())
+        };
         let fit = self.standbys().find(is_fit).map(|host| host.id);
         fit.or_else(|| self.bulletin()?.best_other())
     }
@@ -260,7 +277,7 @@ impl<'a> ClusterView<'a> {
         } else {
             "lead"
         };
-        let severity = |&host: &HostView<'a>| self.host_blocker(host).map(|it| it.blocks_move());
+        let severity = |&host: &HostView<'a>| self.host_blocker(host).map(|blocker| blocker.blocks_move());
         let host = match (name, self.standbys().min_by_key(severity)) {
             (Some(name), _) => self.find(name)?,
             (None, Some(best)) => best,

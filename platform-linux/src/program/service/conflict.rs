@@ -46,13 +46,14 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
             let Ok(conflict) = address.conflicting_mac() else {
                 continue;
             };
-            match &conflict {
-                _ if conflict.is_some() == *before => {}
-                Some(mac) => log_error(format_args!(
-                    "another machine ({mac}) is using {address}, so clients may reach the wrong one. Remove \
+            if conflict.is_some() != *before {
+                match &conflict {
+                    Some(mac) => log_error(format_args!(
+                        "another machine ({mac}) is using {address}, so clients may reach the wrong one. Remove \
                      the address there"
-                )),
-                None => log_error(format_args!("the address conflict for {address} is resolved")),
+                    )),
+                    None => log_error(format_args!("the address conflict for {address} is resolved")),
+                }
             }
             *before = conflict.is_some();
         }

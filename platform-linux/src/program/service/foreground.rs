@@ -46,7 +46,8 @@ impl Foreground {
             && ![ended, getpid()].contains(&main)
             && let Some(later) = self.follow(main)
         {
-            (ended, ending) = (main, later);
+            ended = main;
+            ending = later;
         }
         Ok(ending)
     }

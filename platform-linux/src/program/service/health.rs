@@ -35,10 +35,11 @@ pub(super) fn watch(service: &Service, notify: Option<&NotifySocket>, errors: &F
         thread::sleep(service.health.interval);
         let before = failures;
         let fall = service.health.fall;
-        let (result, count) = match errors.latest().and_then(|()| monitor(service)) {
-            _ if notify.is_some_and(|notify| notify.state().has_failed) => {
-                (Err("the program has sent WATCHDOG=trigger".to_owned()), fall)
-            }
+        let mut monitored = errors.latest().and_then(|()| monitor(service));
+        if notify.is_some_and(|notify| notify.state().has_failed) {
+            monitored = Err("the program has sent WATCHDOG=trigger".to_owned());
+        }
+        let (result, count) = match monitored {
             // These failures are not transient, so one is enough.
             Err(why) => (Err(why), fall),
             Ok(()) => (check(service), before + 1),

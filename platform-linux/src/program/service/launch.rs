@@ -125,8 +125,9 @@ pub(super) fn helper_command(program: impl AsRef<OsStr>) -> Command {
 }
 
 pub(super) fn success(status: ExitStatus) -> Result<(), String> {
-    status
-        .success()
-        .then_some(())
-        .ok_or(format!("ended with {status}"))
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("ended with {status}"))
+    }
 }

@@ -19,9 +19,12 @@ const LOGIN_SECONDS_DEFAULT: u64 = 15;
 /// Both systemd and mount.nfs must keep waiting. systemd translates `bg` into that, but only in fstab.
 fn is_retried(mount: &BootMount) -> bool {
     let is_background = matches!(mount.origin, Origin::Line(_)) && mount.is_background();
-    let waits = (mount.timeout.as_deref()).map_or(is_background, |it| ["0", "infinity"].contains(&it));
+    let waits =
+        (mount.timeout.as_deref()).map_or(is_background, |timeout| ["0", "infinity"].contains(&timeout));
     let retries = mount.option("retry").map_or(is_background, |minutes| {
-        minutes.parse().is_ok_and(|it: u64| it >= RETRY_SECONDS_MIN / 60)
+        minutes
+            .parse()
+            .is_ok_and(|minutes: u64| minutes >= RETRY_SECONDS_MIN / 60)
     });
     mount.is_automount || mount.is_automatic && NFS.contains(&&*mount.kind) && waits && retries
 }
@@ -41,7 +44,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
         let directory: std::path::Display<'_> = mount.directory.display();
         if configured
             .iter()
-            .any(|it| it.directory == mount.directory && is_retried(it))
+            .any(|entry| entry.directory == mount.directory && is_retried(entry))
         {
             about.good(format!(
                 "the mount of {directory} is retried if its server boots late"
@@ -76,7 +79,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
         && let Some(mount) = above.find(|mount| is_share(&mount.kind))
         && !configured
             .iter()
-            .any(|it| it.directory == mount.path || is_share(&it.kind))
+            .any(|entry| entry.directory == mount.path || is_share(&entry.kind))
     {
         about.warn(
             format!(
@@ -97,7 +100,7 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
     let mut startups = records
         .values("node.startup")
         .chain(records.values("node.conn[0].startup"));
-    if records.value("node.startup") == "manual" && startups.all(|it| it == "manual") {
+    if records.value("node.startup") == "manual" && startups.all(|startup| startup == "manual") {
         about.warn(
             format!("this host does not log in to {target} at boot"),
             update("node.startup", "automatic"),

@@ -59,16 +59,16 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
         .any(|vendor| text("device/vendor").starts_with(vendor))
         || text("device/model").starts_with("QEMU")
         || ["vd", "xvd"].iter().any(|start| name.starts_with(start));
-    match name {
-        _ if is_virtual => AT_THE_HYPERVISOR.to_owned(),
-        _ if name.starts_with("loop") => "Use the image file directly, or a shared disk".to_owned(),
-        _ if disk.as_ref().is_some_and(|disk| disk.iscsi_session().is_some()) => {
-            "Turn the cache off at the target, and log in again: see docs/storage.md#shared-disks".to_owned()
-        }
-        _ if name.starts_with("sd") && hypervisor(&options.root).is_none() => {
-            format!("Turn the cache off at the storage, or run `sdparm --clear=WCE --save /dev/{name}`")
-        }
-        _ => "Turn the cache off at the storage: see docs/storage.md#shared-disks".to_owned(),
+    if is_virtual {
+        AT_THE_HYPERVISOR.to_owned()
+    } else if name.starts_with("loop") {
+        "Use the image file directly, or a shared disk".to_owned()
+    } else if disk.as_ref().is_some_and(|disk| disk.iscsi_session().is_some()) {
+        "Turn the cache off at the target, and log in again: see docs/storage.md#shared-disks".to_owned()
+    } else if name.starts_with("sd") && hypervisor(&options.root).is_none() {
+        format!("Turn the cache off at the storage, or run `sdparm --clear=WCE --save /dev/{name}`")
+    } else {
+        "Turn the cache off at the storage: see docs/storage.md#shared-disks".to_owned()
     }
 }
 

@@ -151,10 +151,13 @@ impl Task {
 
     fn read(&mut self, context: &mut Context<'_>) {
         self.local_pending += 1;
-        let policy = match self.stage {
-            _ if !self.is_comparison() => ReadPolicy::FailFast,
-            Stage::Rereading(_) => ReadPolicy::Isolate,
-            _ => ReadPolicy::SkipKnownBad,
+        let policy = if !self.is_comparison() {
+            ReadPolicy::FailFast
+        } else {
+            match self.stage {
+                Stage::Rereading(_) => ReadPolicy::Isolate,
+                _ => ReadPolicy::SkipKnownBad,
+            }
         };
         context
             .replica
@@ -181,7 +184,8 @@ impl Task {
         let is_forwarded = context
             .peer
             .is_some_and(|peer| context.io.rules().forwards(peer.is_in_sync));
-        (self.stage, self.since) = (Stage::Completing, context.now);
+        self.stage = Stage::Completing;
+        self.since = context.now;
         let operation = match &mut self.kind {
             &mut TaskKind::Write(_, ref mut bytes, durable) => {
                 let bytes = core::mem::take(bytes);
@@ -235,7 +239,8 @@ impl Task {
     }
 
     pub(super) fn handle_local_completion(&mut self, now: Instant, result: Result<Blocks, DiskError>) {
-        (self.local_pending, self.since) = (self.local_pending - 1, now);
+        self.local_pending -= 1;
+        self.since = now;
         if !result.as_ref().is_ok_and(|blocks| blocks.bytes.is_empty()) {
             self.ours = result;
         }
@@ -329,11 +334,14 @@ impl Task {
                 || context.io.rules() != Rules::ALL,
             "C3: a request is acknowledged by both replicas, or by a standalone one"
         );
-        let outcome = match &mut self.ours {
-            _ if access == Access::Write => Ok(None),
-            Ok(blocks) if blocks.unreadable != 0 => Err(DiskError::Medium),
-            Ok(blocks) => Ok(Some(core::mem::take(&mut blocks.bytes))),
-            Err(error) => Err(*error),
+        let outcome = if access == Access::Write {
+            Ok(None)
+        } else {
+            match &mut self.ours {
+                Ok(blocks) if blocks.unreadable != 0 => Err(DiskError::Medium),
+                Ok(blocks) => Ok(Some(core::mem::take(&mut blocks.bytes))),
+                Err(error) => Err(*error),
+            }
         };
         context.io.complete(id, outcome);
         true

@@ -180,7 +180,8 @@ impl Task {
                 Repair::Leave
                     if matches!(self.kind, TaskKind::RepairRejected) && other == Condition::Intact =>
                 {
-                    (from_peer, repaired) = (from_peer | 1 << index, repaired + 1);
+                    from_peer |= 1 << index;
+                    repaired += 1;
                 }
                 // Overwriting the local block could destroy the only current version.
                 Repair::Take
@@ -209,7 +210,8 @@ impl Task {
             && rules.reads_again(peer.is_in_sync)
             && self.stage == Stage::Fetching(to_repair)
         {
-            (self.stage, self.theirs) = (Stage::Rereading(to_repair), OperationResult::Blocks(theirs));
+            self.stage = Stage::Rereading(to_repair);
+            self.theirs = OperationResult::Blocks(theirs);
             return self.read(context);
         }
         debug_assert!(from_peer & to_peer == 0, "a block is repaired in one direction");

@@ -5,7 +5,7 @@ use ostrakon_core::store::SeatNumber;
 
 use super::rig::{CODEC, Rig, test_block, version};
 use super::{EPOCH, OTHER_PAIR, before_resync, header, paired, resync};
-use crate::blocks::{Card, CopyLabel, ReplicaHistories, card_block, history_blocks};
+use crate::blocks::{CopyLabel, ReplicaHistories, StatusRecord, history_blocks, status_record_block};
 use crate::history::{BRANCH_LEASE, BranchId, History, Position};
 use crate::message::{Body, Command, SessionRequest};
 use crate::rules::Standing::{Alone, Behind, Paired};
@@ -164,15 +164,15 @@ fn old_release_promotion_never_overwrites_newer_writes() {
         let seat = SeatNumber::One;
         let rank = PROMOTED.rank().unwrap();
         let record = CODEC
-            .read_card(seat, &rig.witness.block(card_block(seat)))
+            .read_status_record(seat, &rig.witness.block(status_record_block(seat)))
             .unwrap();
-        let proof = Card {
+        let proof = StatusRecord {
             names_histories,
             ..legacy::superseded(record, rank)
         };
         rig.witness
             .durable
-            .insert(card_block(seat), CODEC.card(seat, &proof));
+            .insert(status_record_block(seat), CODEC.status_record(seat, &proof));
         put_replica(&mut rig, 1, PROMOTED, None);
         restart_with(&mut rig, 1, RELEASE_0_7_0);
         rig.hosts[0].holds_io = |_, _| false;

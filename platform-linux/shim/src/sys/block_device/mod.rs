@@ -204,7 +204,8 @@ impl BlockDevice {
         else {
             return Vec::new();
         };
-        let (start, end) = (format!("nvme{subsystem}c"), format!("n{number}"));
+        let start = format!("nvme{subsystem}c");
+        let end = format!("n{number}");
         entries(&self.0.join("device"))
             .flat_map(|controller| entries(&controller))
             .filter(|path| inspect::name(path).starts_with(&start) && inspect::name(path).ends_with(&end))

@@ -70,7 +70,10 @@ pub(super) fn check_capacity(needed: u64, available: u64) -> Result<(), CommandE
             available >> 10
         )
     };
-    (needed <= available).then_some(()).ok_or_else(|| refused(why()))
+    if needed > available {
+        return Err(refused(why()));
+    }
+    Ok(())
 }
 
 /// Sums the space needed by keys that are added in sorted order.
@@ -135,9 +138,9 @@ pub(super) fn check_empty_store(
     if !origin.users.is_empty() {
         estimate.packing.add(1, 0, origin.users.directory.len() as u32);
     }
-    index
-        .by_key()
-        .try_for_each(|spooled| spooled.map(|key| estimate.add(key)))?;
+    for spooled in index.by_key() {
+        estimate.add(spooled?);
+    }
     let needed = estimate.usage_bytes(layout);
     let quota = layout.capacity_bytes();
     if needed > quota
@@ -211,7 +214,8 @@ pub(super) fn check_beside_keys(
     for spooled in index.by_key() {
         let spooled = spooled?;
         while next.as_ref().is_some_and(|entry| entry.key < spooled.key) {
-            (next, has_others) = (stored.next().transpose()?, true);
+            next = stored.next().transpose()?;
+            has_others = true;
         }
         if next.as_ref().is_some_and(|entry| entry.key == spooled.key) {
             next = stored.next().transpose()?;

@@ -99,7 +99,8 @@ pub(super) fn put_all(
             loader.send(std::mem::take(&mut group))?;
             progress(number, count);
         }
-        (group.puts, group.bytes) = (group.puts + 1, group.bytes + length);
+        group.puts += 1;
+        group.bytes += length;
         match group
             .batches
             .last_mut()

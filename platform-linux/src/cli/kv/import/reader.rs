@@ -115,7 +115,8 @@ fn step(
         }
         Stage::Export(writer) if has("crc32c") => {
             origin.is_changed = object["crc32c"] != writer.checksum();
-            (*stage, origin.lost_blocks) = (Stage::End, object["lost_blocks"].as_u64().unwrap_or(0));
+            *stage = Stage::End;
+            origin.lost_blocks = object["lost_blocks"].as_u64().unwrap_or(0);
         }
         Stage::Export(writer) => {
             let record = plain_record(object)?;

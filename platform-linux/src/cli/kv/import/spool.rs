@@ -6,8 +6,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
 use crate::cli::kv::session::CommandError;
-use crate::cli::kv::sorted::{Sorted, Sorter};
-use crate::cli::kv::window::Window;
+use crate::gateway_support::{Sorted, Sorter, Window};
 use crate::kv::LeaseId;
 
 const WRITE_BYTES: usize = 256 << 10;

@@ -13,7 +13,7 @@ use crate::cli::service::commands::find_host;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
-use crate::fence::{FenceEffect, Means, fence_param, host_at};
+use crate::fence::{FenceConfig, FenceEffect, fence_param, host_at};
 use crate::offline::{Table, Volume};
 use crate::placement::{Blocker, Bulletin, ClusterView, MountId, ServiceSnapshot};
 use crate::setup::Setup;
@@ -162,7 +162,7 @@ fn entry(volume: &Volume, snapshot: &ServiceSnapshot, id: MountId) -> Option<Log
 }
 
 /// Fences as a successor would, and prints the result. Returns whether the fence was confirmed.
-fn switch_off(config: &Means, victim: LogEntry, node: &str) -> bool {
+fn switch_off(config: &FenceConfig, victim: LogEntry, node: &str) -> bool {
     let begun = Instant::now();
     let mut failures = Vec::new();
     let agent = config.fence_for_drill(&victim, &mut failures);
@@ -192,11 +192,13 @@ fn evaluate(
         .iter()
         .filter(|&(&id, _)| id != victim && is_silent(id));
     let others = others.map(|(_, host)| &*host.node).collect::<Vec<_>>().join(", ");
-    match (is_confirmed, is_silent(victim)) {
-        _ if !others.is_empty() => Err(format!(
+    if !others.is_empty() {
+        return Err(format!(
             "fencing {node} took down {others}. Two hosts could write at once: correct the fence map or the \
              cables now"
-        )),
+        ));
+    }
+    match (is_confirmed, is_silent(victim)) {
         (true, true) => Ok(format!(
             "{node} has stopped responding, and no other host was affected. Power {node} on again"
         )),

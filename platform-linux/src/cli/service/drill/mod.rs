@@ -75,10 +75,10 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
         .health_through(&drill.cluster.client().with_long_timeout())?;
     drill.cluster.fail_if_interrupted()?;
     show::print_line(&(health.text() + "\n"));
+    if !health.works() {
+        return Err(Exit::Down.because("the cluster is not serving. Restore it before you run a drill"));
+    }
     match (target, health.view().snapshot) {
-        _ if !health.works() => {
-            Err(Exit::Down.because("the cluster is not serving. Restore it before you run a drill"))
-        }
         (Some(target), Some(snapshot)) => target.fence(&drill, snapshot, &health.view()),
         (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
         (None, _) => drill.move_to_each_standby(health.has_store),
@@ -179,7 +179,7 @@ impl Drill {
                 let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
                 let reply = client
                     .await_view(self.timeout, works)?
-                    .filter(|it| works(&it.view()));
+                    .filter(|reply| works(&reply.view()));
                 reply.ok_or("the service was not ready there within --wait-ms")?;
                 "it is already the leader".to_owned()
             }

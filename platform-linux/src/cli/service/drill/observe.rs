@@ -38,7 +38,7 @@ fn find_failure(view: &ClusterView<'_>, name: &str, started_ms: &mut Option<u64>
         ));
     } else if let Some((_, why)) = leader
         .faults()
-        .find(|it| matches!(it.0, Part::Store | Part::Gateway))
+        .find(|fault| matches!(fault.0, Part::Store | Part::Gateway))
     {
         return Some(why.to_owned());
     }
@@ -72,7 +72,7 @@ impl Drill {
             activity = reply
                 .view()
                 .leader()
-                .and_then(|it| Some(it.report?.activity.clone()));
+                .and_then(|leader| Some(leader.report?.activity.clone()));
         }
         Ok(activity)
     }

@@ -57,10 +57,9 @@ pub(super) fn parse_for(daemon: Option<Daemon>, path: &Path, bytes: &[u8]) -> Re
         let why = stray_character(text, offset).unwrap_or(error.message());
         format!("{}: {why}", parser.origin(offset))
     })?;
-    table
-        .get_ref()
-        .iter()
-        .try_for_each(|(key, value)| parser.entry(key.get_ref(), value))?;
+    for (key, value) in table.get_ref() {
+        parser.entry(key.get_ref(), value)?;
+    }
     Ok(parser.settings)
 }
 

@@ -24,7 +24,9 @@ impl StoredApplication {
         let clients = state.iter().flat_map(|state| state.fenced_clients());
         Some(Self {
             label: state.as_ref().map_or(label, |state| state.label()),
-            quarantined: clients.filter(|it| it.stage == FenceStage::Quarantined).collect(),
+            quarantined: clients
+                .filter(|client| client.stage == FenceStage::Quarantined)
+                .collect(),
             is_unchecked: state.is_none() && label.has_fenced_clients(),
         })
     }
@@ -54,9 +56,9 @@ impl Health<'_> {
         Some(json!({
             "name": application.label.name().escape_ascii().to_string(),
             "version": application.label.version(),
-            "used_bytes": usage.map(|it| it.used_bytes),
-            "used_bytes_max": usage.map(|it| it.used_bytes_max),
-            "quarantined": application.quarantined.iter().map(|it| it.rid.to_string()).collect::<Vec<_>>(),
+            "used_bytes": usage.map(|usage| usage.used_bytes),
+            "used_bytes_max": usage.map(|usage| usage.used_bytes_max),
+            "quarantined": application.quarantined.iter().map(|client| client.rid.to_string()).collect::<Vec<_>>(),
         }))
     }
 
@@ -72,7 +74,7 @@ impl Health<'_> {
         }
         let leader = self.view().leader().and_then(|host| host.voter);
         let advice = application.quarantined.iter().map(|client| {
-            let obstacle = leader.and_then(|it| it.fence_obstacles.get(&client.rid.to_string()));
+            let obstacle = leader.and_then(|leader| leader.fence_obstacles.get(&client.rid.to_string()));
             format!(
                 "client {0} at {1} is lost, and keeps its resources until it is fenced{2}. If its process has \
                  ended or its host is off, confirm that with `ostrakon fence NAME {0} --confirmed`",

@@ -29,7 +29,7 @@ impl Health<'_> {
                 "release": view.release_of(host),
                 "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
                 "exports": voter.copies.as_ref().map(|copies| &copies.exports),
-                "unfit": if host.leads { None } else { view.host_blocker(host).map(|it| it.to_string()) },
+                "unfit": if host.leads { None } else { view.host_blocker(host).map(|blocker| blocker.to_string()) },
             }))
         });
         json!({
@@ -61,9 +61,9 @@ pub(in crate::cli::service) fn service_document(
 ) -> Value {
     let hosts = view.hosts.iter().filter_map(|host| {
         let mut entry = json!(host.report?);
-        entry["unfit"] = json!(host.profile.map(|it| &it.unfit));
-        entry["impaired"] = json!(host.profile.map(|it| &it.impaired));
-        entry["settings"] = json!(host.profile.map(|it| &it.settings));
+        entry["unfit"] = json!(host.profile.map(|profile| &profile.unfit));
+        entry["impaired"] = json!(host.profile.map(|profile| &profile.impaired));
+        entry["settings"] = json!(host.profile.map(|profile| &profile.settings));
         entry["risks"] = json!(host.risks());
         entry["release"] = json!(view.release_of(*host));
         Some(entry)

@@ -87,7 +87,7 @@ impl<'a> Health<'a> {
             let is_connected = |addr, id| {
                 view.hosts
                     .iter()
-                    .any(|it| it.addr() == Some(addr) || Some(it.id) == id)
+                    .any(|host| host.addr() == Some(addr) || Some(host.id) == id)
             };
             let absent = known
                 .iter()
@@ -139,11 +139,16 @@ impl<'a> Health<'a> {
                 }),
             _ => leader,
         };
-        let is_in_sync = |reply: &LeaderReply| reply.view().replicas().is_some_and(|it| it.count == 2);
+        let is_in_sync = |reply: &LeaderReply| {
+            reply
+                .view()
+                .replicas()
+                .is_some_and(|replicas| replicas.count == 2)
+        };
         Ok(Self {
             device_advice: match &leader {
                 LeaderStatus::None | LeaderStatus::Unresponsive(_) => CloneRecord::find(&volume)
-                    .map(|it| it.to_string())
+                    .map(|record| record.to_string())
                     .or_else(|| leaderless_advice(&volume, None)),
                 LeaderStatus::Answers(_, reply) if is_in_sync(reply) => corruption::advice(&volume),
                 _ => split_brain_advice(&volume).or_else(|| corruption::advice(&volume)),
@@ -191,8 +196,10 @@ impl<'a> Health<'a> {
         let leader = self.view().leader()?.voter?;
         // A leader before 0.8.0 does not know that it lacks the application.
         let lacks_application = self.application.is_some() && leader.application.is_none();
+        if leader.write_failure.is_some() {
+            return Some("its store fails every write");
+        }
         match leader.store {
-            _ if leader.write_failure.is_some() => Some("its store fails every write"),
             None if leader.is_application_down || lacks_application => Some("its application is not serving"),
             None if self.has_store => Some("its store is not serving: see its log"),
             Some(fill) if fill.is_full => Some("its store is full"),

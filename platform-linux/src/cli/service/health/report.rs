@@ -6,8 +6,8 @@ use std::fmt;
 use super::summary::PendingFailover;
 use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
-use crate::cli::etcd::gateway::format_date;
 use crate::clock;
+use crate::gateway_support::format_date;
 use crate::host::{Copies, CopyStanding, Part};
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::untrusted::{OMISSION, printable, shell_word};
@@ -43,16 +43,21 @@ const RECOVERED_MS: u64 = 10_000;
 impl Health<'_> {
     pub(in crate::cli) fn verdict(&self) -> Verdict {
         let view = self.view();
-        match self.leader {
-            LeaderStatus::Unreachable(_) | LeaderStatus::TableFull(_) => Verdict::Unknown,
-            LeaderStatus::Answers(_, ref reply) if reply.lacks_admin && self.file.name().is_none() => {
-                Verdict::Unknown
-            }
-            _ if !self.works() => Verdict::Down,
-            _ if view.has_service() && !view.service_works() && !self.has_store => Verdict::Down,
-            _ if view.leader().is_none() => Verdict::Unknown,
-            _ if view.successors().is_empty() || !self.advice().is_empty() => Verdict::Degraded,
-            _ => Verdict::Healthy,
+        let is_unknown = match &self.leader {
+            LeaderStatus::Unreachable(_) | LeaderStatus::TableFull(_) => true,
+            LeaderStatus::Answers(_, reply) => reply.lacks_admin && self.file.name().is_none(),
+            _ => false,
+        };
+        if is_unknown {
+            Verdict::Unknown
+        } else if !self.works() || view.has_service() && !view.service_works() && !self.has_store {
+            Verdict::Down
+        } else if view.leader().is_none() {
+            Verdict::Unknown
+        } else if view.successors().is_empty() || !self.advice().is_empty() {
+            Verdict::Degraded
+        } else {
+            Verdict::Healthy
         }
     }
 
@@ -66,10 +71,14 @@ impl Health<'_> {
         sections[0].extend(self.application_summary().map(|line| format!("\n{line}")));
         let table = self.table();
         let advice = self.advice();
-        sections.extend((!table.is_empty()).then(|| table.join("\n")));
-        sections.extend((!table.is_empty()).then(|| self.versions()));
+        if !table.is_empty() {
+            sections.push(table.join("\n"));
+            sections.push(self.versions());
+        }
         sections.extend(self.exports());
-        sections.extend((!advice.is_empty()).then(|| format!("What to do:\n- {}", advice.join("\n- "))));
+        if !advice.is_empty() {
+            sections.push(format!("What to do:\n- {}", advice.join("\n- ")));
+        }
         sections.join("\n\n")
     }
 
@@ -97,9 +106,9 @@ impl Health<'_> {
                 )))
             })
             .collect();
-        text.extend(
-            (!expiries.is_empty()).then(|| format!("\nCertificates valid until: {}", expiries.join(", "))),
-        );
+        if !expiries.is_empty() {
+            text += &format!("\nCertificates valid until: {}", expiries.join(", "));
+        }
         let unchecked = view.unchecked().into_iter().chain(view.unchecked_on_leader());
         text.extend(unchecked.map(|what| format!("\nNot checked: {what}")));
         text
@@ -141,7 +150,7 @@ impl Health<'_> {
     /// two is known.
     fn missing_hosts(&self, view: &ClusterView<'_>) -> Vec<[String; 2]> {
         let is_missing =
-            |node: &&str| view.snapshot.is_some() && view.hosts.iter().all(|it| it.node() != *node);
+            |node: &&str| view.snapshot.is_some() && view.hosts.iter().all(|host| host.node() != *node);
         let names = self.file.values("preferred-nodes").filter(is_missing);
         let mut hosts: Vec<_> = names.map(|node| [node.into(), NO_VALUE.into()]).collect();
         // Otherwise the same hosts would be listed twice.
@@ -200,11 +209,11 @@ impl Health<'_> {
             advice
                 .push("there is no standby. Start ostrakon on another host, or check its network".to_owned());
         }
-        let is_implied = |it: &Blocker<'_>| matches!(it, Blocker::NoQuorum { quorum: 1, .. });
+        let is_implied = |blocker: &Blocker<'_>| matches!(blocker, Blocker::NoQuorum { quorum: 1, .. });
         advice.extend(
             view.cluster_blocker()
-                .filter(|it| !is_implied(it))
-                .map(|it| it.to_string()),
+                .filter(|blocker| !is_implied(blocker))
+                .map(|blocker| blocker.to_string()),
         );
         advice.extend(view.replicas().and_then(|replicas| replicas.resync_risk.clone()));
         advice.extend(view.only_gateway().map(|host| {
@@ -228,7 +237,9 @@ impl Health<'_> {
         }
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
         let is_reported = advice.iter().any(|line| line.ends_with(Part::COPIED_DISK));
-        advice.extend((is_clone && !is_reported).then(|| Part::COPIED_DISK.to_owned()));
+        if is_clone && !is_reported {
+            advice.push(Part::COPIED_DISK.to_owned());
+        }
         advice.extend(self.pending_failover().map(failover_advice));
         advice
             .iter()
@@ -244,7 +255,9 @@ impl Health<'_> {
             view.host_blocker(host),
             Some(Blocker::NoSeat | Blocker::NoService)
         );
-        lines.extend((only_votes && host.is_checking()).then(|| Blocker::Checking.to_string()));
+        if only_votes && host.is_checking() {
+            lines.push(Blocker::Checking.to_string());
+        }
         let blocker = view.host_blocker(host).filter(|blocker| match blocker {
             Blocker::NoSeat | Blocker::NoService => false,
             Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),
@@ -253,12 +266,12 @@ impl Health<'_> {
         });
         lines.extend(
             blocker
-                .map(|it| match it {
+                .map(|blocker| match blocker {
                     Blocker::Ineligible(Obstacle::Standby) => format!(
                         "on standby. To make it eligible again, run `ostrakon standby NAME --off --node {}`",
                         shell_word(host.node())
                     ),
-                    _ => it.to_string(),
+                    _ => blocker.to_string(),
                 })
                 .filter(|why| !lines.contains(why)),
         );
@@ -283,7 +296,7 @@ impl Health<'_> {
         let namesakes = view
             .hosts
             .iter()
-            .filter(|it| it.report.is_some() && it.node() == report.node);
+            .filter(|other| other.report.is_some() && other.node() == report.node);
         let differs = report
             .file_hash
             .zip(self.file.hash)
@@ -325,7 +338,12 @@ impl Health<'_> {
                  `ostrakon cleanup NAME`",
             ),
         ];
-        lines.extend(warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+        lines.extend(
+            warnings
+                .into_iter()
+                .filter(|warning| warning.0)
+                .map(|warning| warning.1.to_owned()),
+        );
         lines
     }
 }
@@ -352,23 +370,28 @@ fn intact_start(message: &str) -> &str {
 }
 
 fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
-    let (role, state) = match view.why_not(host) {
-        _ if host.leads => ("leader", if host.report.is_some() { "" } else { "leads" }),
-        Some(Blocker::NoSeat | Blocker::NoService) if host.can_vote() => ("voter", "only votes"),
-        Some(Blocker::NoSeat | Blocker::NoService) => ("voter", "cannot vote"),
-        Some(Blocker::Checking | Blocker::Unreported) => ("standby", "checking"),
-        Some(Blocker::NoQuorum { .. }) => ("standby", "cannot take over: no quorum"),
-        Some(Blocker::Maintenance) => ("standby", "cannot take over: in maintenance"),
-        Some(Blocker::Ineligible(Obstacle::Standby)) => ("standby", "cannot take over: put on standby"),
-        Some(_) => ("standby", "cannot take over"),
-        None => ("standby", "may take over"),
+    let (role, state) = if host.leads {
+        ("leader", if host.report.is_some() { "" } else { "leads" })
+    } else {
+        match view.why_not(host) {
+            Some(Blocker::NoSeat | Blocker::NoService) if host.can_vote() => ("voter", "only votes"),
+            Some(Blocker::NoSeat | Blocker::NoService) => ("voter", "cannot vote"),
+            Some(Blocker::Checking | Blocker::Unreported) => ("standby", "checking"),
+            Some(Blocker::NoQuorum { .. }) => ("standby", "cannot take over: no quorum"),
+            Some(Blocker::Maintenance) => ("standby", "cannot take over: in maintenance"),
+            Some(Blocker::Ineligible(Obstacle::Standby)) => ("standby", "cannot take over: put on standby"),
+            Some(_) => ("standby", "cannot take over"),
+            None => ("standby", "may take over"),
+        }
     };
     let mut state: Vec<_> = (!state.is_empty())
         .then(|| state.to_owned())
         .into_iter()
         .collect();
     if let Some(report) = host.report {
-        state.extend((host.leads || report.activity != Activity::Idle).then(|| report.activity.to_string()));
+        if host.leads || report.activity != Activity::Idle {
+            state.push(report.activity.to_string());
+        }
         state.extend(report.pid.map(|pid| format!("process {pid}")));
         state.extend(
             report
@@ -379,14 +402,14 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     }
     state.extend(
         host.voter
-            .and_then(|it| it.store)
+            .and_then(|voter| voter.store)
             .map(|fill| format!("store {}% full", fill.percent())),
     );
     state.extend(host.faults().map(|(part, _)| format!("{} impaired", part.name())));
     // A standby may not know yet that its replica is out of date, so trust the leader's report.
     let replica = match (
         view.replicas(),
-        host.voter.and_then(|it| it.copies.as_ref()?.standing),
+        host.voter.and_then(|voter| voter.copies.as_ref()?.standing),
     ) {
         (None, _) | (_, None) => NO_VALUE.to_owned(),
         (Some(both), _) if both.count == 2 => "in sync".to_owned(),
@@ -395,7 +418,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
         _ if host.leads => "current".to_owned(),
         (Some(both), _) => both
             .swept_percent
-            .map_or("out of date".to_owned(), |it| format!("resync {it}%")),
+            .map_or("out of date".to_owned(), |percent| format!("resync {percent}%")),
     };
     let addr = host.addr().map_or(NO_VALUE.to_owned(), |addr| addr.to_string());
     [host.node(), &addr, role, &replica, &state.join("; ")].map(printable)

@@ -39,8 +39,8 @@ impl Health<'_> {
             (LeaderStatus::Answers(_, reply), Some(leader)) => {
                 let mut text = format!("{} leads in term {}", view.name_of(leader), reply.server.term);
                 text.extend(self.store_fault().map(|fault| format!(", but {fault}")));
-                text.extend(view.replicas().map(|it| {
-                    if it.count == 2 {
+                text.extend(view.replicas().map(|replicas| {
+                    if replicas.count == 2 {
                         "; replicas in sync"
                     } else {
                         "; DEGRADED"
@@ -78,7 +78,7 @@ impl Health<'_> {
         let runtime = RuntimeDir::default_dir();
         let live_entries = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
         let mut victims = live_entries.values().filter(|entry| !entry.fence_confirmed);
-        match victims.find_map(|it| Some((it, runtime.unfenced(volume, it.ballot)?))) {
+        match victims.find_map(|victim| Some((victim, runtime.unfenced(volume, victim.ballot)?))) {
             // The record of a voter that has ended blocks nothing.
             Some((&victim, why)) if runtime.neighbour(volume, entropy::rid()).is_some() => {
                 Some(PendingFailover::FenceFails(victim, why))
@@ -125,7 +125,10 @@ impl Health<'_> {
     /// Where the service runs, or why it does not.
     pub(super) fn service_summary(&self) -> String {
         let view = self.view();
-        let Some((bulletin, host)) = view.bulletin().and_then(|it| Some((it, it.leading()?))) else {
+        let Some((bulletin, host)) = view
+            .bulletin()
+            .and_then(|bulletin| Some((bulletin, bulletin.leading()?)))
+        else {
             return match &self.leader {
                 LeaderStatus::Answers(addr, reply) if !reply.lacks_admin => {
                     format!(
@@ -155,9 +158,13 @@ impl Health<'_> {
                 humantime::format_duration(age)
             ),
         };
-        text.extend((host.activity != Activity::Idle).then(|| successors(&view)));
+        if host.activity != Activity::Idle {
+            text += &successors(&view);
+        }
         text.extend(target.map(|host| format!("; moving to {}", host.node)));
-        text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
+        if bulletin.directives.maintenance {
+            text += "; in maintenance";
+        }
         text.extend(manual_mount.map(|host| format!("; {}", Blocker::ManualMount(&host.node))));
         printable(text)
     }

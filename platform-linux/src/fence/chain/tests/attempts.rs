@@ -20,7 +20,7 @@ const HELD: &str = "while [ -e hold ]; do sleep 0.02; done";
 
 impl Rack {
     fn request(&self) -> Fencer {
-        let mut fencer = Fencer::of_node(self.means.clone(), Arc::new(|| {}));
+        let mut fencer = Fencer::of_node(self.config.clone(), Arc::new(|| {}));
         let victim = victim("10.0.0.2:7", "");
         fencer.start(&FenceRequest { victim, attempt: 1 });
         fencer
@@ -65,7 +65,7 @@ fn delay_keeps_its_meaning_where_it_was_no_wait() {
     let rack = Rack::new("10.0.0.2 plug=2 delay=600").agent("fence_x", &with_parameters(&["plug"]), "");
     assert!(rack.fences(), "this agent has always ignored it");
     let mut rack = Rack::new("10.0.0.2 plug=2 delay=600").agent("x", "", "[ $OSTRAKON_MAP_DELAY = 600 ]");
-    rack.means.agents[0] = FenceAgent::parse_script(&rack.means.agents[0].to_string()).unwrap();
+    rack.config.agents[0] = FenceAgent::parse_script(&rack.config.agents[0].to_string()).unwrap();
     assert!(rack.fences());
     let rack = Rack::new("10.0.0.2 plug=2 delay=10s").agent("fence_x", POWER, "");
     assert!(rack.fences());
@@ -99,20 +99,20 @@ fn obsolete_fence_starts_no_agent_and_fails() {
 #[test]
 fn new_mount_forgets_noted_failure() {
     let rack = Rack::new("10.0.0.2 plug=2").agent("x", "", "exit 1");
-    let Means {
+    let FenceConfig {
         runtime, volume, own, ..
-    } = &rack.means;
+    } = &rack.config;
     let _lock = runtime.lock(*volume, own.ballot.rid).unwrap();
     runtime.note_unfenced(*volume, own.ballot, Some("no route".to_owned()));
     assert!(runtime.unfenced(*volume, own.ballot).is_some());
-    Fencer::of_node(rack.means.clone(), Arc::new(|| {}));
+    Fencer::of_node(rack.config.clone(), Arc::new(|| {}));
     assert_eq!(runtime.unfenced(*volume, own.ballot), None);
 }
 
 #[test]
 fn check_during_delay_does_not_start_agent() {
     let mut rack = Rack::new("10.0.0.2 plug=2 delay=1").agent("x", "", "");
-    rack.means.time_max = Duration::from_millis(1_500);
+    rack.config.time_max = Duration::from_millis(1_500);
     let mut fencer = rack.request();
     let checked_at = clock::now();
     let report = find("the report", || {
@@ -177,7 +177,7 @@ fn reboot_is_never_cancelled() {
 fn self_test_clears_and_returns() {
     let rack = Rack::new("10.0.0.1 plug=1").agent("fence_x", POWER, "[ ! -e away ]");
     rack.write("away", "");
-    let trial = Trial::with_interval(rack.means.clone(), Arc::new(|| {}), Duration::from_millis(20));
+    let trial = Trial::with_interval(rack.config.clone(), Arc::new(|| {}), Duration::from_millis(20));
     let next = || find("a change", || trial.next_change());
     assert!(matches!(next(), Fenceability::Failing(_)));
     rack.remove("away");
@@ -196,7 +196,7 @@ fn self_test_reads_a_changing_map_once() {
     rack.remove("map");
     // A pipe holds the first reader until the edited map is in place.
     mkfifoat(CWD, path("map"), Mode::RUSR | Mode::WUSR).unwrap();
-    let trial = Trial::start(rack.means.clone(), Arc::new(|| {}));
+    let trial = Trial::start(rack.config.clone(), Arc::new(|| {}));
     let mut pipe = fs::File::create(path("map")).unwrap();
     fs::rename(path("edited"), path("map")).unwrap();
     pipe.write_all(b"10.0.0.1 plug=1").unwrap();
@@ -210,7 +210,7 @@ fn status_queries_of_one_agent_never_overlap() {
     let rack = Rack::new("*").agent("fence_x", POWER, "mkdir login && sleep 0.1 && rmdir login");
     std::thread::scope(|scope| {
         for _ in 0..3 {
-            scope.spawn(|| assert_eq!(find_problem(&rack.means), None));
+            scope.spawn(|| assert_eq!(find_problem(&rack.config), None));
         }
     });
 }
@@ -221,11 +221,11 @@ fn single_slow_query_or_slow_login_is_no_problem() {
     let metadata = with_parameters(&["delay", "power_wait", "ipmitool_path"]);
     let once = Rack::new(map).agent("fence_x", &metadata, "[ -e seen ] || sleep 1.1; touch seen");
     // A busy machine may slow down the second query too.
-    find_problem(&once.means);
+    find_problem(&once.config);
     assert_eq!(once.log().len(), 2, "the slow query is repeated");
     let metadata = with_parameters(&["delay", "power_wait"]);
     let login = Rack::new(map).agent("fence_x", &metadata, "sleep 1.1");
-    let statuses = own_statuses(&login.means);
+    let statuses = own_statuses(&login.config);
     assert!(
         matches!(statuses[0].slowness, Some(Slowness::Possible(_))),
         "{statuses:?}"
@@ -236,7 +236,7 @@ fn single_slow_query_or_slow_login_is_no_problem() {
 fn self_test_ignores_single_failure_after_success() {
     let second_fails = "echo >>count; [ $(wc -l <count) != 2 ]";
     let rack = Rack::new("*").agent("fence_x", POWER, second_fails);
-    let trial = Trial::with_interval(rack.means.clone(), Arc::new(|| {}), Duration::from_millis(20));
+    let trial = Trial::with_interval(rack.config.clone(), Arc::new(|| {}), Duration::from_millis(20));
     until("four queries", || rack.log().len() >= 4);
     assert_eq!(trial.next_change(), None);
 }
@@ -244,7 +244,7 @@ fn self_test_ignores_single_failure_after_success() {
 #[test]
 fn slow_call_is_compared_with_share_of_timeout() {
     let metadata = with_parameters(&["delay", "power_wait", "ipmitool_path"]);
-    let problem = |rack: &Rack| find_problem(&rack.means).unwrap_or_default();
+    let problem = |rack: &Rack| find_problem(&rack.config).unwrap_or_default();
     // Three calls need more than the second that the pauses leave, but one call does not.
     let rack = Rack::new("* delay=50 power_wait=9").agent("fence_x", &metadata, "sleep 0.4");
     assert!(

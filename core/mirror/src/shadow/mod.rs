@@ -4,6 +4,12 @@
 //! forwards its writes to the peer. While the witness is slow or failed for either host, both read their
 //! shadows. A switch looks like delayed writes, which an election without fencing tolerates. The replicas'
 //! content does not depend on this module, but the leader that clients find does: see [`Sharing`].
+//!
+//! [`WitnessState`] says whether requests use the witness or the shadow. [`Sharing`] says which blocks this
+//! host exchanges; `mirror/divergence.rs` derives it from the histories. Beside these, `is_sent_to_peer` is
+//! set while this host serves and the peer has its whole shadow.
+
+mod witness_state;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -17,6 +23,7 @@ use ostrakon_core::{
     Ballot, BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId, NewVolume, SuperBlock,
 };
 
+use self::witness_state::WitnessState;
 use crate::blocks::{blocks_in, election, nth_block, place};
 use crate::io::{Device, Io, Settings};
 use crate::link::Link;
@@ -62,17 +69,16 @@ pub(crate) struct Shadow {
     changed_at: Vec<u64>,
     /// When each read last went to the witness, by its first block. Any write empties this.
     read_at: BTreeMap<u64, Instant>,
-    /// Whether requests currently go to the witness.
-    is_on_witness: bool,
+    witness_state: WitnessState,
     awaiting_witness: BTreeMap<IoId, WitnessRequest>,
     /// Writes that the peer has yet to acknowledge.
     awaiting_peer: BTreeMap<Ticket, IoId>,
     dirty_for_replica: BTreeSet<u64>,
+    /// The backlog: blocks that the witness is known to lack.
     dirty_for_witness: BTreeSet<u64>,
-    /// The write that brings the witness up to date.
-    catching_up: Option<IoId>,
-    /// The witness may lack more blocks than those in `dirty_for_witness`.
-    is_witness_stale: bool,
+    /// The write of a part of the backlog that is in flight.
+    backlog_write: Option<IoId>,
+    /// The witness as of the last poll.
     witness: Option<WitnessId>,
     /// This host serves the store, and has sent its entire shadow to the peer.
     pub(crate) is_sent_to_peer: bool,
@@ -126,13 +132,12 @@ impl Shadow {
             write_count: 0,
             changed_at: vec![0; blocks],
             read_at: BTreeMap::new(),
-            is_on_witness: false,
+            witness_state: WitnessState::CatchingUp,
             awaiting_witness: BTreeMap::new(),
             awaiting_peer: BTreeMap::new(),
             dirty_for_replica: BTreeSet::new(),
             dirty_for_witness: BTreeSet::new(),
-            catching_up: None,
-            is_witness_stale: false,
+            backlog_write: None,
             witness: None,
             is_sent_to_peer: false,
             sharing: Sharing::Open,
@@ -194,14 +199,16 @@ impl Shadow {
 
     /// Takes a block that differs on the witness, if `sharing` allows that.
     fn adopt_from_witness(&mut self, now: Instant, io: &Io, witness: &mut Witness, at: u64, block: &[u8]) {
+        if matches!(self.sharing, Sharing::Outbound | Sharing::Closed) || self.awaits_probe(witness) {
+            return;
+        }
         match self.compare_leader(io, at, block) {
-            _ if matches!(self.sharing, Sharing::Outbound | Sharing::Closed)
-                || self.awaits_probe(witness) => {}
             // The witness names an earlier leader, such as one that a promotion has replaced. Overwrite that,
             // or clients would follow it (C20).
             Some((_, Ordering::Less)) => _ = self.dirty_for_witness.insert(at),
             Some((successor, Ordering::Greater)) if successor != self.checked_successor => {
-                (self.checked_successor, self.is_on_witness) = (successor, false);
+                self.checked_successor = successor;
+                self.witness_state.leave();
                 witness.suspect_promotion(now);
             }
             _ => self.set(at, block),
@@ -231,27 +238,19 @@ impl Shadow {
         bytes: &[u8],
     ) {
         let blocks = blocks_of(&request);
-        let is_on_witness = self.is_on_witness && self.sharing != Sharing::Closed;
+        if !matches!(request, DiskRequest::Flush { .. }) && !Self::is_valid_range(io, &blocks) {
+            return io.complete(request.id(), Err(DiskError::Failed));
+        }
+        let is_on_witness = self.witness_state.is_in_use() && self.sharing != Sharing::Closed;
         let transfer = match request {
             DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
-            _ if !Self::is_valid_range(io, &blocks) => {
-                return io.complete(request.id(), Err(DiskError::Failed));
-            }
             DiskRequest::Read { first, count, .. } => {
-                let interval = if count == 1 {
-                    BLOCK_REFRESH_INTERVAL
-                } else {
-                    AREA_REFRESH_INTERVAL
-                };
-                let is_fresh = self
-                    .read_at
-                    .get(&first.0)
-                    .is_some_and(|&at| now.since(at) < interval);
-                let needs_witness = !(is_fresh && self.is_sent_to_peer && link.is_responsive(now));
-                (is_on_witness && needs_witness).then(|| {
+                if is_on_witness && !self.may_skip_witness(now, link, first, count == 1) {
                     self.read_at.insert(first.0, now);
-                    io.read(Device::Witness, place(first), count)
-                })
+                    Some(io.read(Device::Witness, place(first), count))
+                } else {
+                    None
+                }
             }
             DiskRequest::Write {
                 id, first, durable, ..
@@ -289,6 +288,20 @@ impl Shadow {
         self.awaiting_witness.insert(transfer, waiting);
     }
 
+    /// Whether a leader has read these blocks recently, and has received all its peer's writes since.
+    fn may_skip_witness(&self, now: Instant, link: &Link, first: BlockNo, is_single_block: bool) -> bool {
+        let interval = if is_single_block {
+            BLOCK_REFRESH_INTERVAL
+        } else {
+            AREA_REFRESH_INTERVAL
+        };
+        let is_fresh = self
+            .read_at
+            .get(&first.0)
+            .is_some_and(|&at| now.since(at) < interval);
+        is_fresh && self.is_sent_to_peer && link.is_responsive(now)
+    }
+
     fn complete(&self, io: &mut Io, request: &DiskRequest) {
         let is_read = matches!(request, DiskRequest::Read { .. });
         io.complete(request.id(), Ok(is_read.then(|| self.get(&blocks_of(request)))));
@@ -300,7 +313,7 @@ impl Shadow {
         if matches!(waiting.request, DiskRequest::Write { .. }) {
             self.dirty_for_witness.extend(blocks_of(&waiting.request));
         }
-        self.is_on_witness = false;
+        self.witness_state.leave();
         self.complete(io, &waiting.request);
     }
 
@@ -313,9 +326,12 @@ impl Shadow {
         outcome: DiskOutcome<'_>,
     ) {
         let has_failed = matches!(outcome, DiskOutcome::Failed(_));
-        if self.catching_up.take_if(|transfer| *transfer == id).is_some() && has_failed {
-            self.is_witness_stale = true;
-            witness.mark_slow(now);
+        if self.backlog_write == Some(id) {
+            self.backlog_write = None;
+            if has_failed {
+                self.witness_state.lose_track();
+                witness.mark_slow(now);
+            }
         }
         let Some(waiting) = self.awaiting_witness.remove(&id) else {
             return;
@@ -340,24 +356,29 @@ impl Shadow {
     /// Applies a write that the peer has forwarded. Returns `None` on a protocol violation.
     pub(crate) fn handle_peer_write(&mut self, io: &mut Io, link: &Link, write: &ShadowWrite) -> Option<()> {
         let blocks = write.first..write.first.checked_add(blocks_in(&write.bytes).into())?;
-        (Self::is_valid_range(io, &blocks) && write.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
+        if !Self::is_valid_range(io, &blocks) || !write.bytes.len().is_multiple_of(BLOCK_BYTES) {
+            return None;
+        }
         for (at, block) in blocks.zip(write.bytes.chunks(BLOCK_BYTES)) {
             if self.trusts_peer(link) {
                 self.adopt_from_peer(io, at, block);
-                self.dirty_for_witness
-                    .extend((!write.is_on_witness).then_some(at));
+                if !write.is_on_witness {
+                    self.dirty_for_witness.insert(at);
+                }
             } else {
                 self.withheld.insert(at, block.to_vec());
             }
         }
-        write.ticket.inspect(|&ticket| io.send(Body::ShadowAck(ticket)));
+        if let Some(ticket) = write.ticket {
+            io.send(Body::ShadowAck(ticket));
+        }
         Some(())
     }
 
     pub(crate) fn handle_peer_ack(&mut self, io: &mut Io, ticket: Ticket) {
-        self.awaiting_peer
-            .remove(&ticket)
-            .inspect(|&id| io.complete(id, Ok(None)));
+        if let Some(id) = self.awaiting_peer.remove(&ticket) {
+            io.complete(id, Ok(None));
+        }
     }
 
     pub(crate) fn link_ended(&mut self, io: &mut Io) {
@@ -377,7 +398,8 @@ impl Shadow {
         for waiting in core::mem::take(&mut self.awaiting_witness).into_values() {
             self.complete(io, &waiting.request);
         }
-        (self.is_on_witness, self.catching_up) = (false, None);
+        self.witness_state.leave();
+        self.backlog_write = None;
     }
 
     /// Chooses between witness and shadow, and writes back dirty blocks. `is_serving` means that this host
@@ -398,17 +420,20 @@ impl Shadow {
             self.fall_back(now, io, witness, &waiting);
         }
         self.poll_peer(io, link, is_serving);
-        self.is_on_witness &= self.witness == witness.id();
+        if self.witness != witness.id() {
+            self.witness_state.leave();
+        }
         self.catch_up(io, witness, link, is_serving);
         let is_usable = witness.is_usable(now)
             && link.peer().is_none_or(|peer| peer.can_use_witness)
             && self.sharing != Sharing::Closed
             && !self.awaits_probe(witness);
-        // Requests return to the witness only after it has received the writes that it missed.
-        let has_caught_up = self.dirty_for_witness.is_empty() && self.catching_up.is_none();
-        self.is_on_witness =
-            is_usable && (self.is_on_witness || has_caught_up && !(is_serving && self.is_witness_stale));
-        self.is_witness_stale &= !self.is_on_witness;
+        if is_usable {
+            let has_backlog = !self.dirty_for_witness.is_empty() || self.backlog_write.is_some();
+            self.witness_state.resume(has_backlog, is_serving);
+        } else {
+            self.witness_state.leave();
+        }
         if replica.can_write_in_background()
             && let Some(blocks) = take_run(&mut self.dirty_for_replica)
         {
@@ -454,21 +479,23 @@ impl Shadow {
             .is_some_and(|peer| peer.is_serving && peer.record.is_none());
         // Writes from an isolated host must not reach the witness: they would undo the peer's election.
         let is_isolated = !is_serving && !link.is_up() && !self.dirty_for_witness.is_empty();
-        let is_new =
-            core::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
-        if witness.id().is_none() || is_new || is_isolated || self.sharing == Sharing::Closed {
-            self.is_witness_stale = true;
-            return self.dirty_for_witness.clear();
+        let was_replaced = self.witness.is_some() && self.witness != witness.id();
+        self.witness = witness.id();
+        if witness.id().is_none() || was_replaced || is_isolated || self.sharing == Sharing::Closed {
+            self.dirty_for_witness.clear();
+            self.witness_state.lose_track();
+            return;
         }
-        if self.is_witness_stale && (is_serving || updates_for_peer) {
-            (self.dirty_for_witness, self.is_witness_stale) = (Self::all(io), false);
+        if self.witness_state.is_stale() && (is_serving || updates_for_peer) {
+            self.dirty_for_witness = Self::all(io);
+            self.witness_state.rewrite_all();
         }
-        if self.catching_up.is_none()
+        if self.backlog_write.is_none()
             && !self.awaits_probe(witness)
             && let Some(blocks) = take_run(&mut self.dirty_for_witness)
         {
             let first = place(BlockNo(blocks.start));
-            self.catching_up = Some(io.write(Device::Witness, first, self.get(&blocks), true));
+            self.backlog_write = Some(io.write(Device::Witness, first, self.get(&blocks), true));
         }
     }
 }

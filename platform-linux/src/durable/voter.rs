@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use ostrakon_core::durable::{Application, Spec};
 
-use super::{Command, Exit, check, expand, forbid_core_dumps, mount, panic, parse};
 use crate::application::shutdown;
+use crate::cli::{self, Exit, forbid_core_dumps, panic};
 use crate::node::OwnApplication;
 use crate::sys::kernel;
 
@@ -34,11 +34,5 @@ fn run(application: OwnApplication, line: Vec<OsString>) -> Result<ExitCode, Exi
     panic::abort_on_panic();
     kernel::keep_exit_codes();
     forbid_core_dumps()?;
-    let (line, file) = expand(line).map_err(|failure| check::refuse(&failure))?;
-    match parse(&line, &file)?.command {
-        Command::Mount(args) if args.options().is_voter() => {
-            Ok(mount::run_with(args.options(), &file, Some(application)))
-        }
-        _ => Err(Exit::Usage.because("a voter needs --server-addr and --fence")),
-    }
+    cli::mount_voter(line, application)
 }

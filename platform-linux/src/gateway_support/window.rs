@@ -38,7 +38,8 @@ impl<'a> Window<'a> {
             let mut bytes = std::mem::take(&mut self.bytes);
             bytes.resize(length.max(ahead as usize), 0);
             self.file.read_exact_at(&mut bytes, offset)?;
-            (self.offset, self.bytes) = (offset, bytes);
+            self.offset = offset;
+            self.bytes = bytes;
         }
         Ok(&self.bytes[(offset - self.offset) as usize..][..length])
     }
