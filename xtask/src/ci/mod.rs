@@ -1,5 +1,6 @@
 //! `cargo xtask ci`: the checks before a merge. Each step can run alone.
 
+mod idioms;
 mod layers;
 mod manual;
 mod rust_version;

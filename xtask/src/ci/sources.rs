@@ -46,7 +46,7 @@ pub(super) fn check() -> Result<Vec<String>> {
             violations.extend(too_long(&name, &text));
             violations.extend(super::layers::check(&name, &text));
             violations.extend(open_task(&name, &text));
-            violations.extend(unusual_idioms(&name, &text));
+            violations.extend(super::idioms::check(&name, &text));
             if name.starts_with("core/src/") {
                 violations.extend(platform_conditional(&name, &text));
             }
@@ -72,32 +72,6 @@ fn open_task(name: &str, text: &str) -> Option<String> {
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X:")];
     let found = marks.into_iter().find(|mark| text.contains(mark))?;
     Some(format!("{name}: contains {found}; write an issue instead"))
-}
-
-/// The idioms for which clippy has no lint. `clippy.toml` and the workspace's lints reject the others.
-fn unusual_idioms(name: &str, text: &str) -> Vec<String> {
-    let mut violations = Vec::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        let ignores_item = |(_, rest): (&str, &str)| rest.trim_start_matches("move ").starts_with("|_|");
-        if [".filter(", ".take_if("]
-            .iter()
-            .any(|call| line.split_once(call).is_some_and(ignores_item))
-        {
-            violations.push(format!(
-                "{name}:{number}: a filter ignores its item; use `if` or `then`"
-            ));
-        }
-        let binding = line
-            .trim_start()
-            .strip_prefix("let ")
-            .and_then(|rest| rest.split_once('='));
-        if binding.is_some_and(|(pattern, _)| pattern.ends_with(": bool ")) {
-            violations.push(format!(
-                "{name}:{number}: a `let` has the type `bool`; leave it to inference"
-            ));
-        }
-    }
-    violations
 }
 
 fn platform_conditional(name: &str, text: &str) -> Option<String> {
@@ -138,13 +112,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn detects_overlong_files_and_unusual_idioms() {
+    fn detects_overlong_files() {
         assert!(too_long("a.rs", &"\n".repeat(LINES_MAX)).is_none());
         assert!(too_long("a.rs", &"\n".repeat(LINES_MAX + 1)).is_some());
-
-        let unusual = concat!("  let mut a: bool = b;\nc.filter(", "|_| a)");
-        assert_eq!(unusual_idioms("a.rs", unusual).len(), 2);
-        assert!(unusual_idioms("a.rs", "let a = |b: bool| c.filter(|d| b);\nis_set: bool,").is_empty());
     }
 
     #[test]

@@ -123,7 +123,9 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
                 let count = part.count()?;
                 in_parts += count;
                 part.check_ignored()?;
-                suites.extend((count > 0).then_some(part));
+                if count > 0 {
+                    suites.push(part);
+                }
             }
             ensure(in_parts == whole, || {
                 format!("the classes of {target} have {in_parts} tests, expected {whole}")
