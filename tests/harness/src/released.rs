@@ -35,8 +35,12 @@ pub const VERSION_0_7_0: &str = "c0e7558b";
 /// The commit of version 0.8.0.
 pub const VERSION_0_8_0: &str = "99e00f8e";
 
+/// The commit of version 0.9.0.
+pub const VERSION_0_9_0: &str = "8818343f";
+
 /// The commits whose interfaces must keep working, the newest first.
-pub const RELEASES: [&str; 8] = [
+pub const RELEASES: [&str; 9] = [
+    VERSION_0_9_0,
     VERSION_0_8_0,
     VERSION_0_7_0,
     VERSION_0_6_0,

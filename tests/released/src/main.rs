@@ -68,9 +68,7 @@ fn run(check: Check) -> Result<()> {
     match check {
         Check::Api => {
             // Later releases hide items that 0.8.0 has promised, so their own descriptions lack them.
-            let mut commits = vec![RELEASES[0], VERSION_0_8_0];
-            commits.dedup();
-            rust_api::check(&commits)
+            rust_api::check(&[RELEASES[0], VERSION_0_8_0])
         }
         Check::OlderApi => rust_api::check(&RELEASES[1..]),
         Check::Guides => guides::check(&RELEASES[..1]),

@@ -14,7 +14,7 @@ use ostrakon_harness::http;
 use ostrakon_harness::processes::{output, succeed};
 use ostrakon_harness::released::{
     self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0, VERSION_0_5_0, VERSION_0_6_0,
-    VERSION_0_7_0, VERSION_0_8_0,
+    VERSION_0_7_0, VERSION_0_8_0, VERSION_0_9_0,
 };
 use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
@@ -22,6 +22,7 @@ use ostrakon_released::Trial;
 pub(crate) fn check() -> Result<()> {
     let new = build_with_gateway(false)?;
     for commit in [
+        VERSION_0_9_0,
         VERSION_0_8_0,
         VERSION_0_7_0,
         VERSION_0_6_0,
@@ -34,10 +35,18 @@ pub(crate) fn check() -> Result<()> {
         store_host_by_host(
             &old,
             &new,
-            [VERSION_0_8_0, VERSION_0_7_0, VERSION_0_6_0].contains(&commit),
+            [VERSION_0_9_0, VERSION_0_8_0, VERSION_0_7_0, VERSION_0_6_0].contains(&commit),
         )?;
         service_on_both(&old, &new)?;
-        if [VERSION_0_8_0, VERSION_0_7_0, VERSION_0_6_0, VERSION_0_5_0].contains(&commit) {
+        if [
+            VERSION_0_9_0,
+            VERSION_0_8_0,
+            VERSION_0_7_0,
+            VERSION_0_6_0,
+            VERSION_0_5_0,
+        ]
+        .contains(&commit)
+        {
             replicas_on_both(&old, &new)?;
         } else {
             refuses_two_copies(&old)?;
