@@ -13,7 +13,7 @@ struct Fields<'a>(&'a [&'a dyn Display]);
 
 impl Display for Fields<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for field in &self.0 {
+        for field in self.0 {
             write!(f, " {field}")?;
         }
         Ok(())
