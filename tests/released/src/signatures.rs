@@ -203,11 +203,18 @@ fn shape(document: &Value, value: &Value) -> String {
                 .map(|(name, field)| format!("{name}={}", shape(document, field)))
                 .collect(),
         ),
-        Value::String(text) => {
-            let renamed = RENAMED.iter().find(|(new, _)| new == text);
-            renamed.map_or(text.as_str(), |(_, released)| released).to_owned()
-        }
+        Value::String(text) => with_released_name(text),
         other => other.to_string(),
+    }
+}
+
+/// A type's name as it was released, also in the name that rustdoc gives to an `impl Trait` parameter.
+fn with_released_name(text: &str) -> String {
+    let name = text.strip_prefix("impl ").unwrap_or(text);
+    let name = name.split_once('<').map_or(name, |(name, _)| name);
+    match RENAMED.iter().find(|(new, _)| *new == name) {
+        Some((new, released)) => text.replacen(new, released, 1),
+        None => text.to_owned(),
     }
 }
 
