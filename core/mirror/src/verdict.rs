@@ -116,6 +116,16 @@ impl WitnessView {
             .then(|| Rules::ALL.term_floor(&promoted))
     }
 
+    /// C20: whether the replica of the [`pending_promotion`](Self::pending_promotion) has served since.
+    pub fn has_promoted_replica_served(&self) -> bool {
+        SeatNumber::ALL.into_iter().any(|seat| {
+            let is_promoted = self
+                .status_record(seat)
+                .is_some_and(|record| record.own == self.newest() && record.stamp != legacy::OFFLINE_STAMP);
+            is_promoted && self.latest(seat).is_some_and(History::has_served_standalone)
+        })
+    }
+
     /// Whether the witness shows split brain that no promotion has resolved.
     pub fn shows_split_brain(&self) -> bool {
         SeatNumber::ALL.into_iter().any(|seat| {

@@ -21,7 +21,7 @@ use ostrakon_core::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::position::{LogTracker, Position};
-use crate::rules::{Head, Invitation, Rank, Rule, Rules, Standing, checked_counter};
+use crate::rules::{EPOCHS_PER_LEAP, Head, Invitation, Rank, Rule, Rules, Standing, checked_counter};
 
 /// Identifies a branch. That of a pairing is its pair id.
 pub type BranchId = NonZeroU64;
@@ -33,6 +33,10 @@ pub const BRANCH_LEASE: Duration = Duration::from_secs(3);
 
 /// The end of a branch that counts in full.
 const ENTIRE: u64 = u64::MAX;
+
+/// The end of an abandoned branch from which corruption has taken data. That data may be of any age, so the
+/// history then contains no earlier branch in full either.
+const CORRUPT: u64 = ENTIRE - 1;
 
 /// How a branch has entered a history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -174,6 +178,8 @@ impl History {
         } else {
             BranchKind::Paired
         };
+        // Release 0.9.0 exports an abandoned branch only if the history lacks a record of it.
+        let end = if self.is_corrupt() { 0 } else { end };
         let mut next = Self {
             tip,
             rank,
@@ -240,6 +246,39 @@ impl History {
         }
     }
 
+    /// Records that a promotion is about to discard corrupt data. A replica that may have that data is then
+    /// exported before a resync overwrites it (C21).
+    pub fn note_corruption(&mut self) {
+        if self.is_corrupt() {
+            return;
+        }
+        let abandoned = |id: BranchId| Ancestor {
+            id,
+            kind: BranchKind::Abandoned,
+            end: CORRUPT,
+        };
+        // The peer of a standalone replica is still in their last pairing.
+        let last_pairing = self
+            .ancestors
+            .iter_mut()
+            .rfind(|ancestor| ancestor.kind == BranchKind::Paired);
+        if let Some(pairing) = last_pairing
+            && self.rank.is_alone
+        {
+            pairing.end = 0;
+            let id = pairing.id;
+            self.add(abandoned(id));
+        }
+        self.add(abandoned(self.tip));
+    }
+
+    /// Whether [`note_corruption`](Self::note_corruption) was called in the newest branch.
+    pub fn is_corrupt(&self) -> bool {
+        self.ancestors
+            .iter()
+            .any(|ancestor| (ancestor.id, ancestor.end) == (self.tip, CORRUPT))
+    }
+
     /// Whether a resync from this history may overwrite `other`.
     ///
     /// After a crash, either replica may have a last group commit that the other lacks, and that was never
@@ -265,14 +304,35 @@ impl History {
         })
     }
 
-    /// Whether a promotion in this history gave up writes of `other`, which a resync would destroy (C21).
+    /// Whether a promotion in this history lost data of `other`, which a resync would destroy (C21).
     pub(crate) fn discards(&self, other: &Self) -> bool {
         let contains_all = |ancestor: &Ancestor| {
             ancestor.id == other.tip
                 && ancestor.kind != BranchKind::Abandoned
                 && ancestor.end >= other.position.logged
         };
-        self.has_abandoned(other.tip) && !self.ancestors.iter().any(contains_all)
+        // Without the witness, a promotion cannot list what it lacks. And corruption at the end of the log looks
+        // like a write that was never acknowledged.
+        let was_promoted = self.has_abandoned(other.tip)
+            || self.rank.epoch.saturating_sub(other.rank.epoch) >= EPOCHS_PER_LEAP;
+        let mut since_corruption = self
+            .ancestors
+            .iter()
+            .rev()
+            .take_while(|ancestor| ancestor.end != CORRUPT);
+        was_promoted && self.tip != other.tip && !since_corruption.any(contains_all)
+    }
+
+    /// Whether a leader has logged a record since this history last paired, or was promoted over another one.
+    pub(crate) fn has_served_standalone(&self) -> bool {
+        let standalone = self
+            .ancestors
+            .iter()
+            .rev()
+            .take_while(|ancestor| ancestor.kind == BranchKind::Standalone);
+        standalone
+            .last()
+            .is_some_and(|first| first.end < self.position.logged)
     }
 
     fn has_abandoned(&self, branch: BranchId) -> bool {

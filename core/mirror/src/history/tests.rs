@@ -80,3 +80,51 @@ fn history_keeps_absent_and_abandoned_peers_across_restarts() {
     let kept = restarted(promoted, 3);
     assert!(kept.is_valid() && kept.covers(Rules::ALL, &in_sync(10)) && kept.covers(Rules::ALL, &lost));
 }
+
+fn promoted(before: &History, tip: u64) -> History {
+    let epoch = before.rank.epoch + 2 * EPOCHS_PER_LEAP;
+    History::standalone(Some(before), &Head::default(), before.position, id(tip), epoch)
+}
+
+#[test]
+fn promotion_discards_only_records_that_it_lacks() {
+    let discards = |source: History| [9, 10, 11].map(|logged| source.discards(&in_sync(logged)));
+    assert_eq!(discards(promoted(&in_sync(10), 2)), [false, false, true]);
+    assert_eq!(discards(standalone(&in_sync(10), 2)), [false; 3]);
+}
+
+#[test]
+fn promotion_of_a_corrupt_replica_discards_every_earlier_branch() {
+    let pairing = |before: &History, pair: u64| {
+        let epoch = before.rank.epoch + 1;
+        before.paired(Invitation {
+            epoch,
+            pair: id(pair),
+        })
+    };
+    let oldest = in_sync(10);
+    let peer = written(&pairing(&standalone(&oldest, 2), 3), 20);
+    for mut corrupt in [peer.clone(), standalone(&peer, 4)] {
+        corrupt.note_corruption();
+        let source = promoted(&corrupt, 5);
+        assert!(corrupt.is_corrupt() && !source.is_corrupt() && source.is_valid());
+        for other in [&oldest, &written(&peer, 15), &peer, &written(&peer, 25)] {
+            assert!(source.covers(Rules::ALL, other) && source.discards(other));
+        }
+        // What release 0.9.0 needs for an export.
+        let is_contained = |ancestor: &Ancestor| {
+            ancestor.id == peer.tip && ancestor.kind != BranchKind::Abandoned && ancestor.end > 0
+        };
+        assert!(source.has_abandoned(peer.tip) && !source.ancestors.iter().any(is_contained));
+        let resynced = pairing(&source, 6);
+        assert!(!promoted(&resynced, 7).discards(&resynced));
+    }
+}
+
+#[test]
+fn promoted_history_has_served_once_a_leader_logs_a_record() {
+    let source = written(&promoted(&in_sync(10), 2), 1_000);
+    let restarted = standalone(&source, 3);
+    assert!(!source.has_served_standalone() && !restarted.has_served_standalone());
+    assert!(standalone(&written(&restarted, 1_001), 4).has_served_standalone());
+}
