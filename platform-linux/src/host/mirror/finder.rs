@@ -71,15 +71,24 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
         return [None, None];
     };
     let rivalry = LazyCell::new(|| Rivalry::of(&device));
-    let copies = SUPER_COPIES.map(|at| (at, mirror::read(&device, place(at), 1)));
-    if Followed::with(volume, |followed| followed.needs_witness(clock::now())) && rivalry.is_witness {
+    let is_witness_due =
+        Followed::with(volume, |followed| followed.needs_witness(clock::now())) && rivalry.is_witness;
+    let copies = SUPER_COPIES.map(|at| {
+        let bytes = mirror::read(&device, place(at), 1).ok()?;
+        Some((
+            SuperBlock::decode(&bytes, at, Some(volume), checksum).ok()?,
+            bytes,
+        ))
+    });
+    if is_witness_due {
+        let leaders = copies.iter().flatten().filter_map(|(state, _)| state.server);
+        let named = leaders.max_by_key(|&ballot| Mark::at(ballot));
         Followed::with(volume, |followed| {
-            followed.note_witness(clock::now(), rivalry.promotion)
+            followed.note_witness(clock::now(), *rivalry, named)
         });
     }
-    copies.map(|(at, bytes)| {
-        let bytes = bytes.ok()?;
-        let state = SuperBlock::decode(&bytes, at, Some(volume), checksum).ok()?;
+    copies.map(|copy| {
+        let (state, bytes) = copy?;
         // The device is read without the lock.
         let shown = Followed::with(volume, |followed| followed.is_other(state.server)).then(|| *rivalry);
         let is_of_rival = shown

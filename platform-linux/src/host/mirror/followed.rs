@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use ostrakon_core::format::ids::{Ballot, Term, VolumeId};
+use ostrakon_core::format::ids::{Ballot, VolumeId};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_mirror::history::BRANCH_LEASE;
 
@@ -53,11 +53,16 @@ impl Followed {
         !self.has_seen_witness && self.responded_at.is_some_and(|at| now.since(at) < BRANCH_LEASE)
     }
 
-    pub(super) fn note_witness(&mut self, now: Instant, promotion: Option<Term>) {
+    /// `named` is the leader in the witness's superblock, which was read after `rivalry`.
+    pub(super) fn note_witness(&mut self, now: Instant, rivalry: Rivalry, named: Option<Ballot>) {
         if self.needs_witness(now) {
             self.has_seen_witness = true;
-            self.has_outlived_promotion |=
-                (self.leader.zip(promotion)).is_some_and(|(leader, floor)| leader.term <= floor);
+            // Release 0.8.0 keeps a promoted replica's terms low. But if that replica has served, and no other
+            // leader has replaced this one, then this one is its leader.
+            let is_promoted = rivalry.has_promoted_replica_served && named == self.leader;
+            let is_below_floor =
+                (self.leader.zip(rivalry.promotion)).is_some_and(|(leader, floor)| leader.term <= floor);
+            self.has_outlived_promotion |= is_below_floor && !is_promoted;
         }
     }
 
@@ -74,6 +79,7 @@ impl Followed {
 
 #[cfg(test)]
 mod tests {
+    use ostrakon_core::format::ids::Term;
     use ostrakon_core::{Duration, Rid};
 
     use super::*;
@@ -93,9 +99,20 @@ mod tests {
         for (leader, promoted_at_s, is_held) in [(old, 0, true), (old, 4, false), (promoted, 0, false)] {
             let mut followed = Followed::default();
             followed.note_response(leader.unwrap(), Instant(0));
-            followed.note_witness(Instant(0) + Duration::from_secs(promoted_at_s), pending.promotion);
+            followed.note_witness(Instant(0) + Duration::from_secs(promoted_at_s), pending, leader);
             assert_eq!(followed.is_rival(promoted, pending), is_held);
             assert!(!followed.is_rival(promoted, Rivalry::default()));
+        }
+        // The promoted replica has served: under the clients' leader, of release 0.8.0, or under another one.
+        let served = Rivalry {
+            has_promoted_replica_served: true,
+            ..pending
+        };
+        for (named, is_held) in [(old, false), (promoted, true), (None, true)] {
+            let mut followed = Followed::default();
+            followed.note_response(old.unwrap(), Instant(0));
+            followed.note_witness(Instant(0), served, named);
+            assert_eq!(followed.is_rival(promoted, served), is_held);
         }
     }
 }
