@@ -5,11 +5,12 @@ use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::offline::OfflineError;
 use crate::offline::change::ChangeError;
 use crate::offline::store::StoreError;
+use crate::offline::{OfflineError, writes};
 use crate::setup::Cause;
 use crate::stderr_log::log_error;
+use crate::untrusted::shell_word;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +36,7 @@ pub enum Exit {
     NoServer = 8,
     /// The lock was lost, and its program was killed.
     LockLost = 9,
-    /// An export or a repair completed, but skipped corrupt blocks.
+    /// An export, a repair or a promotion completed, but skipped corrupt blocks. Or an export may be out of date.
     Salvaged = 10,
 }
 
@@ -50,6 +51,22 @@ impl Exit {
     pub(super) fn because(self, why: impl Display) -> Self {
         log_error(super::advice::complete(&why.to_string()));
         self
+    }
+
+    /// If a command has failed after it began to change a device, says so.
+    pub(super) fn with_unfinished_writes(self) -> Self {
+        if matches!(self, Self::Done | Self::Salvaged) {
+            return self;
+        }
+        let devices: Vec<String> = writes::take().iter().map(shell_word).collect();
+        if devices.is_empty() {
+            return self;
+        }
+        self.because(format_args!(
+        "this command has already changed {}, and its work is unfinished. Remove the cause, and run it again \
+         before you start a node",
+        devices.join(" and ")
+    ))
     }
 
     /// The exit code for a volume error.

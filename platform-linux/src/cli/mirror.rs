@@ -8,21 +8,26 @@ use std::path::{Path, PathBuf};
 use super::Exit;
 use super::exit::of_store_error;
 use super::format::{self, StoreArgs, describe};
+use super::kv::print_damage;
 use super::show::print_line;
 use super::size::parse_size;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
-use crate::offline::mirror::{self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Outcome, Promotion};
+use crate::offline::mirror::{
+    self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Outcome, Promotion, Undone,
+};
 use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
 use crate::stderr_log::log_error;
 use crate::untrusted::shell_line;
 
-/// Replicate the store across two hosts, with a witness.
+const EXPERIMENTAL: &str = "replicated mode is experimental: each release so far has had a fault that could lose acknowledged writes in it, so keep backups";
+
+/// Replicate the store across two hosts, with a witness (experimental).
 ///
-/// The store then survives the loss of a host, of its disk, or of the witness. Details:
-/// docs/two-copies.md.
+/// The store then survives the loss of a host, of its disk, or of the witness. This mode is experimental
+/// until a release passes without a loss in it. Details: docs/two-copies.md.
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
     /// Create a new store with its first replica and its witness. Run this once, on one host.
@@ -52,6 +57,8 @@ pub(super) enum Command {
         force: bool,
     },
     /// Convert the replica back to an ordinary volume. Stop the other host first, and then this one.
+    ///
+    /// The command refuses a corrupt replica, whose data the other one may still have.
     Undo {
         #[command(flatten)]
         paths: Paths,
@@ -77,6 +84,8 @@ pub(super) enum Command {
     /// witness for a few seconds, and fails if the other voter is running. If the other replica returns, it
     /// is exported and then overwritten. But if it has served since, or the witness had no record of it, the
     /// hosts report split brain instead.
+    ///
+    /// Corrupt data is listed and discarded, and the exit code is then 10.
     ///
     /// The command also lets a standalone replica start once without the witness and the other host.
     Promote {
@@ -142,7 +151,8 @@ impl Paths {
             + " --server-addr IP:PORT ..."
     }
 
-    fn warn_if_volatile(&self) {
+    fn warn_of_risks(&self) {
+        log_error(EXPERIMENTAL);
         if let Some(medium) = Location::of(&self.copy).volatile_medium() {
             log_error(format_args!(
                 "warning: the replica {} is in memory ({medium}), so a reboot erases it. Unless this is a \
@@ -156,10 +166,22 @@ impl Paths {
     fn describe(&self, done: Promotion) -> String {
         let [witness, copy] = [&self.witness, &self.copy].map(|path| path.display());
         let [old, new] = done.revisions;
+        let except = if done.has_lost_data {
+            " except for the corrupt data,"
+        } else {
+            ""
+        };
         let mut lines = vec![format!(
-            "{copy} is now the only up-to-date replica. It has the changes up to revision {old}, and \
+            "{copy} is now the only up-to-date replica. It has the changes up to revision {old},{except} and \
              continues at {new}. Start its voter"
         )];
+        if done.has_lost_data {
+            lines.push(String::from(
+        "Warning: corrupt data was discarded, as listed above or by an interrupted run of this command. The \
+         other replica may still have it, so do not erase that replica. If its host runs release 0.9.0 or \
+         later, it exports its keys before the resync: see docs/two-copies.md#abandoned-writes",
+    ));
+        }
         lines.extend(done.abandoned_revision.map(|revision| {
             format!(
                 "The other replica will be overwritten when it reconnects, unless it serves again first. A \
@@ -184,11 +206,65 @@ impl Paths {
                 "Warning: no witness shows whether the other replica has served standalone or was promoted \
                  earlier. Revisions then keep rising only if this host's clock is right, and \
                  after such a promotion they and the terms may go backwards. In both cases the hosts report \
-                 split brain when they reconnect. To avoid split brain, erase the other host's replica before its voter starts: on \
-                 that host, run {ERASE_REPLICA}. Writes that only that replica has are then lost"
+                 split brain when they reconnect. To avoid split brain, save the other host's keys with `kv export \
+                 --salvage`, and erase its replica before its voter starts: on that host, run {ERASE_REPLICA}"
             )
         });
         lines.join("\n")
+    }
+
+    /// What `undo` has done, and what remains to do.
+    fn describe_undone(&self, undone: Undone, onto_witness: bool) -> String {
+        let [witness, copy] = [&self.witness, &self.copy].map(|path| path.display());
+        let done = match (onto_witness, undone.had_witness) {
+            (true, _) => {
+                format!("{witness} is now an ordinary volume with unassigned seats, and {copy} is erased")
+            }
+            (false, true) => {
+                format!("{copy} is now an ordinary volume with unassigned seats, and {witness} is erased")
+            }
+            (false, false) => format!(
+                "{copy} is now an ordinary volume with unassigned seats. Delete the witness, which holds no keys"
+            ),
+        };
+        let other = if undone.may_peer_have_more {
+            "may have data that a promotion gave up, so first save its keys with `kv export REPLICA --salvage`"
+        } else {
+            "holds only obsolete data"
+        };
+        format!("{done}. The other host's replica {other}. To erase it, run {ERASE_REPLICA} on that host")
+    }
+
+    fn promote(&self, accepts_loss: bool) -> Result<(Exit, String), MirrorError> {
+        self.refuse_leader()?;
+        let completed = mirror::promote(
+            &self.witness,
+            &self.copy,
+            accepts_loss,
+            print_damage,
+            &mut write_durably,
+        )?;
+        let (exit, mut message) = match completed.outcome {
+            Outcome::Promoted(done) if done.has_lost_data => (Exit::Salvaged, self.describe(done)),
+            Outcome::Promoted(done) => (Exit::Done, self.describe(done)),
+            Outcome::Confirmed(revision) => (
+                Exit::Done,
+                format!(
+                    "{} is already the only up-to-date replica, as far as this host can tell, and stays at \
+             revision {revision}. Start its voter: its next start needs neither the witness nor the \
+             other host. If the other replica was promoted and the witness has no record of that, \
+             revisions can go backwards, and the hosts report split brain when they reconnect",
+                    self.copy.display()
+                ),
+            ),
+        };
+        if let Some(error) = completed.witness_error {
+            message += &format!(
+                "\nWarning: the replica is changed, but the witness could not be updated ({error}). Keep the other \
+             host powered off until this voter runs and can write to the witness"
+            );
+        }
+        Ok((exit, message))
     }
 
     fn next_steps(&self) -> String {
@@ -201,8 +277,8 @@ impl Paths {
     }
 }
 
-fn execute(command: &Command) -> Result<String, MirrorError> {
-    match command {
+fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
+    let message = match command {
         Command::Create {
             paths,
             size,
@@ -225,13 +301,13 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
                 force: *force,
             };
             let (state, layout) = mirror::create(&paths.witness, &paths.copy, creation)?;
-            paths.warn_if_volatile();
-            Ok(format!(
+            paths.warn_of_risks();
+            format!(
                 "volume {}: {}\n{}",
                 state.volume,
                 describe(&layout),
                 paths.next_steps()
-            ))
+            )
         }
         Command::Convert {
             paths,
@@ -240,13 +316,13 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
         } => {
             paths.require_stopped(stopped)?;
             let state = mirror::convert(&paths.witness, &paths.copy, *force)?;
-            paths.warn_if_volatile();
+            paths.warn_of_risks();
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
-            Ok(format!(
+            format!(
                 "volume {}: {copy} is the first replica, and {witness} is the witness\n{}",
                 state.volume,
                 paths.next_steps()
-            ))
+            )
         }
         Command::Undo {
             paths,
@@ -254,24 +330,10 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
             onto_witness,
         } => {
             paths.require_stopped(stopped)?;
-            let had_witness = mirror::undo(&paths.witness, &paths.copy, *onto_witness)?;
-            let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
-            Ok(match (onto_witness, had_witness) {
-                (true, _) => format!(
-                    "{witness} is now an ordinary volume with unassigned seats, and holds all data. Erase \
-                     the obsolete replicas, which loses no data: on each host, run {ERASE_REPLICA}"
-                ),
-                (false, true) => format!(
-                    "{copy} is now an ordinary volume with unassigned seats, and {witness} is erased. The \
-                     other host's replica holds only obsolete data. To erase it, run {ERASE_REPLICA} on that \
-                     host"
-                ),
-                (false, false) => format!(
-                    "{copy} is now an ordinary volume with unassigned seats. Delete the witness, which holds \
-                     no keys. The other host's replica holds only obsolete data. To erase it, run \
-                     {ERASE_REPLICA} on that host"
-                ),
-            })
+            paths.describe_undone(
+                mirror::undo(&paths.witness, &paths.copy, *onto_witness)?,
+                *onto_witness,
+            )
         }
         Command::Witness { paths, force } => {
             mirror::renew_witness(&paths.witness, &paths.copy, *force)?;
@@ -280,37 +342,28 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
                 Ok(replica) if !has_leader => leaderless_advice(&replica, None),
                 _ => None,
             };
-            Ok(format!(
+            format!(
                 "{} is the new witness. It takes effect once both voters have found it and resynced. Check \
                  the progress with `ostrakon status`{}",
                 paths.witness.display(),
                 advice
                     .map(|advice| format!("\nNo leader responds. {advice}"))
                     .unwrap_or_default()
-            ))
+            )
         }
-        Command::Promote { paths, accept_loss } => {
-            paths.refuse_leader()?;
-            let outcome = mirror::promote(&paths.witness, &paths.copy, *accept_loss, &mut write_durably)?;
-            Ok(match outcome {
-                Outcome::Promoted(done) => paths.describe(done),
-                Outcome::Confirmed(revision) => format!(
-                    "{} is already the only up-to-date replica, as far as this host can tell, and stays at \
-                     revision {revision}. Start its voter: its next start needs neither the witness nor the \
-                     other host. If the other replica was promoted and the witness has no record of that, \
-                     revisions can go backwards, and the hosts report split brain when they reconnect",
-                    paths.copy.display()
-                ),
-            })
-        }
-    }
+        Command::Promote { paths, accept_loss } => return paths.promote(*accept_loss),
+    };
+    Ok((Exit::Done, message))
 }
 
 pub(super) fn run(command: &Command) -> Exit {
-    execute(command).map_or_else(
-        |error| refusal(&error),
-        |message| print_line(&super::advice::complete(&message)),
-    )
+    match execute(command) {
+        Ok((exit, message)) => match print_line(&super::advice::complete(&message)) {
+            Exit::Done => exit,
+            failed => failed,
+        },
+        Err(error) => refusal(&error),
+    }
 }
 
 /// Prints the error, and returns its exit code.

@@ -210,21 +210,21 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::Etcd(_) => return Ok(etcd::run(&arguments[2..], &file).unwrap_or_else(|code| code)),
         Command::Mirror(command) => mirror::run(&command),
         Command::Seat(args) => seat::run(&args).unwrap_or_else(|exit| exit),
-        Command::State(command) => state::run(&command)?,
+        Command::State(command) => state::run(&command).unwrap_or_else(|exit| exit),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::ClearLog(args) => clear_log::run(&args),
         Command::TrustDisk(args) => trust_disk::run(&args)?,
         Command::Upgrade(args) => upgrade::run(&args),
-        Command::Grow(args) => grow::run(&args)?,
-        Command::Rekey(args) => rekey::run(&args)?,
+        Command::Grow(args) => grow::run(&args).unwrap_or_else(|exit| exit),
+        Command::Rekey(args) => rekey::run(&args).unwrap_or_else(|exit| exit),
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),
         Command::Generate(args) => generate::run(&args),
         Command::OrderUnit(args) => order_unit::run(&args),
         Command::FenceKill(args) => return Ok(fence_kill::run(&args)),
     };
-    Ok(exit.into())
+    Ok(exit.with_unfinished_writes().into())
 }
 
 /// Runs `line`, a `mount` command for a voter, with an application.

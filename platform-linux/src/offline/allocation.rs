@@ -77,8 +77,14 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
 pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
     let bytes = blocks * BLOCK_BYTES as u64;
     let is_short = || device.size().map(|found| found < bytes).map_err(io::Error::other);
+    let before = device.size();
     if is_short()? {
-        allocate(device.path(), blocks)?;
+        let allocated = allocate(device.path(), blocks);
+        // A failed allocation may have extended the file too.
+        if device.size() != before {
+            super::writes::note(device);
+        }
+        allocated?;
     }
     if is_short()? {
         Err(io::Error::other(format!(

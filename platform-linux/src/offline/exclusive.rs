@@ -12,7 +12,7 @@ use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
 use ostrakon_core::superblock::Copies;
 
 use super::change::{self, ChangeError};
-use super::{Region, Table, Volume, checksum};
+use super::{Region, Table, Volume, checksum, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,6 +23,7 @@ pub(crate) type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(),
 pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     buffer.bytes_mut().copy_from_slice(block);
+    writes::note(device);
     device.write_at(at, buffer.bytes(), true)
 }
 

@@ -7,11 +7,13 @@
 use std::fmt::Display;
 use std::path::Path;
 
+use super::archive::Writer;
 use super::exclusive::{Write, write_durably};
 use super::format::Leaders;
-use super::mirror;
 use super::store::rewrite::{self, GrowOptions, Voters};
-use crate::disk::IoError;
+use super::store::{Salvage, Source, StoreError};
+use super::{Volume, mirror};
+use crate::disk::{Access, IoError};
 
 /// Why a command has not completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,12 +55,44 @@ fn with_write_limit<T, E: Display>(
 /// which skips ahead so that it does not reuse the abandoned replica's revisions. They are equal if the
 /// replica needed no promotion.
 pub fn promote(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<[u64; 2], Failure> {
-    with_write_limit(limit, |write| mirror::promote_stopped(witness, replica, write)).map(|outcome| {
-        match outcome {
-            mirror::Outcome::Promoted(done) => done.revisions,
-            mirror::Outcome::Confirmed(revision) => [revision; 2],
-        }
+    promote_with_report(witness, replica, limit).map(|promoted| promoted.revisions)
+}
+
+/// What a promotion reports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Promoted {
+    /// The result of [`promote`].
+    pub revisions: [u64; 2],
+    /// Whether corruption has cost data, so that the command exits with 10.
+    pub has_lost_data: bool,
+}
+
+/// [`promote`], with all that it reports.
+pub fn promote_with_report(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<Promoted, Failure> {
+    let completed = with_write_limit(limit, |write| mirror::promote_stopped(witness, replica, write))?;
+    Ok(match completed.outcome {
+        mirror::Outcome::Promoted(done) => Promoted {
+            revisions: done.revisions,
+            has_lost_data: done.has_lost_data,
+        },
+        mirror::Outcome::Confirmed(revision) => Promoted {
+            revisions: [revision; 2],
+            has_lost_data: false,
+        },
     })
+}
+
+/// `ostrakon kv export --salvage`, into memory.
+pub fn salvage(volume: &Path) -> Result<Vec<u8>, Failure> {
+    let volume = Volume::open(volume, Access::Read).map_err(reported)?;
+    let found = Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {}));
+    let found = found.map_err(reported)?;
+    let mut writer = Writer::new(Vec::new());
+    found
+        .write(&mut writer, StoreError::Allocation)
+        .map_err(reported)?;
+    writer.finish(found.lost_blocks().count()).map_err(reported)
 }
 
 /// `ostrakon upgrade --copy`, which upgrades a replica's store format. Returns whether there was anything

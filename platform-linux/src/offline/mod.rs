@@ -17,6 +17,7 @@
 //! - `Region`, `Table`: the voters' election blocks, and the table of admitted nodes.
 //! - `allocation`, `exclusive`, `witness`: helpers for preallocation, ordered writes, and paths that may
 //!   hang.
+//! - `writes`: the devices that a failed command has changed.
 
 pub(crate) mod allocation;
 pub(crate) mod archive;
@@ -42,6 +43,7 @@ mod table;
 pub(crate) mod upgrade;
 mod volume;
 pub(crate) mod witness;
+pub(crate) mod writes;
 
 #[doc(hidden)]
 pub use damage::Damage;

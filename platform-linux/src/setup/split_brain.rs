@@ -8,27 +8,22 @@ use ostrakon_mirror::blocks::{CopyLabel, ReplicaHistories, WitnessView};
 use ostrakon_mirror::rules::Rules;
 
 use crate::offline::Volume;
+use crate::offline::store::{Scope, Source, Survey};
 use crate::untrusted::{printable, shell_word};
 
 /// A replica that this host can read.
 pub(super) struct LocalReplica<'a> {
-    path: &'a Path,
+    volume: &'a Volume,
     pub(super) label: CopyLabel,
     pub(super) histories: ReplicaHistories,
-    revision: u64,
 }
 
 impl<'a> LocalReplica<'a> {
     pub(super) fn of(volume: &'a Volume) -> Option<Self> {
-        let label = volume.replica_label()?;
-        let histories = volume.histories();
         Some(Self {
-            path: volume.device().path(),
-            revision: (histories.own.as_ref())
-                .map_or_else(|| volume.log_position(), |own| own.position)
-                .revision,
-            label,
-            histories,
+            volume,
+            label: volume.replica_label()?,
+            histories: volume.histories(),
         })
     }
 
@@ -52,18 +47,27 @@ pub(super) fn advice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'
     )
 }
 
+/// The end of the log says nothing about the corrupt blocks before it, so a quick scan checks that too.
+fn describe_contents(replica: &Volume) -> String {
+    let survey = Source::open(replica).and_then(|source| Survey::scan(&source, Scope::Quick, &mut |_, _| {}));
+    let is_corrupt = survey.is_ok_and(|survey| survey.flaws.iter().any(|flaw| flaw.kind.loses_data()));
+    if is_corrupt && replica.inconsistency().is_none() {
+        return "which is corrupt (`kv verify` lists what it lacks)".to_owned();
+    }
+    let position = (replica.histories().own).map_or_else(|| replica.log_position(), |own| own.position);
+    format!("at revision {}", position.revision)
+}
+
 /// A line for each replica, with its last revision and the command that keeps it.
 pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>]) -> String {
     let choice = |seat: SeatNumber| {
         let here: Option<&LocalReplica<'_>> = local.iter().find(|replica| replica.label.seat == Some(seat));
         let seen = (view.latest(seat)).or(local.iter().find_map(|replica| replica.histories.rival.as_ref()));
-        let revision = (here
-            .map(|replica| replica.revision)
-            .or(seen.map(|history| history.position.revision)))
-        .map_or(
-            "whose last revision is shown by `status` on its host".to_owned(),
-            |revision| format!("at revision {revision}"),
-        );
+        let revision = match (here, seen) {
+            (Some(replica), _) => describe_contents(replica.volume),
+            (None, Some(history)) => format!("at revision {}", history.position.revision),
+            (None, None) => "whose last revision is shown by `status` on its host".to_owned(),
+        };
         let ip = view
             .status_record(seat)
             .map(|status_record| status_record.addr.ip())
@@ -71,7 +75,11 @@ pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<
         let (paths, host) = match (here, ip) {
             // Otherwise the caller fills in what the operator calls the volume.
             (Some(replica), _) if local.len() > 1 => (
-                format!("{} --copy {} ", shell_word(witness), shell_word(replica.path)),
+                format!(
+                    "{} --copy {} ",
+                    shell_word(witness),
+                    shell_word(replica.volume.device().path())
+                ),
                 "this host".to_owned(),
             ),
             (Some(_), _) => (String::new(), "this host".to_owned()),

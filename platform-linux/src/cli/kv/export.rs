@@ -10,8 +10,9 @@ use super::destination::Destination;
 use super::progress;
 use super::session::{CommandError, Volume};
 use super::users::Users;
-use crate::cli::Exit;
+use crate::cli::{Exit, advice};
 use crate::kv::{Error, Failure, Keys, Op, Part, Range, Request};
+use crate::offline;
 use crate::offline::archive::Writer;
 use crate::offline::change::ChangeError;
 use crate::offline::store::{Salvage, Source, StoreError};
@@ -29,7 +30,8 @@ pub(in crate::cli) struct Export {
     /// Export this revision instead of the latest
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Skip corrupt blocks and list them. The exit code is then 10, and the export can be imported
+    /// Skip corrupt blocks and list them. The exit code is then 10, as for a replica that may be out of date.
+    /// The export can still be imported
     #[arg(long)]
     salvage: bool,
     /// Write to this file. An existing file is replaced only by a complete export
@@ -45,22 +47,25 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
         CommandError::failed(&format!("cannot write to {}", name.display()), &error)
     })?;
     let mut writer = Writer::new(BufWriter::new(destination));
+    let mut doubt: Option<&str> = None;
     let salvaged = if args.salvage && args.revision.is_none() {
-        salvage(&args.volume, &mut writer)?
+        let volume = args.volume.open()?;
+        // Before the scan, because a resync may end meanwhile.
+        doubt = volume.currency(advice::witness().as_deref()).doubt();
+        salvage(&volume, &mut writer)?
     } else {
         None
     };
     let lost_blocks = salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?;
     let written = writer.finish(lost_blocks).and_then(|out| Ok(out.into_inner()?));
     written.and_then(Destination::commit).map_err(failed)?;
-    let is_stale = salvaged.is_some() && args.volume.open()?.is_out_of_date();
-    if is_stale {
+    let doubt = salvaged.and(doubt);
+    if let Some(doubt) = doubt {
         eprintln!(
-            "ostrakon: this replica is out of date, so the export may lack recent changes. The other host's \
-             replica has them"
+            "ostrakon: {doubt}, so the export may lack recent changes. Export the other host's replica too"
         );
     }
-    Ok(if lost_blocks == 0 && !is_stale {
+    Ok(if lost_blocks == 0 && doubt.is_none() {
         Exit::Done
     } else {
         Exit::Salvaged
@@ -135,9 +140,8 @@ fn failed(error: io::Error) -> CommandError {
 /// Exports directly from the device, which recovers more keys than a leader can, and returns the number
 /// of lost blocks. `None` means that the caller must ask the leader, for example because one is working
 /// and wrote a checkpoint during the scan.
-fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandError> {
-    let volume = volume.open()?;
-    let salvage = match Salvage::scan(Source::open(&volume)?, &mut progress::of("pages checked")) {
+fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<usize>, CommandError> {
+    let salvage = match Salvage::scan(Source::open(volume)?, &mut progress::of("pages checked")) {
         Err(
             StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Unrecoverable(_),
         ) => {

@@ -25,6 +25,7 @@ use super::Exit;
 use crate::kv::{Control, Request};
 pub(super) use session::read_store_layout;
 use session::{CommandError, Target};
+pub(super) use verify::print_damage;
 
 /// Exit codes, at the end of each help text.
 pub(super) const EXIT_CODES: &str = "\
@@ -36,7 +37,7 @@ Exit codes:
   4  there is no ostrakon volume, or it has no store
   7  no key was found, or a condition does not hold
   8  no response from a leader in time; a write may or may not have been applied
-  10 export --salvage or repair skipped corrupt blocks";
+  10 export --salvage or repair skipped corrupt blocks, or the exported replica may be out of date";
 
 /// Read and change the key-value store of a volume.
 ///

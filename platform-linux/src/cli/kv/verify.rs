@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ostrakon_mirror::rules::Standing;
 use serde_json::json;
 
 use super::progress;
@@ -82,6 +83,37 @@ impl Args {
     }
 }
 
+/// Prints corrupt blocks and losses as `kv repair` does.
+pub(in crate::cli) fn print_damage(flaws: &[Flaw], losses: &[Loss]) {
+    Args {
+        device: PathBuf::new(),
+        json: false,
+    }
+    .report(flaws, losses);
+}
+
+/// What to do about a corrupt replica.
+fn replica_advice(volume: &Volume) -> String {
+    // The peer of a standalone replica lacks its latest writes.
+    let is_standalone = volume
+        .replica_label()
+        .is_some_and(|label| label.head.standing == Standing::Alone);
+    let resync = if is_standalone {
+        String::new()
+    } else {
+        format!(
+            " If the other host's replica is intact and in sync, a resync is faster: on this host, stop the voter, \
+             run {ERASE_REPLICA}, and restart the voter. This erases this host's replica, so the other host has \
+             the only copy until the resync ends."
+        )
+    };
+    format!(
+        "Keep both hosts running: the scrub repairs the blocks within a day.{resync} If both replicas are \
+         corrupt, stop the other host's voter and then this host's, and run `ostrakon mirror promote \
+         --accept-loss` on this host. That discards any unrecoverable data listed above"
+    )
+}
+
 /// Prints what a repair would lose. Returns whether a leader would run out of pages while it replays the log.
 fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<bool, StoreError> {
     match Draft::build(source, survey) {
@@ -131,18 +163,16 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
                 }
             ),
         ),
-        0 => (Exit::Done, "the store is whole".to_owned()),
+        0 => match volume.currency(advice::witness().as_deref()).doubt() {
+            Some(doubt) => (
+                Exit::Done,
+                format!("the store is whole, but {doubt}, so it may lack recent changes"),
+            ),
+            None => (Exit::Done, "the store is whole".to_owned()),
+        },
         _ if volume.mirror().is_some() => (
             Exit::Failed,
-            format!(
-                "corrupt blocks: {damaged}. Keep both hosts running: the scrub repairs the blocks within a \
-                 day. If the other host's replica is intact and in sync, a resync is faster: on this host, \
-                 stop the voter, run {ERASE_REPLICA}, and restart the voter. This erases this host's \
-                 replica, so the other host has the only copy until the resync ends. If both replicas are \
-                 corrupt, stop the other host's voter and then this host's, and run `ostrakon mirror undo`, \
-                 `ostrakon kv repair` and `ostrakon mirror convert` on this host. That repair discards any \
-                 unrecoverable data listed above"
-            ),
+            format!("corrupt blocks: {damaged}. {}", replica_advice(&volume)),
         ),
         _ if flaws
             .iter()

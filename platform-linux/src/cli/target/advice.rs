@@ -48,6 +48,12 @@ pub(in crate::cli) fn complete(message: &str) -> String {
         .map_or_else(|| message.to_owned(), |subject| subject.complete(message))
 }
 
+/// The witness of the replica on the command line, from its configuration or from a local voter's record.
+pub(in crate::cli) fn witness() -> Option<PathBuf> {
+    let names = SUBJECT.get()?.names()?;
+    names.replica.map(|_| names.device)
+}
+
 /// Completes a message about this NAME or device.
 pub(in crate::cli) fn complete_for(argument: &str, message: &str) -> String {
     Subject::Argument(argument.into(), None).complete(message)

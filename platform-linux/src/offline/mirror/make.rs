@@ -13,9 +13,10 @@ use ostrakon_core::format::{Geometry, NewVolume, SUPER_COPIES, SuperBlock};
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_mirror::blocks::{self, CLIENTS_MAX, CopyLabel, Identity, Label, place, witness_blocks};
-use ostrakon_mirror::rules::{Standing, WitnessId};
+use ostrakon_mirror::rules::WitnessId;
 
 use super::content::{create_if_missing, open_exclusive, open_locked, preallocate, record_mount};
+use super::currency::Currency;
 use super::{
     Content, ERASE_REPLICA, Location, MirrorError, Result, codec, creation_error, device_error, flush, read,
     write, write_labels,
@@ -287,16 +288,23 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
     };
     let (replica, id, device) = match (on_witness, Content::of(replica, own)?) {
         // The conversion is complete, except perhaps for truncating the witness.
-        (Content::Witness(of, Some(_)), Content::Replica(own, label)) if of == own => {
+        (Content::Witness(of, Some(_)), Content::Replica(own, _)) if of == own => {
             // After a conversion, the manual tells the operator to delete the other replica. Here that may be
             // the only up-to-date one, so the command must not report success.
-            if label.head.standing == Standing::Behind {
+            let volume = Volume::open(replica, Access::Read)?;
+            let currency = volume.currency(Some(witness));
+            if currency != Currency::Current {
+                let verb = if currency == Currency::OutOfDate {
+                    "is"
+                } else {
+                    "may be"
+                };
                 return Err(MirrorError::Refused(format!(
-                    "{} is an out-of-date replica; expected an ordinary volume. Keep the other host's replica",
+                    "{} {verb} an out-of-date replica; expected an ordinary volume. Keep the other host's replica",
                     replica.display()
                 )));
             }
-            let state = *Volume::open(replica, Access::Read)?.state();
+            let state = *volume.state();
             return shrink(&open_exclusive(witness)?, &state).map(|()| state);
         }
         // The volume is on the future witness, and its store moves to the replica.
@@ -379,6 +387,8 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
         return Err(not_a_replica(replica));
     };
     let volume = Volume::on(DeviceFile::open(replica, Access::Read).map_err(OfflineError::Open)?)?;
+    // The witness gets the store's label, so a replica without one must fail before `--force` erases anything.
+    Source::open(&volume)?;
     witness::probe(witness)?;
     let why = match Content::of(witness, None)? {
         Content::Witness(found, Some(_)) if found == identity => Some(String::from(

@@ -4,22 +4,26 @@
 //! The rules C1 to C21 are in `docs/internals/two-copies.md`.
 //!
 //! - `content`: identifies, locks and allocates a device.
+//! - `currency`: whether a replica has every acknowledged write.
 //! - `export`: saves the writes that a promotion gave up.
 //! - `growth`: updates the devices during online growth.
 //! - `histories`: reads what each replica contains.
 //! - `location`: checks the underlying filesystem.
+//! - `locked`: locks and checks a replica for a command.
 //! - `make`: creates a mirror or a witness, or converts a plain volume.
 //! - `promote`: forces an out-of-date replica into service.
 //! - `rekey`: replaces the secrets.
 //! - `rollback`: restores the state from before an interrupted resync.
-//! - `undo`: locks a replica for a command, and converts it back to a plain volume.
+//! - `undo`: converts a replica back to a plain volume.
 //! - `upgrade`: converts the store to the newest format.
 
 mod content;
+mod currency;
 mod export;
 mod growth;
 mod histories;
 mod location;
+mod locked;
 mod make;
 mod promote;
 mod rekey;
@@ -31,11 +35,6 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_mirror::blocks::{Codec, CopyLabel, Identity, LABELS, Label, StatusRecord};
-use ostrakon_mirror::rules::Standing;
-
 pub(crate) use content::{
     Content, ERASE_REPLICA, open_replica, require_capacity, require_locks, require_storage,
 };
@@ -44,10 +43,13 @@ pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use histories::{Heartbeat, Rivalry};
 pub(crate) use location::Location;
 pub(crate) use make::{CreateOptions, convert, convert_devices, create, renew_witness};
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_mirror::blocks::{Codec, CopyLabel, Identity, LABELS, Label, StatusRecord};
 pub(crate) use promote::{Outcome, Promotion, promote, promote_stopped};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
-pub(crate) use undo::undo;
+pub(crate) use undo::{Undone, undo};
 pub(crate) use upgrade::{upgrade, upgrade_stopped};
 
 use super::change::{ChangeError, io_error};
@@ -134,6 +136,7 @@ pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::resu
 fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
     let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
     buffer.bytes_mut().copy_from_slice(bytes);
+    super::writes::note(device);
     let written = device.write_physical(first, buffer.bytes());
     written.map_err(|error| device_error(device, first, error))
 }
@@ -175,12 +178,6 @@ impl Volume {
             Some((_, Label::Copy(label))) => Some(label),
             _ => None,
         }
-    }
-
-    /// Whether this is a replica that is marked out of date.
-    pub(crate) fn is_out_of_date(&self) -> bool {
-        self.replica_label()
-            .is_some_and(|label| label.head.standing == Standing::Behind)
     }
 
     pub(crate) const fn is_witness(&self) -> bool {

@@ -15,14 +15,15 @@ use ostrakon_mirror::rules::{
     EPOCHS_PER_LEAP, GENERATIONS_PER_LEAP, Head, PairId, REVISIONS_PER_LEAP, Standing, TERMS_PER_LEAP,
 };
 
+use super::locked::LockedReplica;
 use super::make::new_id;
 use super::rollback::saved_blocks;
-use super::undo::LockedReplica;
 use super::{Heartbeat, MirrorError, Result};
 use crate::clock;
 use crate::offline::exclusive::Write;
 use crate::offline::store::revisions::{REVISION_MAX, by_clock};
 use crate::offline::store::rewrite::{self, Skip, StorePosition};
+use crate::offline::store::{Flaw, Inspection, Loss};
 use crate::offline::witness;
 
 /// Each promotion reserves one leap per seat, so that two independent promotions issue different revisions.
@@ -87,37 +88,46 @@ impl KnownRevisions {
     /// The revision at which to continue, instead of the `planned` one.
     fn raise(self, planned: u64) -> u64 {
         let by_clock = self.by_clock.filter(|&revision| revision <= REVISION_MAX);
-        let lowest = (self.highest.min(REVISION_MAX) + Position::REVISION_MARGIN).max(by_clock.unwrap_or(0));
+        let lowest = self.highest.min(REVISION_MAX) + Position::REVISION_MARGIN;
         // Whole pairs of leaps keep the two seats apart.
-        planned + (lowest.saturating_sub(planned)).next_multiple_of(LEAPS_RESERVED * REVISIONS_PER_LEAP)
+        let raised =
+            planned + (lowest.saturating_sub(planned)).next_multiple_of(LEAPS_RESERVED * REVISIONS_PER_LEAP);
+        // The clock's revision is not rounded, or a restore soon afterwards would begin below it. Elapsed time
+        // keeps two such promotions apart.
+        raised.max(by_clock.unwrap_or(0))
     }
 }
 
 /// A standalone replica may be promoted if the witness could have missed a promotion of the other one.
 /// But a second leap before it has served would only break the tie with such a promotion.
-fn needs_no_promotion(locked: &LockedReplica) -> bool {
-    locked.is_standalone() && locked.covers_peer() && (locked.is_informed || !has_served(locked))
+fn needs_no_promotion(locked: &LockedReplica, inspection: &Inspection) -> bool {
+    locked.is_standalone()
+        && locked.covers_peer()
+        && (locked.is_informed || !has_served(locked))
+        && !inspection.needs_repair()
 }
 
-/// Why this replica must not be promoted, as a message for the operator.
-fn refusal(locked: &LockedReplica, accepts_loss: bool) -> Option<String> {
+/// Why the command needs `--accept-loss`, as a message for the operator.
+fn risk(locked: &LockedReplica, inspection: &Inspection) -> String {
+    const PROCEED: &str =
+        "To proceed, power off the other host, and repeat this command on this host with --accept-loss";
     let path = locked.volume.device().path().display();
-    if needs_no_promotion(locked) {
-        (!accepts_loss).then(|| format!(
+    if needs_no_promotion(locked, inspection) {
+        format!(
             "{path} is already the only up-to-date replica, as far as this host can tell. Start its voter. \
              If that waits because the witness and the other host are both permanently lost, repeat this \
              command with --accept-loss"
-        ))
-    } else if let Some(why) = locked.volume.inconsistency() {
-        Some(why)
-    } else if !accepts_loss {
-        Some(format!(
-            "{path} may lack writes that the other replica has acknowledged, and a promotion loses them \
-             permanently. To proceed, power off the other host, and repeat this command on this host with \
-             --accept-loss"
-        ))
+        )
+    } else if inspection.lost_blocks().next().is_some() {
+        format!(
+            "{path} is corrupt, and a promotion discards the data that `ostrakon kv verify` lists, with any \
+             writes that only the other replica has. If that replica is intact, start its voter instead. {PROCEED}"
+        )
     } else {
-        None
+        format!(
+            "{path} may lack writes that the other replica has acknowledged, and a promotion loses them \
+             permanently. {PROCEED}"
+        )
     }
 }
 
@@ -161,11 +171,19 @@ pub(crate) enum Outcome {
     Confirmed(u64),
 }
 
+/// The command's outcome, and why the witness does not show it.
+pub(crate) struct Completed {
+    pub(crate) outcome: Outcome,
+    pub(crate) witness_error: Option<MirrorError>,
+}
+
 /// A completed promotion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Promotion {
     /// The last revision of the kept history, and the one that follows it.
     pub(crate) revisions: [u64; 2],
+    /// Whether this run, or an interrupted one before it, has discarded corrupt data.
+    pub(crate) has_lost_data: bool,
     pub(crate) had_witness: bool,
     /// Whether the witness would have shown a promotion of the other replica.
     pub(crate) was_informed: bool,
@@ -173,46 +191,80 @@ pub(crate) struct Promotion {
     pub(crate) abandoned_revision: Option<u64>,
 }
 
-/// Promotes a replica, unless the witness shows that the other voter runs.
+/// Promotes a replica, unless the witness shows that the other voter runs. `report` gets the corrupt blocks
+/// and the losses before the first write, so that a power failure cannot hide them.
 pub(crate) fn promote(
     witness: &Path,
     replica: &Path,
     accepts_loss: bool,
+    report: impl FnOnce(&[Flaw], &[Loss]),
     write: &mut Write<'_>,
-) -> Result<Outcome> {
-    let locked = open_promotable(witness, replica, accepts_loss)?;
-    if needs_no_promotion(&locked) {
-        return confirm(witness, locked);
+) -> Result<Completed> {
+    let (locked, inspection) = open_promotable(witness, replica)?;
+    if !accepts_loss {
+        return Err(MirrorError::Refused(risk(&locked, &inspection)));
+    } else if needs_no_promotion(&locked, &inspection) {
+        return confirm(witness, locked, &inspection);
     }
     // A voter that still runs would keep acknowledging writes, in the history that this command abandons.
     require_silent_peer(witness, &locked)?;
-    promote_locked(witness, locked, Some(clock::unix_ms()), write).map(Outcome::Promoted)
+    if inspection.needs_repair() {
+        report(inspection.flaws(), inspection.losses());
+    }
+    promote_locked(witness, locked, inspection, Some(clock::unix_ms()), write)
 }
 
 /// [`promote`], for a caller that has watched the witness itself, and has no wall clock.
-pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<Outcome> {
-    let locked = open_promotable(witness, replica, true)?;
-    if needs_no_promotion(&locked) {
-        return confirm(witness, locked);
+pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<Completed> {
+    let (locked, inspection) = open_promotable(witness, replica)?;
+    if needs_no_promotion(&locked, &inspection) {
+        return confirm(witness, locked, &inspection);
     }
-    promote_locked(witness, locked, None, write).map(Outcome::Promoted)
+    promote_locked(witness, locked, inspection, None, write)
 }
 
-fn open_promotable(witness: &Path, replica: &Path, accepts_loss: bool) -> Result<LockedReplica> {
+fn open_promotable(witness: &Path, replica: &Path) -> Result<(LockedReplica, Inspection)> {
     let locked = LockedReplica::open(witness, replica)?;
-    refusal(&locked, accepts_loss).map_or(Ok(locked), |why| Err(MirrorError::Refused(why)))
+    if let Some(why) = locked.volume.inconsistency() {
+        return Err(MirrorError::Refused(why));
+    }
+    let inspection = locked.inspect()?;
+    Ok((locked, inspection))
 }
 
 /// Lets a replica that is already standalone start without its witness or its peer (C19). No counter jumps.
-fn confirm(witness: &Path, mut locked: LockedReplica) -> Result<Outcome> {
+fn confirm(witness: &Path, mut locked: LockedReplica, inspection: &Inspection) -> Result<Completed> {
     if locked.label.seat.is_some() {
         // The operator has chosen this replica, which an unknown earlier promotion may have given up.
         locked.begin_branch();
     }
     locked.label.is_confirmed = true;
     locked.write_label()?;
-    locked.write_card(witness)?;
-    Ok(Outcome::Confirmed(locked.position().revision))
+    Ok(Completed {
+        outcome: Outcome::Confirmed(inspection.kept_revision()),
+        witness_error: locked.write_card(witness).err(),
+    })
+}
+
+/// Notes in the history what the store has, and whether its repair loses data. The next label makes that
+/// durable, because the repaired store shows neither to a rerun. Returns both.
+fn note_contents(locked: &mut LockedReplica, inspection: &Inspection) -> (u64, bool) {
+    let loses_data = inspection.lost_blocks().next().is_some();
+    let Some(own) = &mut locked.histories.own else {
+        return (inspection.kept_revision(), loses_data);
+    };
+    // An interrupted run may have advanced the store's revision already.
+    let is_rerun = locked.label.head.pair == Some(UNDER_PROMOTION);
+    if !is_rerun || inspection.kept_revision() < own.position.revision {
+        own.position.revision = inspection.kept_revision();
+    }
+    // The recorded position of an out-of-date replica does not show that its log has lost its end since.
+    own.position.logged = own.position.logged.min(inspection.kept_record());
+    own.position.committed = own.position.committed.min(own.position.logged);
+    if loses_data {
+        own.note_corruption();
+    }
+    (own.position.revision, own.is_corrupt())
 }
 
 /// The other replica's revisions, and those of this one before a restore.
@@ -236,10 +288,12 @@ fn known_revisions(locked: &LockedReplica, unix_ms: Option<u64>) -> KnownRevisio
 fn promote_locked(
     witness: &Path,
     mut locked: LockedReplica,
+    inspection: Inspection,
     unix_ms: Option<u64>,
     write: &mut Write<'_>,
-) -> Result<Promotion> {
+) -> Result<Completed> {
     let old = locked.label.head;
+    let (kept_revision, has_lost_data) = note_contents(&mut locked, &inspection);
     let fork = locked.position();
     let abandoned: Vec<History> = (locked
         .histories
@@ -285,11 +339,11 @@ fn promote_locked(
             ..skip
         }
     };
-    let revisions: [u64; 2];
-    (locked.volume, revisions) = rewrite::advance_counters(locked.volume, plan, write)?;
+    let revision: u64;
+    (locked.volume, revision) = rewrite::advance_counters(locked.volume, inspection, plan, write)?;
     assert!(
         epoch > epochs.newest_epoch + EPOCHS_PER_LEAP
-            && revisions[1] / REVISIONS_PER_LEAP > epochs.newest_epoch / EPOCHS_PER_LEAP,
+            && revision / REVISIONS_PER_LEAP > epochs.newest_epoch / EPOCHS_PER_LEAP,
         "C17: a promotion exceeds each rank and each leap that it knows of"
     );
     let mut own = History::standalone(locked.histories.own.as_ref(), &old, fork, new_id(), epoch);
@@ -313,13 +367,18 @@ fn promote_locked(
     })?;
     // The witness comes last. Otherwise a crash could make the other replica yield to a promotion that never
     // took effect, and neither could lead.
-    locked.supersede_peer(witness)?;
-    locked.write_card(witness)?;
-    Ok(Promotion {
-        revisions,
-        had_witness: locked.has_witness,
-        abandoned_revision: abandoned.iter().map(|history| history.position.revision).max(),
-        was_informed: locked.is_informed,
+    let published = locked
+        .supersede_peer(witness)
+        .and_then(|()| locked.write_card(witness));
+    Ok(Completed {
+        outcome: Outcome::Promoted(Promotion {
+            revisions: [kept_revision, revision],
+            has_lost_data,
+            had_witness: locked.has_witness,
+            abandoned_revision: abandoned.iter().map(|history| history.position.revision).max(),
+            was_informed: locked.is_informed,
+        }),
+        witness_error: published.err(),
     })
 }
 
@@ -467,7 +526,11 @@ mod tests {
     #[test]
     fn promotion_without_witness_follows_a_plausible_clock() {
         let planned = 2 * REVISIONS_PER_LEAP;
-        for (clock, expected) in [(8 * planned - 5, 8 * planned), (0, planned), (u64::MAX, planned)] {
+        for (clock, expected) in [
+            (8 * planned - 5, 8 * planned - 5),
+            (0, planned),
+            (u64::MAX, planned),
+        ] {
             let known = KnownRevisions {
                 highest: 7,
                 by_clock: Some(clock),

@@ -10,7 +10,7 @@ use ostrakon_core::format::ids::Mark;
 
 use super::Result;
 use super::content::open_exclusive;
-use super::undo::LockedReplica;
+use super::locked::LockedReplica;
 use crate::offline::Volume;
 use crate::offline::exclusive::{Write, superblock_copies, write_all};
 use crate::offline::store::rewrite::{self, Voters};
@@ -28,7 +28,10 @@ pub(crate) fn rekey(
     // The revocation changes only this replica. Being standalone, it overwrites the other in the next resync,
     // and never the reverse (C6).
     locked.require_standalone()?;
+    locked.require_intact()?;
+    rewrite::check_rewritable(&locked.volume)?;
     let witness = Volume::on(open_exclusive(witness)?)?;
+    locked.require_writable(witness.device())?;
     // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
     // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(locked.label.head)?;

@@ -9,7 +9,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ostrakon_core::store::tools::{Codec, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail};
+use ostrakon_core::store::tools::{
+    Codec, Counters, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail,
+};
 use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 
 use super::logs::Logs;
@@ -99,6 +101,8 @@ pub(crate) struct Draft {
     pub(super) checkpoint: Root,
     pub(super) leaves: TreeLevel,
     pub(crate) losses: Vec<Loss>,
+    /// The counters before any skip over lost log records.
+    pub(super) kept: Counters,
     /// A leader would run out of pages while it applies the log.
     pub(crate) lacked_pages: bool,
     /// The row keys of value chunks that no key or history entry owns. They are still in the leaves, and
@@ -132,7 +136,7 @@ impl Draft {
             mask_flaws(source, survey, &Target::Memory)?
         };
         let lacked_pages = replay(source, &mut Target::Memory)?;
-        let mut draft = Self::from_survey(&Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?);
+        let mut draft = Self::from_survey(&rescan(source, Scope::WithoutLeaves, survey)?);
         for (_, leaf) in &mut draft.leaves {
             if matches!(leaf, DraftPage::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
             {
@@ -156,6 +160,7 @@ impl Draft {
             checkpoint: survey.checkpoint,
             leaves: leaves.collect(),
             losses: Vec::new(),
+            kept: survey.checkpoint.counters,
             lacked_pages: false,
             garbage: Vec::new(),
         }
@@ -173,6 +178,7 @@ impl Draft {
         {
             // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(checkpoint.counters.revision);
+            self.kept = *counters;
             if survey.lacks_changes {
                 self.losses.push(Loss::ChangesAfter(counters.revision));
             }
@@ -371,6 +377,19 @@ impl Draft {
             blocks,
             spare_pages: free.count(),
         })
+    }
+}
+
+/// Surveys the store again. Fails if rows are lost that `before` had, because no report would list them.
+pub(super) fn rescan(source: &Source<'_>, scope: Scope, before: &Survey) -> Result<Survey> {
+    let survey = Survey::scan(source, scope, &mut |_, _| {})?;
+    match survey
+        .flaws
+        .iter()
+        .find(|flaw| matches!(flaw.kind, FlawKind::Rows(..)))
+    {
+        Some(flaw) if !before.loses_data() => Err(StoreError::NeedsRepair(flaw.block)),
+        _ => Ok(survey),
     }
 }
 

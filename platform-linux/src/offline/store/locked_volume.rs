@@ -9,6 +9,7 @@ use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::superblock::Copies;
 
 use super::disk_replay::{Applied, CorruptionPolicy, apply_log};
+use super::draft::rescan;
 use super::row_repair::{clear_private, remove};
 use super::{Draft, Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
 use crate::offline::allocation::{allocate, extend_image};
@@ -106,7 +107,7 @@ impl LockedVolume {
             if applied == Applied::Nothing {
                 continue;
             }
-            let mut next = Survey::scan(source, scope, &mut |_, _| {})?;
+            let mut next = rescan(source, scope, &survey)?;
             if next.is_under_repair() {
                 // Unlike a later run, this one knows which rows were dropped.
                 let root_page = source.volume_block(source.codec.page_block(next.checkpoint.tree.place));
@@ -354,7 +355,7 @@ fn reopen_writes(codec: &Codec, survey: &Survey) -> Vec<Placed> {
 }
 
 /// Surveys all but the leaves. Fails if a rewrite would lose data, which only a repair may do.
-fn survey_for_rewrite(source: &Source<'_>) -> Result<Survey> {
+pub(super) fn survey_for_rewrite(source: &Source<'_>) -> Result<Survey> {
     let survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     let needs_repair =
         |flaw: &&Flaw| flaw.kind.loses_data() || matches!(flaw.kind, FlawKind::Reported | FlawKind::Label);

@@ -11,6 +11,7 @@
 //! - `logs`: indexes all log blocks.
 //! - `rescue`: reconstructs a lost checkpoint record.
 //! - `survey`, `flaw`, `draft`: as above.
+//! - `inspection`: a full survey with its draft.
 //! - `online`: verifies a store while its leader keeps writing.
 //! - `replay`, `row_repair`: the two steps that build a draft.
 //! - `packing`: frees pages if a replay runs out of them.
@@ -30,6 +31,7 @@ mod flaw;
 pub(crate) mod growth;
 pub(crate) mod growth_yield;
 mod head;
+mod inspection;
 mod label;
 pub(crate) mod limit;
 mod locked_volume;
@@ -57,6 +59,7 @@ use std::io;
 pub(crate) use draft::{Draft, Loss};
 pub(crate) use flaw::{Flaw, FlawKind};
 pub use head::StoreHead;
+pub(crate) use inspection::Inspection;
 use ostrakon_core::format::ids::BlockNo;
 pub(crate) use salvage::Salvage;
 pub(crate) use source::Source;
@@ -108,7 +111,7 @@ pub(crate) enum StoreError {
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const RESTORE: &str = "import your latest backup into a new volume, which loses all later writes";
+        const RESTORE: &str = "unless another replica is intact, import your latest backup into a new volume, which loses all later writes";
         match self {
             Self::Change(error) => write!(f, "{error}"),
             Self::Plan(error) => write!(f, "{error}"),
@@ -117,7 +120,7 @@ impl fmt::Display for StoreError {
             Self::ApplicationState(label) => write!(f, "the volume holds the state of the application {label}; expected free space. Use another volume for the store. --force would destroy that state"),
             Self::ForeignData(block) => write!(f, "block {block} holds unlabeled data: old contents of the device, or an application's own format; expected free space. Use another volume for the store, or add --force to destroy that data"),
             Self::NoLabel => write!(f, "all copies of the store label are corrupt, or were written by a \
-                later release: use that release, or {RESTORE}"),
+                later release: use that release. Otherwise, {RESTORE}"),
             Self::Unrecoverable(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
             Self::NeedsRepair(block) => write!(f, "block {block} is corrupt: stop all nodes, and run \
                 `ostrakon kv repair` first. `kv verify` shows in advance which data the repair would \

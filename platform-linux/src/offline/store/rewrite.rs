@@ -18,12 +18,12 @@ use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 
 use super::creation;
 use super::growth::{Mode, plan_growth};
-use super::locked_volume::LockedVolume;
 pub(crate) use super::locked_volume::Voters;
+use super::locked_volume::{LockedVolume, survey_for_rewrite};
 use super::packing::is_overfull;
 use super::row_repair::repair_rows;
 use super::survey::Progress;
-use super::{Draft, Flaw, Loss, Result, Scope, Source, StoreError, StoreHead, Survey};
+use super::{Draft, Flaw, Inspection, Loss, Result, Scope, Source, StoreError, StoreHead};
 use crate::disk::Access;
 use crate::entropy;
 use crate::offline::allocation::allocate;
@@ -95,8 +95,7 @@ pub(crate) fn repair(
 ) -> Result<bool> {
     let locked = LockedVolume::open(path, voters)?;
     let mut source = Source::open(&locked.volume)?;
-    let survey = Survey::scan(&source, Scope::Everything, progress)?;
-    let draft = Draft::build(&mut source, &survey)?;
+    let Inspection { survey, draft } = Inspection::of(&mut source, progress)?;
     report(&survey.flaws, &draft.losses);
     let needs_repair = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
@@ -137,22 +136,20 @@ pub(crate) struct Skip {
     pub(crate) checkpoints: u64,
 }
 
-/// For a replica promotion: repairs the store, and advances its counters as `plan` decides. The caller
-/// has locked the volume. Returns the revision before and after.
+/// For a replica promotion: repairs the store as `inspection` has planned, and advances its counters as `plan`
+/// decides. The caller has locked the volume, and has reported the losses. Returns the new revision.
 pub(crate) fn advance_counters(
     volume: Volume,
+    Inspection { survey, draft }: Inspection,
     plan: impl FnOnce(StorePosition) -> Skip,
     write: &mut Write<'_>,
-) -> Result<(Volume, [u64; 2])> {
+) -> Result<(Volume, u64)> {
     let region = Region::read(&volume);
     let locked = LockedVolume { volume, region };
     let mut source = Source::open(&locked.volume)?;
-    let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {})?;
-    let draft = Draft::build(&mut source, &survey)?;
     let (survey, mut draft) = locked.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
-    let last = draft.revision();
     let position = StorePosition {
-        revision: last,
+        revision: draft.revision(),
         checkpoint: survey.checkpoint.name,
         next_generation: draft.checkpoint.name.generation.number,
     };
@@ -160,7 +157,17 @@ pub(crate) fn advance_counters(
     let new = draft.revision();
     locked.commit_without_garbage(&mut source, (survey, draft), write)?;
     drop(source);
-    Ok((locked.volume, [last, new]))
+    Ok((locked.volume, new))
+}
+
+/// Fails as a rewrite of the store would, for a command that must change something else first.
+pub(in crate::offline) fn check_rewritable(volume: &Volume) -> Result<()> {
+    plan_rewrite(&mut Source::open(volume)?).map(drop)
+}
+
+fn plan_rewrite(source: &mut Source<'_>) -> Result<Draft> {
+    let survey = survey_for_rewrite(source)?;
+    Draft::build(source, &survey)
 }
 
 /// The store after an upgrade. `None` if there is nothing to do.
@@ -239,14 +246,24 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
         (growth.options, growth.leaders),
         Mode::Offline,
     )?;
+    let grown = SuperBlock {
+        geometry,
+        ..*locked.volume.state()
+    };
+    let new = Codec::of_layout(&grown, checksum, layout).ok_or(ChangeError::Changed)?;
+    let mut source = Source::open(&locked.volume)?;
+    // An interrupted run may have left the new layout in labels that are still closed.
+    let converts = new.layout() != old.layout() || is_unfinished(&source)?;
+    if converts {
+        // Corruption must stop the command before it changes the volume.
+        plan_rewrite(&mut source)?.relocate_leaves(&source, &new)?;
+    }
+    drop(source);
     // The volume grows before the store, whose layout must fit into it. A crash in between leaves the old
     // store in a larger volume, and a rerun continues from there.
     locked.extend(geometry, write)?;
-    let new = Codec::of_layout(locked.volume.state(), checksum, layout).ok_or(ChangeError::Changed)?;
-    let mut source = Source::open(&locked.volume)?;
-    // An interrupted run may have left the new layout in labels that are still closed.
-    if new.layout() != old.layout() || is_unfinished(&source)? {
-        locked.convert(&mut source, new, write)?;
+    if converts {
+        locked.convert(&mut Source::open(&locked.volume)?, new, write)?;
     }
     Ok([old, new].map(|codec| Some(*codec.layout())))
 }

@@ -6,48 +6,42 @@
 use std::io::{self, Write};
 
 use super::survey::Progress;
-use super::{Draft, Flaw, Loss, Result, Scope, Source, StoreError, Survey};
+use super::{Flaw, Inspection, Loss, Result, Source, StoreError};
 use crate::offline::archive::{USERS_SLOT, Users, Writer};
 
 /// A store as a repair would leave it.
 pub(crate) struct Salvage<'a> {
     source: Source<'a>,
-    survey: Survey,
-    draft: Draft,
+    found: Inspection,
 }
 
 impl<'a> Salvage<'a> {
     pub(crate) fn scan(mut source: Source<'a>, progress: Progress<'_>) -> Result<Self> {
-        let survey = Survey::scan(&source, Scope::Everything, progress)?;
-        let draft = Draft::build(&mut source, &survey)?;
-        Ok(Self {
-            source,
-            survey,
-            draft,
-        })
+        let found = Inspection::of(&mut source, progress)?;
+        Ok(Self { source, found })
     }
 
     /// The corrupt blocks that held data.
     pub(crate) fn lost_blocks(&self) -> impl Iterator<Item = &Flaw> {
-        self.survey.flaws.iter().filter(|flaw| flaw.kind.loses_data())
+        self.found.lost_blocks()
     }
 
     /// The keys and changes that are lost besides those in the corrupt pages.
     pub(crate) fn lost_keys(&self) -> impl Iterator<Item = &Loss> {
-        (self.draft.losses.iter())
+        (self.found.losses().iter())
             .filter(|loss| matches!(loss, Loss::Value(_) | Loss::LongKeys(_) | Loss::ChangesAfter(_)))
     }
 
     pub(crate) fn lost_users(&self) -> Option<&Loss> {
-        (self.draft.losses.iter())
+        (self.found.losses().iter())
             .find(|loss| matches!(loss, Loss::Private(USERS_SLOT) | Loss::PrivateValues))
     }
 
     pub(crate) fn users(&self) -> Result<Users> {
-        let mut values = self.draft.private_values(&self.source)?.into_iter();
+        let mut values = self.found.draft.private_values(&self.source)?.into_iter();
         Ok(Users {
             directory: values.find(|&(slot, _)| slot == USERS_SLOT).unwrap_or_default().1,
-            is_enforced: self.draft.is_guarded(),
+            is_enforced: self.found.draft.is_guarded(),
         })
     }
 
@@ -58,9 +52,9 @@ impl<'a> Salvage<'a> {
         failed: impl Fn(io::Error) -> E,
     ) -> Result<(), E> {
         writer
-            .begin(self.draft.revision(), &self.users()?)
+            .begin(self.found.draft.revision(), &self.users()?)
             .map_err(&failed)?;
-        self.draft.each_key(&self.source, |item, value| {
+        self.found.draft.each_key(&self.source, |item, value| {
             writer.add(item.key, value, item.lease).map_err(&failed)
         })
     }

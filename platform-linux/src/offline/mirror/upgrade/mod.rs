@@ -11,7 +11,7 @@ use std::path::Path;
 use ostrakon_core::store::tools::{Codec, Placed};
 
 use super::content::open_exclusive;
-use super::undo::LockedReplica;
+use super::locked::LockedReplica;
 use super::{Result, read};
 use crate::offline::exclusive::{Write, write_all};
 use crate::offline::format::Leaders;
@@ -35,6 +35,12 @@ fn upgrade_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
     if is_converted(&locked, &witness::open(witness, witness::TIMEOUT)?)? {
         return Ok(false);
     }
+    if !locked.was_in_sync() {
+        locked.require_standalone()?;
+    }
+    locked.require_intact()?;
+    rewrite::check_rewritable(&locked.volume)?;
+    locked.require_writable(&open_exclusive(witness)?)?;
     // Only this replica is converted, so it must be standalone first (C4). If it stayed paired, the other
     // host could still lead with the old format, and overwrite the upgrade in a resync.
     locked.claim(witness)?;

@@ -1,0 +1,29 @@
+//! Records the devices that an offline command has begun to change, so that a failure can name them.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+
+use crate::disk::DeviceFile;
+
+/// A replica and its witness.
+const DEVICES_MAX: usize = 2;
+
+thread_local! {
+    static WRITTEN: RefCell<Vec<PathBuf>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Call this before a write, because one that fails may still land.
+pub(super) fn note(device: &DeviceFile) {
+    WRITTEN.with_borrow_mut(|paths| {
+        if paths.len() < DEVICES_MAX && paths.iter().all(|path| path != device.path()) {
+            paths.push(device.path().to_owned());
+        }
+    });
+}
+
+/// The devices that this thread has written to, except files that were removed again.
+pub(crate) fn take() -> Vec<PathBuf> {
+    let mut paths = WRITTEN.take();
+    paths.retain(|path| path.exists());
+    paths
+}
