@@ -6,6 +6,7 @@
 //! - `promotion`, `maintenance`: episodes with the real offline tools, which run on `images` of the disks.
 //! - `histories`: what a promotion may lose, and what it must not.
 //! - `operator`, `losses`: a careless operator, and what a resync must not destroy even then.
+//! - `damage`: what the tools must report if that operator's replica is corrupt.
 //! - `clients`: what the clients at each host must see even then.
 //! - `world`: time, the hosts, and the checks after each step.
 //! - `process`: a node with its mirror, and their platform.
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod clients;
+mod damage;
 mod disk;
 mod faults;
 mod growth;

@@ -22,6 +22,15 @@ use crate::world::{Time, World};
 const CONTENT_FROM: usize = 64;
 const DURABLE_BLOCKS_FROM: usize = 88;
 
+/// Identifies the group commit of a log block within its generation.
+pub(crate) fn group_commit(block: &Block) -> u64 {
+    u64::from_le_bytes(
+        *block[DURABLE_BLOCKS_FROM..]
+            .first_chunk()
+            .expect("within a block"),
+    )
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct LogWrite {
     generation: u64,
@@ -44,7 +53,7 @@ fn log_writes(bytes: &[u8]) -> impl Iterator<Item = LogWrite> {
         .filter_map(|block: &Block| match Origin::of(block)? {
             Origin::Log(name) if begins_record(block) => Some(LogWrite {
                 generation: name.generation.number,
-                group_commit: u64::from_le_bytes(*block[DURABLE_BLOCKS_FROM..].first_chunk()?),
+                group_commit: group_commit(block),
                 checksum: crc32c::crc32c(&block[CONTENT_FROM..]),
             }),
             _ => None,
@@ -65,6 +74,14 @@ pub(crate) struct Contents {
     pub(crate) chosen_at: Time,
     /// The invitation of an unfinished resync, and its writes.
     resync: Option<(PairId, BTreeSet<LogWrite>)>,
+}
+
+impl Contents {
+    /// Corruption has cost the writes for which `is_lost` holds, given their generation and group commit.
+    pub(crate) fn lose(&mut self, is_lost: impl Fn(u64, u64) -> bool) {
+        self.writes
+            .retain(|write| !is_lost(write.generation, write.group_commit));
+    }
 }
 
 #[derive(Default)]

@@ -4,7 +4,7 @@
 //! operator follows the real advice of `ostrakon status`, which must lead to a healthy pair.
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
+use ostrakon_linux::offline::in_process::{self, Failure, Promoted, WriteLimit};
 use ostrakon_linux::simulated_advice;
 use ostrakon_mirror::blocks::WitnessView;
 use ostrakon_mirror::{Device, Obstacle};
@@ -26,6 +26,8 @@ enum Action {
     Promote,
     /// The other host is first cut off from this one, and perhaps from the witness.
     PromoteBehindPartition,
+    /// Corrupts this replica, tries the tools that must refuse it, and promotes it.
+    PromoteCorrupt,
     /// Promotes the other replica, restores the witness, and then chooses this one.
     ChangeMind,
     /// Plugs in a snapshot, or a disk that was removed earlier.
@@ -44,7 +46,7 @@ enum Action {
     EndPartition,
 }
 
-const ACTIONS: [Action; 20] = {
+const ACTIONS: [Action; 23] = {
     use Action::*;
     [
         Stop,
@@ -53,6 +55,9 @@ const ACTIONS: [Action; 20] = {
         Promote,
         Promote,
         PromoteBehindPartition,
+        PromoteCorrupt,
+        PromoteCorrupt,
+        PromoteCorrupt,
         RestoreDisk,
         RestoreDisk,
         RollBack,
@@ -145,6 +150,7 @@ impl World {
                 }
                 self.promote_carelessly(operator, host);
             }
+            Action::PromoteCorrupt => self.promote_corrupt(operator, host),
             Action::ChangeMind => {
                 self.power_off(1 - host);
                 self.run_for(3 * SECOND);
@@ -330,6 +336,29 @@ impl World {
         self.enable(host);
     }
 
+    /// The operator repeats an interrupted command at once, because the store may be unable to serve.
+    fn promote_corrupt(&mut self, operator: &mut Operator, host: usize) {
+        self.power_off(host);
+        if !self.dice.one_in(4) {
+            self.power_off(1 - host);
+        }
+        let has_witness = !self.dice.one_in(3);
+        if self.is_promotable(host)
+            && !(has_witness && self.sees_voter(1 - host))
+            && let Some(damage) = self.damage_replica(host)
+        {
+            self.check_conversions(host, &damage);
+            while self.violation.is_none() {
+                let limit = self.draw_write_limit();
+                if let Some(promoted) = self.run_promote(operator, host, has_witness, limit) {
+                    self.check_promotion(host, &damage, promoted);
+                    break;
+                }
+            }
+        }
+        self.act(operator, Action::Start, host);
+    }
+
     /// The command's watch of the witness, in virtual time.
     fn sees_voter(&mut self, host: usize) -> bool {
         let before = self.witness_view();
@@ -338,16 +367,22 @@ impl World {
         self.witness_view().has_acted_since(&before, seat)
     }
 
-    fn run_promote(&mut self, operator: &mut Operator, host: usize, has_witness: bool, limit: WriteLimit) {
+    fn run_promote(
+        &mut self,
+        operator: &mut Operator,
+        host: usize,
+        has_witness: bool,
+        limit: WriteLimit,
+    ) -> Option<Promoted> {
         let outcome = self.with_images(host, has_witness, |_, images| {
-            in_process::promote(&images.witness, &images.replica, limit)
+            in_process::promote_with_report(&images.witness, &images.replica, limit)
         });
         trace!(
             self,
             "PROMOTION of host {host}, witness {has_witness}: {outcome:?}"
         );
         operator.has_bypassed_witness |= !has_witness;
-        match outcome {
+        match outcome.clone().map(|promoted| promoted.revisions) {
             Ok([old, new]) if old == new => {
                 self.hosts[host].replica.contents.chosen_at = self.now;
                 self.clients.note_promotion(self.now, false);
@@ -365,6 +400,7 @@ impl World {
             Err(Failure::Interrupted) => self.stats.interrupted_commands += 1,
             Err(failure) => self.report_violation(format!("the promotion of host {host} fails: {failure:?}")),
         }
+        outcome.ok()
     }
 
     /// Whether the pair becomes healthy without the operator.

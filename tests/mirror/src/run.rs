@@ -64,7 +64,7 @@ pub enum Episode {
     Maintenance,
     /// Hosts are rolled back to a release without histories and upgraded again, between fault bursts.
     MixedReleases,
-    /// An operator promotes, restores and swaps at random, and then follows the advice of `status`. Hosts
+    /// An operator promotes, damages, restores and swaps at random, and then follows the advice of `status`. Hosts
     /// boot before their network, and clocks stop.
     CarelessOperator,
 }
@@ -125,6 +125,8 @@ pub struct Stats {
     pub commits_lost_to_restores: u64,
     /// Exports of a replica that a promotion gave up.
     pub exports: u64,
+    /// Promotions that have lost keys to corruption.
+    pub corrupt_promotions: u64,
 }
 
 impl AddAssign for Stats {
@@ -145,6 +147,7 @@ impl AddAssign for Stats {
         self.split_brains += other.split_brains;
         self.commits_lost_to_restores += other.commits_lost_to_restores;
         self.exports += other.exports;
+        self.corrupt_promotions += other.corrupt_promotions;
     }
 }
 
