@@ -82,7 +82,7 @@ pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
         let allocated = allocate(device.path(), blocks);
         // A failed allocation may have extended the file too.
         if device.size() != before {
-            super::writes::note(device);
+            super::writes::note(device.path());
         }
         allocated?;
     }

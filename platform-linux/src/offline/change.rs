@@ -164,7 +164,7 @@ pub(super) fn write(
     let mut writer = SuperWriter::new(view);
     let mut buffer = AlignedBuffer::blocks(1);
     writer.start(change);
-    super::writes::note(device);
+    super::writes::note(device.path());
     let mut writes = 0;
     loop {
         let limit = ostrakon_core::platform::time::Duration::ZERO;

@@ -52,7 +52,7 @@ pub fn names(path: &Path) -> Vec<String> {
 /// Erases both ends of a device. The superblocks go first, so that an interruption leaves no half-erased
 /// volume.
 pub fn erase(device: &DeviceFile) -> Result<(), IoError> {
-    super::writes::note(device);
+    super::writes::note(device.path());
     let buffer = AlignedBuffer::blocks(END_BLOCKS as usize);
     for at in SUPER_COPIES {
         device.write_at(at, &buffer.bytes()[..BLOCK_BYTES], true)?;

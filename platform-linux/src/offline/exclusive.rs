@@ -23,7 +23,7 @@ pub(crate) type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(),
 pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     buffer.bytes_mut().copy_from_slice(block);
-    writes::note(device);
+    writes::note(device.path());
     device.write_at(at, buffer.bytes(), true)
 }
 

@@ -496,7 +496,7 @@ fn describe_volume(device: &DeviceFile) -> String {
 
 /// Writes the superblock last, so that an interrupted format leaves no valid volume.
 fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Result<(), IoError> {
-    super::writes::note(device);
+    super::writes::note(device.path());
     if let Some(layout) = store {
         lay_out_store(device, &NewStore::new(state, layout, checksum))?;
     }

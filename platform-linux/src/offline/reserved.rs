@@ -146,7 +146,7 @@ pub(super) fn erase_application_area(device: &DeviceFile, geometry: &Geometry) -
             || bytes.chunks(BLOCK_BYTES).any(|block| block != [0; BLOCK_BYTES])
         {
             bytes.fill(0);
-            super::writes::note(device);
+            super::writes::note(device.path());
             device.write_at(BlockNo(first), bytes, false)?;
         }
     }

@@ -1,9 +1,7 @@
 //! Records the devices that an offline command has begun to change, so that a failure can name them.
 
 use std::cell::RefCell;
-use std::path::PathBuf;
-
-use crate::disk::DeviceFile;
+use std::path::{Path, PathBuf};
 
 /// A replica and its witness.
 const DEVICES_MAX: usize = 2;
@@ -13,10 +11,10 @@ thread_local! {
 }
 
 /// Call this before a write, because one that fails may still land.
-pub(super) fn note(device: &DeviceFile) {
+pub(super) fn note(device: &Path) {
     WRITTEN.with_borrow_mut(|paths| {
-        if paths.len() < DEVICES_MAX && paths.iter().all(|path| path != device.path()) {
-            paths.push(device.path().to_owned());
+        if paths.len() < DEVICES_MAX && paths.iter().all(|path| path != device) {
+            paths.push(device.to_owned());
         }
     });
 }

@@ -19,7 +19,7 @@ use super::{Location, MirrorError, Result, creation_error, device_error, identif
 use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
 use crate::offline::allocation::{allocate, disable_copy_on_write};
 use crate::offline::volume::size_blocks;
-use crate::offline::{OfflineError, checksum, content};
+use crate::offline::{OfflineError, checksum, content, writes};
 use crate::stderr_log::log_error;
 use crate::sys::durable;
 
@@ -204,6 +204,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(path);
+    writes::note(path);
     file.and_then(|file| durable::sync_with_name(&file, path))
         .map_err(creation_error(path))
 }
@@ -243,7 +244,11 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     // A failed allocation keeps the blocks that it got, for example up to a quota.
     grown
         .inspect_err(|_| drop(resize(found)))
-        .map_err(creation_error(path))
+        .map_err(creation_error(path))?;
+    if found < blocks * BLOCK_BYTES as u64 {
+        writes::note(path);
+    }
+    Ok(())
 }
 
 /// Checks, without changing anything, that the storage is mounted and can hold a replica of `blocks`.

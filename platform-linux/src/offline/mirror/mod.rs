@@ -136,7 +136,7 @@ pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::resu
 fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
     let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
     buffer.bytes_mut().copy_from_slice(bytes);
-    super::writes::note(device);
+    super::writes::note(device.path());
     let written = device.write_physical(first, buffer.bytes());
     written.map_err(|error| device_error(device, first, error))
 }
