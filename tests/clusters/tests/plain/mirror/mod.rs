@@ -8,6 +8,7 @@
 //! - `paths`: a hung witness, swapped disks, locks, and planned moves.
 //! - `promotion`: several promotions in turn.
 //! - `rekey`: a new key for all three devices.
+//! - `rescue`: the offline commands on corrupt, stale and failing devices.
 //! - `resync`: the undo file, restarts and split brain.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
 
@@ -19,6 +20,7 @@ mod losses;
 mod paths;
 mod promotion;
 mod rekey;
+mod rescue;
 mod resync;
 mod signals;
 
