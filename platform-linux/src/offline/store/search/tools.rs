@@ -21,7 +21,7 @@ use crate::offline::format::{Leaders, StoreOptions};
 use crate::offline::store::draft::{DraftPage, pack};
 use crate::offline::store::rewrite::{GrowOptions, Skip, Voters, advance_counters, grow, repair, upgrade};
 use crate::offline::store::tests::{flip, image, read};
-use crate::offline::store::{Draft, Flaw, Loss, Result, Scope, Source, StoreError, Survey};
+use crate::offline::store::{Draft, Flaw, Inspection, Loss, Result, Scope, Source, StoreError, Survey};
 use crate::offline::{Volume, checksum};
 
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,9 @@ impl Tool {
                     generations: 1 << 20,
                     checkpoints: 1 << 20,
                 };
-                advance_counters(Volume::open(path, Access::ReadWrite)?, |_| skip, write).map(drop)
+                let volume = Volume::open(path, Access::ReadWrite)?;
+                let inspection = Inspection::of(&mut Source::open(&volume)?, &mut |_, _| {})?;
+                advance_counters(volume, inspection, |_| skip, write).map(drop)
             }
         }
     }
