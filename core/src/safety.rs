@@ -99,6 +99,12 @@ rules! {
     OverflowRecovery = "r12-overflow-recovery" if feature = "rules-off",
     /// A durable application's fenced client keeps what it holds until it can no longer write.
     ClientQuarantine = "client-quarantine" if feature = "rules-off",
+    /// A fenced client that has closed keeps what it holds for W, because a failed write may still land.
+    ClientCloseWait = "client-close-wait" if feature = "rules-off",
+    /// A new leader fences no client during its first recovery time, because an outage may just have ended.
+    ClientFenceDelay = "client-fence-delay" if feature = "rules-off",
+    /// Other clients can at most double the wait for a fenced client's reclaim.
+    ClientWaitBound = "client-wait-bound" if feature = "rules-off",
     /// Firmware kit: the leader repairs the redundant structures of a shared memory chip.
     RepairChip = "fram-repair" if feature = "rules-off",
     /// Firmware kit: a read of an SPI chip's status register sends a harmless argument.
@@ -116,14 +122,25 @@ pub(crate) fn recovers_from_overflow() -> bool {
     true
 }
 
-/// Whether lost clients are quarantined. As for R12, only test builds name that rule.
-#[cfg(feature = "store")]
-#[inline(always)]
-pub(crate) fn quarantines_clients() -> bool {
-    #[cfg(feature = "rules-off")]
-    return holds(Rule::ClientQuarantine);
-    #[cfg(not(feature = "rules-off"))]
-    true
+/// Whether each rule for fenced clients holds. As for R12, only test builds name these rules.
+macro_rules! client_rules {
+    ($($function:ident = $rule:ident,)*) => {
+        $(#[cfg(feature = "store")]
+        #[inline(always)]
+        pub(crate) fn $function() -> bool {
+            #[cfg(feature = "rules-off")]
+            return holds(Rule::$rule);
+            #[cfg(not(feature = "rules-off"))]
+            true
+        })*
+    };
+}
+
+client_rules! {
+    quarantines_clients = ClientQuarantine,
+    waits_after_close = ClientCloseWait,
+    delays_client_fences = ClientFenceDelay,
+    bounds_client_waits = ClientWaitBound,
 }
 
 /// Whether this rule holds.
@@ -145,15 +162,15 @@ pub use off::{holds, left_out, switch_off, switch_on_all};
 
 #[cfg(feature = "rules-off")]
 mod off {
-    use core::sync::atomic::{AtomicU32, Ordering};
+    use core::sync::atomic::{AtomicU64, Ordering};
 
     use super::Rule;
 
     /// One bit for each rule that is off, in the whole process: a test sets it before anything
     /// runs.
-    static OFF: AtomicU32 = AtomicU32::new(0);
+    static OFF: AtomicU64 = AtomicU64::new(0);
 
-    const fn bit(rule: Rule) -> u32 {
+    const fn bit(rule: Rule) -> u64 {
         1 << rule as u32
     }
 
@@ -191,7 +208,7 @@ mod tests {
                 rule.name()
             );
         }
-        assert!(Rule::ALL.len() <= 32, "one bit each");
+        assert!(Rule::ALL.len() <= 64, "one bit each");
     }
 
     #[test]

@@ -2448,8 +2448,8 @@ ostrakon_error ostrakon_durable_register(struct ostrakon_mount *mount,
 #endif
 
 #if defined(OSTRAKON_DURABLE)
-// Sends a fenced client's promise that its writes have ended, so that the leader frees what it holds. Receive
-// the response before you unmount. `former` is 0, or the node ID that this client had before its eviction.
+// Sends a fenced client's promise that it issues no more writes. The leader frees what it holds after the write
+// timeout. Receive the response before you unmount. `former` is 0, or this client's node ID before its eviction.
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_durable_release(struct ostrakon_mount *mount,

@@ -462,8 +462,8 @@ pub unsafe extern "C" fn ostrakon_durable_register(
     }
 }
 
-/// Sends a fenced client's promise that its writes have ended, so that the leader frees what it holds. Receive
-/// the response before you unmount. `former` is 0, or the node ID that this client had before its eviction.
+/// Sends a fenced client's promise that it issues no more writes. The leader frees what it holds after the write
+/// timeout. Receive the response before you unmount. `former` is 0, or this client's node ID before its eviction.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.

@@ -3,7 +3,7 @@
 use zerocopy::FromBytes;
 
 use super::deadlines::Deadlines;
-use super::fenced::{DRAINED, Entry};
+use super::fenced::{Entry, RELEASED};
 use super::image::{Image, SessionHead};
 use super::slots::{Slot, SlotState};
 use super::storage::Origin;
@@ -84,6 +84,7 @@ impl Batch<'_> {
         self.image.remove_session(client);
         if let Some((index, _)) = self.image.view().entry(client) {
             self.image.remove_entry(index);
+            self.deadlines.note_removal(index);
         }
         self.image.set_state(&state);
         self.note_change();
@@ -96,11 +97,24 @@ impl Batch<'_> {
             Some(_) if is_drained => return self.reclaim(client),
             None | Some((_, FenceStage::Confirmed)) => {}
             Some((index, _)) => {
-                self.deadlines.note_confirmation(now);
+                let index = self.move_entry_to_end(index);
+                self.deadlines.note_confirmation(now, index);
                 self.set_stage(index, client, FenceStage::Confirmed);
             }
         }
         Ok(())
+    }
+
+    /// A fenced client has left without a release. As after a crash, its host has the recovery time to report
+    /// its end.
+    pub(super) fn await_restart(&mut self, now: Instant, index: u16) {
+        let index = self.move_entry_to_end(index);
+        self.deadlines.note_unmount(now, index);
+    }
+
+    fn move_entry_to_end(&mut self, index: u16) -> u16 {
+        self.deadlines.note_removal(index);
+        self.image.move_entry_to_end(index)
     }
 
     /// Only a registered client has a session.
@@ -144,45 +158,56 @@ impl Batch<'_> {
             refuse(slot, Error::RequestTooLarge);
             return Ok(());
         };
-        slot.set(SlotState::COMMITTING, 0, &[]);
         if entry.stage != FenceStage::Registered as u8 {
+            slot.set(SlotState::COMMITTING, 0, &[]);
             // Even without a change, the commit proves that this leader's table is current.
             self.note_change();
-            return self.confirm(
-                now,
-                Rid::new(entry.client.get()).unwrap_or(sender),
-                entry.stage == DRAINED,
-            );
+            // A client cannot know whether a write that has failed will still land.
+            let is_drained = entry.stage == RELEASED && !safety::waits_after_close();
+            return self.confirm(now, Rid::new(entry.client.get()).unwrap_or(sender), is_drained);
         }
         entry.client = sender.value().into();
         let Some(client) = entry.decode().filter(|client| self.application.admits(client)) else {
             refuse(slot, Error::NotFenceable);
             return Ok(());
         };
-        // This precedes the check for space, which it frees.
-        while let Some(earlier) = self.of_earlier_boot(&client) {
+        // This precedes the check for space, which it frees. After a wait, the other boot may be the later one.
+        while slot.flags & Slot::HAS_WAITED == 0
+            && let Some(earlier) = self.of_earlier_boot(&client)
+        {
             self.confirm(now, earlier, false)?;
         }
-        match self.image.view().entry(sender) {
-            Some((_, FenceStage::Registered)) => self.store_response(slot),
-            Some(_) => refuse(slot, Error::Evicted),
-            None if self.image.view().entry_count() == self.spec.fenced_clients => {
-                refuse(slot, Error::TooManyFencedClients);
+        self.register(sender, &entry, slot);
+        Ok(())
+    }
+
+    fn register(&mut self, sender: Rid, entry: &Entry, slot: &mut Slot) {
+        let view = self.image.view();
+        let is_confirmed = |other: FencedClient| other.stage == FenceStage::Confirmed;
+        match view.entry(sender) {
+            Some((_, FenceStage::Registered)) => {}
+            Some((_, FenceStage::Quarantined)) => return refuse(slot, Error::Evicted),
+            None if view.entry_count() < self.spec.fenced_clients => self.image.add_entry(entry),
+            None if !view.fenced_clients().any(is_confirmed) => {
+                return refuse(slot, Error::TooManyFencedClients);
             }
-            None => {
-                self.image.add_entry(&entry);
-                self.store_response(slot);
+            None | Some((_, FenceStage::Confirmed)) => {
+                slot.state = SlotState::WAITING;
+                slot.flags |= Slot::HAS_WAITED;
+                return;
             }
         }
-        Ok(())
+        slot.set(SlotState::COMMITTING, 0, &[]);
+        self.store_response(slot);
     }
 
     fn of_earlier_boot(&self, client: &FencedClient) -> Option<Rid> {
         let mut all = self.image.view().fenced_clients();
-        Some(
-            all.find(|other| other.stage != FenceStage::Confirmed && other.is_of_other_boot(client))?
-                .rid,
-        )
+        let is_earlier = |other: &FencedClient| {
+            other.stage != FenceStage::Confirmed
+                && other.is_of_other_boot(client.address, client.host, client.boot)
+        };
+        Some(all.find(is_earlier)?.rid)
     }
 
     fn apply(&mut self, client: Rid, slot: &mut Slot) {

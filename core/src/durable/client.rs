@@ -60,7 +60,8 @@ impl Client {
 
     /// Queues the first request of a [fenced client](Spec::with_fenced_clients). `address` tells the leader
     /// which host to fence. With a `host` and `boot` that are not zero, the clients of this host's earlier
-    /// boots need no fence. The response is empty.
+    /// boots need no fence. The response is empty. If the table is full, it waits for the entries of clients
+    /// that have ended.
     ///
     /// # Errors
     /// [`Error::Busy`], or [`Error::WrongApplication`] if the `Spec` has no fenced clients.
@@ -68,8 +69,9 @@ impl Client {
         self.queue(TABLE_MARKER, Entry::registration(address, host, boot).as_bytes())
     }
 
-    /// Queues a fenced client's promise that its writes have ended. The leader then frees what it holds. An
-    /// evicted client makes the promise from a new mount, and passes its `former` ID.
+    /// Queues a fenced client's promise that it issues no more writes. The leader responds at once, and frees
+    /// what the client holds after [`write_time_max`](crate::Config::write_time_max), because a failed write
+    /// may still land. An evicted client makes the promise from a new mount, and passes its `former` ID.
     ///
     /// # Errors
     /// As for [`register`](Self::register).

@@ -1,6 +1,8 @@
 //! Decides when a leader may reclaim or fence a client. None of this is stored: each leader starts again.
 
+use super::wait::Wait;
 use crate::platform::time::{Duration, Instant};
+use crate::safety;
 use crate::server::stream::Timeouts;
 
 #[derive(Clone, Debug)]
@@ -11,10 +13,15 @@ pub(super) struct Deadlines {
     pub(super) hold_until: Instant,
     /// During this hold, an eviction proves no full absence.
     pub(super) evicts_early: bool,
-    /// When the last write of each confirmed client has landed.
-    pub(super) drained_at: Instant,
+    /// The wait for the last write of each confirmed client.
+    pub(super) drain: Wait,
+    /// Such a wait has ended since the table was last searched.
+    pub(super) may_have_drained: bool,
+    /// The recovery time of each fenced client that has left without a release.
+    pub(super) restart: Wait,
     voter_heard_at: Instant,
     quarantined_at: Instant,
+    /// The end of the recovery time after the last outage. `NEVER` while no request can be applied.
     fences_from: Instant,
 }
 
@@ -28,7 +35,9 @@ impl Deadlines {
         },
         hold_until: Instant::NEVER,
         evicts_early: false,
-        drained_at: Instant::NEVER,
+        drain: Wait::for_all(0, Instant::NEVER),
+        may_have_drained: false,
+        restart: Wait::NONE,
         voter_heard_at: Instant(0),
         quarantined_at: Instant(0),
         fences_from: Instant(0),
@@ -39,10 +48,12 @@ impl Deadlines {
             timeouts,
             hold_until: now + timeouts.recovery_time,
             evicts_early: false,
-            drained_at: now + timeouts.write_time_max,
+            drain: Wait::for_all(0, now + timeouts.write_time_max),
+            may_have_drained: false,
+            restart: Wait::NONE,
             voter_heard_at: now,
             quarantined_at: now,
-            fences_from: now,
+            fences_from: Instant::NEVER,
         }
     }
 
@@ -54,35 +65,75 @@ impl Deadlines {
         self.hold_until = now + self.timeouts.recovery_time;
     }
 
-    /// Ends a hold that has expired, and returns whether it did.
-    pub(super) fn end_hold(&mut self, now: Instant) -> bool {
+    /// The earliest time at which [`expire`](Self::expire) ends something.
+    pub(super) fn next(&self) -> Instant {
+        self.hold_until.min(self.drain.until).min(self.restart.until)
+    }
+
+    /// Ends what has expired in a table of `count` entries. Returns whether a missing client may be due.
+    pub(super) fn expire(&mut self, now: Instant, count: u16) -> bool {
+        self.may_have_drained |= self.drain.expire(now, count);
         let has_expired = now >= self.hold_until;
         if has_expired {
             self.hold_until = Instant::NEVER;
             self.evicts_early = false;
         }
-        has_expired
+        self.restart.expire(now, count) || has_expired
     }
 
     pub(super) const fn note_quarantine(&mut self, now: Instant) {
         self.quarantined_at = now;
     }
 
-    pub(super) fn note_confirmation(&mut self, now: Instant) {
-        self.drained_at = now + self.timeouts.write_time_max;
+    /// Each of the `count` loaded entries was confirmed, if at all, before this leader started.
+    pub(super) const fn note_load(&mut self, count: u16) {
+        self.drain = Wait::for_all(count, self.drain.until);
+    }
+
+    pub(super) fn note_confirmation(&mut self, now: Instant, index: u16) {
+        self.drain.begin(index, now + self.timeouts.write_time_max);
+    }
+
+    pub(super) fn note_unmount(&mut self, now: Instant, index: u16) {
+        self.restart.begin(index, now + self.timeouts.recovery_time);
+    }
+
+    pub(super) fn note_removal(&mut self, index: u16) {
+        self.drain.note_removal(index);
+        self.restart.note_removal(index);
+    }
+
+    /// A new leader cannot know when its predecessor's outage ended. So the recovery time counts from when
+    /// this one can apply a client's report.
+    pub(super) fn note_service(&mut self, now: Instant, applies_requests: bool, has_table: bool) {
+        if !applies_requests {
+            self.fences_from = Instant::NEVER;
+        } else if self.fences_from == Instant::NEVER {
+            if has_table && self.is_holding() {
+                self.hold(now);
+            }
+            self.fences_from = if safety::delays_client_fences() {
+                now + self.timeouts.recovery_time
+            } else {
+                now
+            };
+        }
     }
 
     /// After an outage of the leader's network, its clients get their recovery time to release themselves.
     pub(super) fn note_voter(&mut self, now: Instant) {
         if now.since(self.voter_heard_at) >= self.timeouts.silence_max {
-            self.fences_from = now + self.timeouts.recovery_time;
+            self.fences_from = self.fences_from.max(now + self.timeouts.recovery_time);
         }
         self.voter_heard_at = now;
     }
 
-    pub(super) fn may_fence(&self, now: Instant) -> bool {
+    pub(super) fn has_recovery_ended(&self, now: Instant) -> bool {
+        now >= self.fences_from
+    }
+
+    pub(super) fn hears_voter(&self, now: Instant) -> bool {
         self.voter_heard_at > self.quarantined_at
             && now.since(self.voter_heard_at) < self.timeouts.silence_max
-            && now >= self.fences_from
     }
 }

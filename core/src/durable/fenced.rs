@@ -1,19 +1,20 @@
 //! Clients that write to the shared disk themselves, and their entries in the image.
 //!
 //! An entry is *registered* before its client's first request, *quarantined* when the client is lost, and
-//! *confirmed* after its fence. Only when its last write has landed are its resources reclaimed.
+//! *confirmed* after its fence or release. Only when its last write has landed are its resources reclaimed.
 
 use core::net::{IpAddr, Ipv6Addr};
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::format::LogEntry;
 use crate::format::ids::{BootId, HostId, Rid};
 
 pub(super) const ENTRY_BYTES: usize = size_of::<Entry>();
 
-/// Only in a request: none of the client's writes is in flight, so its entry can go.
-pub(super) const DRAINED: u8 = 3;
+/// Only in a request: the client promises that it issues no more writes.
+pub(super) const RELEASED: u8 = 3;
 
 /// How far a fenced client is from losing its resources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,7 +24,7 @@ pub enum FenceStage {
     Registered = 0,
     /// The client is lost, and may still write.
     Quarantined = 1,
-    /// The client is fenced. The leader waits for its last write.
+    /// The client is fenced, or has ended. The leader waits for its last write.
     Confirmed = 2,
 }
 
@@ -42,7 +43,8 @@ pub struct FencedClient {
     /// Its stage.
     pub stage: FenceStage,
     /// Whether to fence it now. This is false unless the leader hears another voter, so that a leader which
-    /// has lost its own network does not power off its clients.
+    /// has lost its own network does not power off its clients. It is also false for one recovery time after
+    /// a gap in that contact, and after a change of leader.
     pub is_fence_due: bool,
 }
 
@@ -82,7 +84,7 @@ impl Entry {
     pub(super) fn release(client: Option<Rid>) -> Self {
         Self {
             client: client.map_or(0, Rid::value).into(),
-            stage: DRAINED,
+            stage: RELEASED,
             ..Self::new_zeroed()
         }
     }
@@ -107,10 +109,15 @@ impl Entry {
 
 impl FencedClient {
     /// No process survives a reboot. Cloned machines may share a host ID, but not an address.
-    pub(super) fn is_of_other_boot(&self, other: &Self) -> bool {
-        self.host.0 != 0
-            && self.host == other.host
-            && self.address == other.address
-            && self.boot.differs_from(&other.boot)
+    #[doc(hidden)]
+    pub fn is_of_other_boot(&self, address: IpAddr, host: HostId, boot: BootId) -> bool {
+        self.host.0 != 0 && self.host == host && self.address == address && self.boot.differs_from(&boot)
+    }
+
+    /// Whether this client runs on the voter's host, and not in another boot. A host may have several addresses.
+    #[doc(hidden)]
+    pub fn shares_host_with(&self, voter: &LogEntry) -> bool {
+        let is_same_boot = self.host == voter.host && self.boot == voter.boot && self.boot.0 != [0; 16];
+        is_same_boot || self.address == voter.addr.ip().to_canonical() && !self.boot.differs_from(&voter.boot)
     }
 }

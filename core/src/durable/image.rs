@@ -190,6 +190,13 @@ impl Image<'_> {
         self.set_entry_count(self.view().entry_count() - 1);
     }
 
+    /// Moves an entry to the end of the table, and returns its new index.
+    pub(super) fn move_entry_to_end(&mut self, index: u16) -> u16 {
+        let count = self.view().entry_count();
+        self.memory[entry_start(index)..entry_start(count)].rotate_left(ENTRY_BYTES);
+        count - 1
+    }
+
     pub(super) fn set_stage(&mut self, index: u16, stage: FenceStage) {
         self.memory[entry_start(index) + core::mem::offset_of!(Entry, stage)] = stage as u8;
     }

@@ -42,8 +42,10 @@ mod slots;
 mod spec;
 mod storage;
 mod stored;
+mod tasks;
 #[cfg(test)]
 mod tests;
+mod wait;
 mod wire;
 
 #[doc(hidden)]

@@ -6,10 +6,11 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::batch::Batch;
 use super::deadlines::Deadlines;
-use super::fenced::{DRAINED, Entry};
+use super::fenced::{Entry, RELEASED};
 use super::image::{Image, View};
 use super::slots::{Slot, SlotState, Slots};
 use super::storage::{Origin, Storage};
+use super::tasks::{Cursors, Parts};
 use super::wire::{self, MARKER, RequestHead, ResponseHead, TABLE_MARKER};
 use super::{Application, Error, FenceStage, FencedClient, Problem, Spec, Stored};
 use crate::format::ids::Rid;
@@ -19,9 +20,6 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::stream::{
     Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
 };
-
-/// The most requests and reclaims in one commit. It bounds the time for which a response waits.
-const BATCH_MAX: u8 = 128;
 
 /// The pause before a corrupt or occupied area is read again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,160 +52,6 @@ pub struct Usage {
     pub used_bytes: usize,
     /// Its limit in this leader's [`Spec`].
     pub used_bytes_max: usize,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Cursors {
-    /// Every session belongs to a mounted client.
-    is_reclaimed: bool,
-    /// There may be a task, so the next poll is due at once.
-    has_work: bool,
-    /// The leader stops, and only commits the departures that it has seen.
-    is_finishing: bool,
-    /// The platform has fenced this client, and knows whether its last write has landed.
-    confirmed: Option<Rid>,
-    is_drained: bool,
-    /// The slot with which the next batch begins, so that no client starves.
-    next_request: usize,
-    next_response: usize,
-}
-
-/// One change of the image, in the order of priority. Departures precede requests, because they free sessions.
-enum Task {
-    /// This slot remembers a departure.
-    Departure(usize),
-    /// This client has a session, and is not mounted.
-    Missing(Rid),
-    Confirmation(Rid),
-    /// This fenced client's last write has landed.
-    Drained(Rid),
-    Request(usize),
-}
-
-/// Separate borrows of a leading server's fields and memory.
-struct Parts<'a> {
-    storage: &'a mut Storage,
-    cursors: &'a mut Cursors,
-    slots: Slots<'a>,
-    batch: Batch<'a>,
-}
-
-impl Parts<'_> {
-    fn next_task(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Option<Task> {
-        for state in [SlotState::LEFT, SlotState::EVICTED] {
-            if let Some((index, _)) = self.slots.in_state(state).next() {
-                return Some(Task::Departure(index));
-            }
-        }
-        let view = self.batch.image.view();
-        let deadlines = &mut *self.batch.deadlines;
-        if deadlines.end_hold(now) {
-            self.cursors.is_reclaimed = false;
-        }
-        // This also finds the clients that left under an earlier leader.
-        if let (Some(is_mounted), false) = (is_mounted, self.cursors.is_reclaimed || deadlines.is_holding()) {
-            let mut clients = view
-                .sessions()
-                .filter_map(|session| Rid::new(session.head.client.get()));
-            match clients.find(|&client| !is_mounted(client)) {
-                Some(client) => return Some(Task::Missing(client)),
-                None => self.cursors.is_reclaimed = true,
-            }
-        }
-        if let Some(client) = self.cursors.confirmed {
-            return Some(Task::Confirmation(client));
-        }
-        if now >= deadlines.drained_at {
-            match view
-                .fenced_clients()
-                .find(|fenced| fenced.stage == FenceStage::Confirmed)
-            {
-                Some(client) => return Some(Task::Drained(client.rid)),
-                None => deadlines.drained_at = Instant::NEVER,
-            }
-        }
-        is_mounted?;
-        // Missing clients keep their sessions during a hold, so a new client may have to wait for its end.
-        let is_full = deadlines.is_holding() && view.sessions().count() >= self.storage.site.clients as usize;
-        [self.cursors.next_request, 0].into_iter().find_map(|from| {
-            let (index, _) = self.slots.in_state(SlotState::QUEUED).find(|(index, slot)| {
-                *index >= from && (!is_full || view.session(slot.client.get()).is_some())
-            })?;
-            Some(Task::Request(index))
-        })
-    }
-
-    fn run_task(
-        &mut self,
-        now: Instant,
-        task: Task,
-        is_mounted: Option<IsMounted<'_>>,
-    ) -> Result<(), Problem> {
-        let index = match task {
-            Task::Missing(client) => return self.batch.depart(now, client),
-            Task::Drained(client) => return self.batch.reclaim(client),
-            Task::Confirmation(client) => {
-                self.cursors.confirmed = None;
-                return self.batch.confirm(now, client, self.cursors.is_drained);
-            }
-            Task::Departure(index) | Task::Request(index) => index,
-        };
-        let Some(slot) = self.slots.get(index) else {
-            return Ok(());
-        };
-        let state = core::mem::replace(&mut slot.state, SlotState::IDLE);
-        let Some(client) = Rid::new(slot.client.get()) else {
-            return Ok(());
-        };
-        let view = self.batch.image.view();
-        if state == SlotState::QUEUED {
-            self.cursors.next_request = index + 1;
-            if is_mounted.is_some_and(|is_mounted| is_mounted(client)) {
-                slot.state = state;
-                self.batch.execute(now, client, slot)?;
-            }
-        } else if view.session(client.value()).is_some() {
-            if state == SlotState::LEFT && view.entry(client).is_some() {
-                // It has made no promise. As after a crash, its host has the recovery time to restart it.
-                self.batch.deadlines.hold(now);
-            } else {
-                self.batch.depart(now, client)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs one task, and commits the batch if it was the last. No commit may be running.
-    fn advance(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Result<(), Problem> {
-        self.release_responses();
-        self.cursors.has_work = false;
-        if let Some(task) = self.next_task(now, is_mounted) {
-            self.run_task(now, task, is_mounted)?;
-            self.cursors.has_work = self.next_task(now, is_mounted).is_some();
-            self.release_responses();
-        }
-        if *self.batch.changes >= BATCH_MAX || *self.batch.changes > 0 && !self.cursors.has_work {
-            *self.batch.changes = 0;
-            self.storage.begin_commit(&self.batch.image);
-        }
-        Ok(())
-    }
-
-    fn release_responses(&mut self) {
-        if *self.batch.changes == 0 {
-            for (_, slot) in self.slots.in_state(SlotState::COMMITTING) {
-                slot.state = SlotState::READY;
-            }
-        }
-    }
-
-    fn refuse_requests(&mut self, problem: Problem) {
-        for state in [SlotState::QUEUED, SlotState::COMMITTING] {
-            for (_, slot) in self.slots.in_state(state) {
-                slot.set(SlotState::READY, Error::Unavailable(problem).number(), &[]);
-            }
-        }
-    }
 }
 
 impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
@@ -251,19 +95,32 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
     /// [is due](FencedClient::is_fence_due), one at a time, and call [`confirm_fence`](Self::confirm_fence).
     /// The list is empty unless this node serves. The next leader lists each unconfirmed client again.
     pub fn quarantined(&mut self, now: Instant) -> impl Iterator<Item = FencedClient> {
-        let is_fence_due = self.deadlines.may_fence(now);
+        let is_fence_due = self.is_report_overdue(now) && self.deadlines.hears_voter(now);
         let confirmed = self.cursors.confirmed;
+        self.fenced_clients()
+            .filter(move |fenced| fenced.stage == FenceStage::Quarantined && Some(fenced.rid) != confirmed)
+            .map(move |fenced| FencedClient {
+                is_fence_due,
+                ..fenced
+            })
+    }
+
+    /// Whether the quarantined clients have had their time to report their end. A fence is then due, if this
+    /// leader hears another voter or has fenced the voter on the client's host.
+    #[doc(hidden)]
+    pub fn is_report_overdue(&self, now: Instant) -> bool {
+        self.deadlines.has_recovery_ended(now) && !self.cursors.has_table_request
+    }
+
+    /// The whole table. It is empty unless this node serves.
+    #[doc(hidden)]
+    pub fn fenced_clients(&mut self) -> impl Iterator<Item = FencedClient> {
         let length = if self.is_serving() { self.image_length } else { 0 };
         let view = View {
             bytes: &self.memory.as_mut()[..length],
             has_table: self.spec.label.is_fenced(),
         };
         view.fenced_clients()
-            .filter(move |fenced| fenced.stage == FenceStage::Quarantined && Some(fenced.rid) != confirmed)
-            .map(move |fenced| FencedClient {
-                is_fence_due,
-                ..fenced
-            })
     }
 
     /// Reports the outcome of a quarantined client's fence. Run a turn right afterwards. Unless the outcome is
@@ -409,6 +266,9 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         if self.is_serving() {
             self.problem = None;
         }
+        let applies_requests = self.is_serving() && is_mounted.is_some();
+        self.deadlines
+            .note_service(now, applies_requests, self.spec.label.is_fenced());
         let problem = self.problem;
         let Some(mut parts) = self.parts() else {
             return Phase::Off;
@@ -437,7 +297,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         } else if self.cursors.has_work {
             Some(Instant(0))
         } else {
-            self.deadlines.hold_until.min(self.deadlines.drained_at).if_ever()
+            self.deadlines.next().if_ever()
         }
     }
 
@@ -451,7 +311,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             let stage = Entry::ref_from_bytes(body).map_err(|_| BadFrame)?.stage;
             if !spec.label.is_fenced() {
                 refusal = Some(Error::WrongApplication);
-            } else if stage == FenceStage::Confirmed as u8 || stage == DRAINED {
+            } else if stage == FenceStage::Confirmed as u8 || stage == RELEASED {
                 // After an upgrade, the clients of the earlier version must still be able to leave.
                 refusal = (!head.label.has_same_name(&spec.label)).then_some(Error::WrongApplication);
             } else if stage != FenceStage::Registered as u8 {
@@ -468,6 +328,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         slot.client = client.value().into();
         slot.sequence = head.sequence;
         slot.flags = flags;
+        parts.cursors.has_table_request |= head.marker == TABLE_MARKER;
         // A refusal is queued too: this leader may be the one at fault, or the request a duplicate.
         match refusal {
             Some(error) => slot.set(SlotState::QUEUED, error.number(), &[]),
@@ -549,12 +410,22 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         else {
             return;
         };
+        let drained_at = batch.deadlines.drain.until;
         let result = match storage.handle_disk(batch.spec, &mut batch.image, outcome) {
             Ok(None) => return,
+            // An import frees what the replaced state's clients held, although their last writes may still land.
+            // The wait precedes the first commit, after which no leader would know of the import.
+            Ok(Some(Origin::Copy {
+                is_imported: true, ..
+            })) if batch.spec.label.is_fenced() && drained_at.if_ever().is_some_and(|at| now < at) => {
+                *storage = Storage::new(storage.site, drained_at);
+                return;
+            }
             Ok(Some(origin)) => batch.adopt(origin, storage.site.clients),
             Err(problem) => Err(problem),
         };
         let Err(problem) = result else {
+            batch.deadlines.note_load(batch.image.view().entry_count());
             return storage.begin_commit(&batch.image);
         };
         let retry_at = if problem.is_local() {

@@ -23,6 +23,8 @@ impl SlotState {
     pub(super) const LEFT: Self = Self(4);
     /// `client` was absent for its whole recovery time, or was fenced as a leader.
     pub(super) const EVICTED: Self = Self(5);
+    /// The registration waits until the entry of a confirmed client is removed.
+    pub(super) const WAITING: Self = Self(6);
 
     pub(super) fn is_departure(self) -> bool {
         self == Self::LEFT || self == Self::EVICTED
@@ -47,6 +49,8 @@ impl Slot {
     pub(super) const HAS_SESSION: u8 = 1;
     /// The request is an entry for the table of fenced clients.
     pub(super) const FOR_TABLE: u8 = 2;
+    /// The registration was [`SlotState::WAITING`] before.
+    pub(super) const HAS_WAITED: u8 = 4;
 
     pub(super) fn message(&self) -> &[u8] {
         &self.memory[..self.length.get().into()]

@@ -77,6 +77,7 @@ struct Rig {
     server: Server<Log, Vec<u8>>,
     clients: Vec<Client>,
     gone: Option<Rid>,
+    unmounted: Vec<Rid>,
     writes: usize,
 }
 
@@ -97,6 +98,7 @@ impl Rig {
             server: Server::new(SPEC, Log, Vec::new()),
             clients: vec![Client::new(SPEC); CLIENTS],
             gone: None,
+            unmounted: Vec::new(),
             writes: 0,
         };
         rig.elect(SPEC);
@@ -126,8 +128,10 @@ impl Rig {
         }
         loop {
             assert_eq!(
-                self.server
-                    .poll(self.now, Some(&|client| Some(client) != self.gone)),
+                self.server.poll(
+                    self.now,
+                    Some(&|client| Some(client) != self.gone && !self.unmounted.contains(&client))
+                ),
                 Phase::Running
             );
             while let Some(seat) = self.server.choose_seat(&mut |_| true) {

@@ -372,6 +372,11 @@ impl Election {
             .find(|entry| !entry.fence_confirmed)
     }
 
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(crate) fn log_entry(&self, rid: Rid) -> Option<crate::format::LogEntry> {
+        self.voter.seen.log.of_rid(rid)
+    }
+
     /// Whether this rid was seen to write in the region at `since` or later.
     pub fn wrote_since(&self, rid: Rid, since: Instant) -> bool {
         self.voter.seen.wrote_since(rid, since)

@@ -5,6 +5,8 @@
 
 #[cfg(feature = "store")]
 mod admin;
+#[cfg(all(feature = "store", feature = "voter"))]
+mod client_fences;
 mod events;
 mod fitness;
 mod leadership;

@@ -8,20 +8,20 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
 use std::{fmt, io};
 
-use ostrakon_core::durable::{Client, Error, FenceStage, Problem, Spec};
+use ostrakon_core::durable::{Client, Error, Problem, Spec};
 use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{Duration, NoService, Rid};
 
 use super::dispatcher::{Call, Dispatcher, Operation, Shared};
+use super::ended::ended_clients;
 use super::shutdown;
 use crate::clock;
 use crate::disk::Access;
-use crate::fence::{is_address_of_this_host, kill};
+use crate::fence::is_address_of_this_host;
 use crate::host::{Host, HostOptions, Order};
 use crate::offline::Volume;
 use crate::offline::reserved::check_owner;
-use crate::offline::state::read_state;
-use crate::runtime::{Found, MountLock, Note, RuntimeDir};
+use crate::runtime::{MountLock, Note, RuntimeDir};
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -98,8 +98,11 @@ impl Connection {
     }
 
     /// Joins as a [fenced client](Spec::with_fenced_clients), and waits until the leader has registered it.
-    /// `address` is this host's, as the voters' fence maps list it. This also confirms that earlier clients
-    /// whose processes have ended on this host need no fence.
+    /// `address` is this host's, as the voters' fence maps list it. This also reports the earlier clients
+    /// that have closed or died on this host, so that they need no fence. All of them must use the same
+    /// [runtime directory](RuntimeDir::candidates).
+    ///
+    /// Fenced clients are **experimental** until a release passes without a loss in them.
     ///
     /// # Errors
     /// As for [`open`](Self::open), or if this host lacks the address. A failed registration has a
@@ -121,42 +124,51 @@ impl Connection {
             )));
         }
         let volume = open_owned(device.as_ref(), spec)?;
-        let dead = dead_clients(&volume);
-        let mut connection = Self::start(volume, spec, limited(timeout))?;
-        for client in dead {
-            connection
-                .run(Operation::ConfirmFence(client))
-                .map_err(io::Error::other)?;
+        let ended = ended_clients(&volume);
+        let runtime = RuntimeDir::default_dir();
+        for &client in &ended {
+            runtime.renew_client_record(volume.state().volume, client);
         }
-        let lock = RuntimeDir::default_dir().lock(connection.shared.volume, connection.rid())?;
+        runtime.prune_client_records(volume.state().volume);
+        let mut connection = Self::start(volume, spec, limited(timeout))?;
+        connection.confirm(&ended).map_err(io::Error::other)?;
+        let lock = runtime.lock(connection.shared.volume, connection.rid())?;
         lock.set_note(Note::Client, true);
         if let Err(error) = connection.run(Operation::Register(address)) {
-            if matches!(error, CallError::Request(_)) {
-                lock.remove();
-            } else {
-                // It may be registered, and must not cost its host a fence. It has written nothing.
+            // It may be registered, and must not cost its host a fence. It has written nothing.
+            lock.close_client();
+            if !matches!(error, CallError::Request(_)) {
                 connection.timeout = UNMOUNT_TIMEOUT;
                 let _ = connection.run(Operation::Release(None));
             }
             return Err(io::Error::other(error));
         }
         connection.lock = Some(lock);
+        // The first read misses a client that died before its registration was committed.
+        if let Ok(volume) = Volume::open(device.as_ref(), Access::Read) {
+            let _ = connection.confirm(&ended_clients(&volume));
+        }
         shutdown::register(&connection.shared);
         Ok(connection)
     }
 
-    /// Tells the leader that a lost client of this application is fenced.
-    pub(crate) fn confirm_fence(
+    /// Tells the leader that these clients of this application are fenced, or have ended.
+    pub(crate) fn confirm_fences(
         volume: Volume,
         spec: Spec,
-        client: Rid,
+        clients: &[Rid],
         timeout: std::time::Duration,
     ) -> io::Result<()> {
         let connection = Self::start(volume, spec, limited(timeout))?;
-        connection
-            .run(Operation::ConfirmFence(client))
-            .map(drop)
-            .map_err(io::Error::other)
+        shutdown::register(&connection.shared);
+        connection.confirm(clients).map_err(io::Error::other)
+    }
+
+    fn confirm(&self, clients: &[Rid]) -> Result<(), CallError> {
+        for &client in clients {
+            self.run(Operation::ConfirmFence(client))?;
+        }
+        Ok(())
     }
 
     fn start(volume: Volume, spec: Spec, timeout: Duration) -> io::Result<Self> {
@@ -219,25 +231,27 @@ impl Connection {
         self.rid
     }
 
-    /// Whether the connection has ended or was evicted, or this process's voter is stopping. A fenced client
-    /// should then stop writing, and [`close`](Self::close). This does not block, and replaces no fence: a
-    /// process may freeze right after it.
+    /// Whether the connection has ended or was evicted, or this process's voter is stopping or has stopped. It
+    /// then stays true. A fenced client should stop writing, and [`close`](Self::close). This does not block,
+    /// and replaces no fence: a process may freeze right after it.
     pub fn must_close(&self) -> bool {
         self.shared.is_evicted.load(Ordering::SeqCst)
             || self.shared.has_ended.load(Ordering::SeqCst)
-            || shutdown::deadline(self.shared.volume).is_some()
+            || shutdown::has_begun_for(self.shared.volume)
     }
 
-    /// Leaves the cluster. A fenced client thereby promises that all its writes have completed, so what it
-    /// holds is reclaimed at once. That also works after an eviction.
+    /// Leaves the cluster. A fenced client thereby promises that all its write calls have returned, and that it
+    /// makes no more. The leader reclaims what it holds after its `io-timeout`, because a failed write may still
+    /// land. This call does not wait for that, and also works after an eviction.
     ///
     /// # Errors
-    /// If no leader has recorded that promise. This host is then fenced, unless this process ends and another
-    /// client starts here in time.
+    /// If no leader has recorded that promise. This host is then fenced, unless an
+    /// [`open_fenced`](Self::open_fenced) in this or another of its processes reports it in time.
     pub fn close(mut self) -> Result<(), CallError> {
-        if self.lock.is_none() {
+        let Some(lock) = self.lock.take() else {
             return Ok(());
-        }
+        };
+        lock.close_client();
         match self.run(Operation::Release(None)) {
             // A node ID can join only once.
             Err(CallError::Ended | CallError::Evicted) => {
@@ -247,9 +261,6 @@ impl Connection {
             }
             result => result?,
         };
-        if let Some(lock) = self.lock.take() {
-            lock.remove();
-        }
         Ok(())
     }
 }
@@ -276,17 +287,4 @@ fn open_owned(device: &Path, spec: Spec) -> io::Result<Volume> {
     let volume = Volume::open(device, Access::Read).map_err(io::Error::other)?;
     check_owner(&volume, spec.label()).map_err(io::Error::other)?;
     Ok(volume)
-}
-
-/// The fenced clients whose lock files show that their processes have ended on this host.
-fn dead_clients(volume: &Volume) -> Vec<Rid> {
-    let Ok(Some(state)) = read_state(volume) else {
-        return Vec::new();
-    };
-    let dirs = RuntimeDir::candidates();
-    (state.fenced_clients())
-        .filter(|client| client.stage != FenceStage::Confirmed)
-        .map(|client| client.rid)
-        .filter(|&rid| matches!(kill::look(&dirs, Some(volume.state().volume), rid), Found::Dead))
-        .collect()
 }

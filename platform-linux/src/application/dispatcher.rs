@@ -30,7 +30,7 @@ type ClientService = WithStreams<NoService, (), Client>;
 pub(super) struct Shared {
     pub(super) device: PathBuf,
     pub(super) volume: VolumeId,
-    is_fenced: bool,
+    pub(super) is_fenced: bool,
     pub(super) orders: Orders,
     pub(super) is_evicted: AtomicBool,
     pub(super) has_ended: AtomicBool,

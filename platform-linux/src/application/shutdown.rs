@@ -20,16 +20,23 @@ const EXIT_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis
 
 struct Process {
     connections: Vec<Weak<Shared>>,
-    /// The volume whose voter is stopping, and when its connections must leave.
-    stop: Option<(VolumeId, Instant)>,
-    /// The volume whose voter has stopped.
-    stopped: Option<VolumeId>,
+    /// The volume of this process's voter.
+    volume: Option<VolumeId>,
+    voter: VoterState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VoterState {
+    Running,
+    /// Its connections must leave at this time.
+    Stopping(Instant),
+    Stopped,
 }
 
 static PROCESS: Mutex<Process> = Mutex::new(Process {
     connections: Vec::new(),
-    stop: None,
-    stopped: None,
+    volume: None,
+    voter: VoterState::Running,
 });
 
 fn process() -> MutexGuard<'static, Process> {
@@ -50,15 +57,39 @@ pub(super) fn register(connection: &Arc<Shared>) {
     process.connections.push(Arc::downgrade(connection));
 }
 
+/// This process runs a voter of this volume.
+pub(crate) fn note_voter(volume: VolumeId) {
+    let mut process = process();
+    process.volume = Some(volume);
+    if process.voter == VoterState::Stopped {
+        process.voter = VoterState::Running;
+    }
+}
+
+/// Whether this process's voter is stopping or has stopped.
+pub(super) fn has_begun() -> bool {
+    process().voter != VoterState::Running
+}
+
+/// The same, if that is a voter of this volume.
+pub(super) fn has_begun_for(volume: VolumeId) -> bool {
+    has_begun() && process().volume == Some(volume)
+}
+
 /// When the connections to this volume must leave, if this process's voter is stopping.
 pub(super) fn deadline(volume: VolumeId) -> Option<Instant> {
-    let (stopping, at) = process().stop?;
-    (stopping == volume).then_some(at)
+    let process = process();
+    match process.voter {
+        VoterState::Stopping(at) if process.volume == Some(volume) => Some(at),
+        _ => None,
+    }
 }
 
 /// This process's voter begins to stop.
 pub(crate) fn begin(volume: VolumeId) {
-    process().stop.get_or_insert((volume, clock::now() + GRACE_TIME));
+    if !has_begun() {
+        process().voter = VoterState::Stopping(clock::now() + GRACE_TIME);
+    }
     for connection in connections_to(volume) {
         connection.orders.wake_up();
     }
@@ -68,24 +99,32 @@ pub(crate) fn begin(volume: VolumeId) {
 /// leave, so that the other voters need not wait for them.
 pub(crate) fn finish() {
     let mut process = process();
-    if let Some((volume, _)) = process.stop.take() {
-        process.stopped = Some(volume);
+    if process.volume.is_some() {
+        process.voter = VoterState::Stopped;
         kernel::call_at_exit(leave);
     }
 }
 
 extern "C" fn leave() {
-    let Some(volume) = process().stopped else { return };
+    let Some(volume) = process().volume else { return };
+    // A fenced client's thread gets the time to close, because its host would be fenced otherwise.
+    await_end(GRACE_TIME, || {
+        connections_to(volume).iter().all(|open| !open.is_fenced)
+    });
     let connections = connections_to(volume);
     for connection in &connections {
         connection.orders.give(Order::Unmount);
     }
-    let until = clock::now() + EXIT_TIME;
-    while clock::now() < until
-        && !connections
+    await_end(EXIT_TIME, || {
+        connections
             .iter()
             .all(|connection| connection.has_ended.load(Ordering::SeqCst))
-    {
+    });
+}
+
+fn await_end(limit: Duration, is_over: impl Fn() -> bool) {
+    let until = clock::now() + limit;
+    while clock::now() < until && !is_over() {
         std::thread::sleep(EXIT_POLL_INTERVAL);
     }
 }

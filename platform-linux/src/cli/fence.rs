@@ -167,7 +167,7 @@ fn fence_client(args: &Args, volume: Volume, label: Label, client: &FencedClient
             Err(why) => return Exit::Failed.because(format_args!("{name} is not fenced: {why}")),
         }
     };
-    match Connection::confirm_fence(volume, Spec::of_label(label), client.rid, LEADER_TIMEOUT) {
+    match Connection::confirm_fences(volume, Spec::of_label(label), &[client.rid], LEADER_TIMEOUT) {
         Ok(()) => print_line(&format!(
             "{name}: {how}; the leader frees what it holds after its io-timeout"
         )),

@@ -9,6 +9,7 @@ use ostrakon_core::durable::{
     Application, Buffer, Error, FencedClient, Label, Problem, Request, Server, Spec,
 };
 
+use crate::application::{report_ended_clients, shutdown};
 use crate::fence::ClientHosts;
 use crate::offline::Volume;
 use crate::offline::reserved::{application_label, check_blank, check_owner};
@@ -75,6 +76,10 @@ impl OwnApplication {
             )));
         }
         check_blank(volume, &self.spec).map_err(|why| Cause::Unusable.because(why))?;
+        shutdown::note_voter(volume.state().volume);
+        if own.has_fenced_clients() {
+            report_ended_clients(volume.device().path(), self.spec);
+        }
         Ok(server)
     }
 

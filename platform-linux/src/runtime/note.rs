@@ -30,12 +30,14 @@ pub(crate) enum Note {
     Device,
     /// The lock belongs to an application's fenced client, which never writes to the volume's own blocks.
     Client,
+    /// That client has closed its connection, perhaps after a failed write that may still land.
+    Closed,
 }
 
 impl Note {
     /// The notes that are removed with the lock file. [`Self::Agent`] stays, to explain to the next node
     /// why the resource is running.
-    pub(super) const OF_LOCK: [Self; 7] = [
+    pub(super) const OF_LOCK: [Self; 8] = [
         Self::HasService,
         Self::Writes,
         Self::Addresses,
@@ -43,6 +45,7 @@ impl Note {
         Self::Unmounted,
         Self::Device,
         Self::Client,
+        Self::Closed,
     ];
 
     pub(crate) const fn extension(self) -> &'static str {
@@ -55,6 +58,7 @@ impl Note {
             Self::Unmounted => "unmounted",
             Self::Device => "device",
             Self::Client => "client",
+            Self::Closed => "closed",
         }
     }
 }

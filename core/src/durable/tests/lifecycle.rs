@@ -1,5 +1,7 @@
 //! Absent and fenced clients, upgrades and imports.
 
+mod waits;
+
 use core::cell::Cell;
 use core::net::IpAddr;
 
@@ -267,10 +269,14 @@ fn lost_client_keeps_its_resources_until_its_last_write_has_landed() {
 }
 
 #[test]
-fn only_a_promise_frees_a_fenced_client_at_once() {
+fn only_a_promise_frees_a_fenced_client_without_a_fence() {
     let mut rig = fenced_rig();
     rig.clients[0].release(None).unwrap();
-    assert_eq!((rig.response(0), rig.last()), (Some(Ok(String::new())), 'R'));
+    assert_eq!((rig.response(0), rig.last()), (Some(Ok(String::new())), 'a'));
+    rig.pass(WRITE_TIME - SECOND);
+    assert_eq!(rig.last(), 'a', "a failed write may still land");
+    rig.pass(SECOND);
+    assert_eq!(rig.last(), 'R');
 
     let mut rig = fenced_rig();
     rig.pass(RECOVERY);
@@ -282,7 +288,9 @@ fn only_a_promise_frees_a_fenced_client_at_once() {
     assert_eq!(rig.call(0, "b"), Err(Error::Evicted), "it was readmitted");
     assert_eq!(rig.register(0, address(0), 1), Err(Error::Evicted));
     rig.clients[2].release(Some(rid(0))).unwrap();
-    assert_eq!((rig.response(2), rig.last()), (Some(Ok(String::new())), 'R'));
+    assert_eq!((rig.response(2), rig.last()), (Some(Ok(String::new())), 'a'));
+    rig.pass(WRITE_TIME);
+    assert_eq!(rig.last(), 'R');
 }
 
 #[test]
@@ -299,7 +307,11 @@ fn later_boot_of_the_same_host_confirms_the_fence() {
 #[test]
 fn fence_is_due_only_while_another_voter_is_heard() {
     let mut rig = quarantined_rig();
-    rig.hear_voter_after(SECOND);
+    // The leader is new, so an outage may just have ended.
+    for _ in 0..600 {
+        assert_eq!(rig.quarantined(), [(rid(0), false)]);
+        rig.hear_voter_after(SECOND);
+    }
     assert_eq!(rig.quarantined(), [(rid(0), true)]);
     rig.pass(SECOND.times(3));
     for _ in 0..600 {
@@ -383,6 +395,7 @@ fn quarantine_survives_an_import_and_an_upgrade() {
     rig.site.volume = VolumeId([8; 16]);
     assert!(rig.import(&export, None, usize::MAX));
     rig.lead(next);
+    rig.pass(WRITE_TIME);
     rig.register(2, address(2), 1).unwrap();
     assert_eq!(rig.call(2, "").unwrap(), "3aI");
     assert_eq!(rig.quarantined(), [(rid(0), false)]);
@@ -390,6 +403,7 @@ fn quarantine_survives_an_import_and_an_upgrade() {
     rig.clients[3] = Client::new(FENCED);
     rig.clients[3].release(Some(rid(0))).unwrap();
     assert_eq!(rig.response(3), Some(Ok(String::new())));
+    rig.pass(WRITE_TIME);
     assert_eq!(rig.call(2, "").unwrap(), "4aR");
 }
 

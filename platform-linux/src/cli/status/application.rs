@@ -51,6 +51,7 @@ pub(super) fn lines(application: &Value) -> Vec<String> {
     )];
     lines.extend(items(&application["fenced_clients"]).iter().map(|client| {
         let [rid, address, stage] = ["rid", "address", "stage"].map(|key| string_of(&client[key]));
+        let stage = stage.replace("fenced", "closed or fenced");
         format!("  {rid}  client at {address}, {stage}")
     }));
     lines

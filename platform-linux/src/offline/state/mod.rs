@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::durable::{FIRST_WRITE, Problem, Stored};
+use ostrakon_core::durable::{FIRST_WRITE, FenceStage, FencedClient, Problem, Stored};
 use ostrakon_core::format::ids::{BlockNo, Term};
 use ostrakon_core::server::stream::Site;
 
@@ -185,8 +185,9 @@ fn check_replaceable(volume: &Volume, state: &State, replaces: bool) -> Result<O
         ));
     }
     let old = read_state(volume).ok().flatten();
-    // The export cannot know what such a client holds now.
-    if let Some(client) = old.as_ref().and_then(|old| old.fenced_clients().next()) {
+    // The export cannot know what such a client holds now. The first leader waits for a confirmed one's last write.
+    let may_write = |client: &FencedClient| client.stage != FenceStage::Confirmed;
+    if let Some(client) = old.as_ref().and_then(|old| old.fenced_clients().find(may_write)) {
         return Err(format!(
             "the fenced client {} at {} may still write to what the import would free. Run the voters until \
              `ostrakon status` lists no such client",

@@ -8,7 +8,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use super::client_fences::ClientFences;
 use crate::disk::Access;
 use crate::fence::{ClientHosts, FenceConfig};
-use crate::host::{Fill, Notice, Orders};
+use crate::host::{Fill, HostEvent, Notice, Orders};
 use crate::offline::Volume;
 use crate::offline::state::{State, read_state};
 use crate::placement::background::Background;
@@ -95,6 +95,12 @@ impl ApplicationWatch {
         }
     }
 
+    pub(super) fn handle_event(&mut self, event: &HostEvent) {
+        if let Some(fences) = &mut self.fences {
+            fences.fenced_hosts.handle_event(event);
+        }
+    }
+
     /// Fences lost clients, and reports those that it cannot fence.
     pub(super) fn fence_clients(
         &mut self,
@@ -103,7 +109,11 @@ impl ApplicationWatch {
         own: &mut Voter,
     ) -> Vec<Notice> {
         let leads = mount.writes_until(now).is_some();
-        let (Some(fences), Some(server)) = (&mut self.fences, &mut mount.service().application) else {
+        let Some(fences) = &mut self.fences else {
+            return Vec::new();
+        };
+        fences.fenced_hosts.update(mount);
+        let Some(server) = &mut mount.service().application else {
             return Vec::new();
         };
         let notices = fences.poll(now, server, leads);

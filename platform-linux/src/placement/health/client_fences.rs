@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use ostrakon_core::Rid;
 use ostrakon_core::durable::FencedClient;
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Rid, VolumeId};
 
+use super::fenced_hosts::{Fate, FencedHosts};
 use crate::fence::{ClientHosts, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
 use crate::host::{Notice, Orders};
 use crate::leftovers::Disks;
 use crate::placement::ApplicationServer;
 use crate::placement::background::Background;
 use crate::placement::self_check::truncate_reason;
+use crate::runtime::{Note, RuntimeDir};
 
 /// The pause after a client's fence has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,8 +28,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// How many obstacles the roster gets. The log has all failures.
 const OBSTACLES_MAX: usize = 3;
 
-const NOT_DUE: &str =
-    "the leader fences only while it hears another voter, and waits one recovery time after a gap";
+const NOT_DUE: &str = "the leader fences only while it hears another voter, and waits one recovery time after a gap or a failover";
 
 /// What this leader has done about a quarantined client.
 #[derive(Default)]
@@ -42,6 +43,9 @@ pub(super) struct ClientFences {
     fencer: Fencer,
     map: Option<FenceMap>,
     hosts: &'static ClientHosts,
+    runtime: RuntimeDir,
+    volume: VolumeId,
+    pub(super) fenced_hosts: FencedHosts,
     reload: Background<()>,
     reload_at: Instant,
     clients: BTreeMap<Rid, Progress>,
@@ -68,6 +72,9 @@ impl ClientFences {
         let wake = orders.clone();
         Self {
             map: config.map.clone(),
+            runtime: config.runtime.clone(),
+            volume: config.volume,
+            fenced_hosts: FencedHosts::default(),
             fencer: Fencer::of_node(config, Arc::new(move || wake.wake_up())),
             hosts,
             reload: Background::new(orders.clone()),
@@ -84,6 +91,17 @@ impl ClientFences {
         let mut quarantined: Vec<_> = server.quarantined(now).collect();
         if !leads {
             quarantined.clear();
+        }
+        for client in &mut quarantined {
+            match self.fenced_hosts.fate(client.rid) {
+                Some(Fate::Unknown(_)) => client.is_fence_due |= server.is_report_overdue(now),
+                Some(Fate::Rebooted) => {
+                    client.is_fence_due = false;
+                    // A busy server lists the client again.
+                    let _ = server.confirm_fence(client.rid, FenceOutcome::Done);
+                }
+                None => {}
+            }
         }
         let find = |rid: Rid| quarantined.iter().find(|client| client.rid == rid);
         let mut notices = Vec::new();
@@ -166,10 +184,16 @@ impl ClientFences {
                 return None;
             }
         } else if let Some(progress) = progress {
+            // A kill cannot drain the failed write of a client that has closed.
+            let has_closed = self.runtime.has_note(self.volume, client.rid, Note::Closed);
             *progress = Progress {
                 retry_at: Instant::NEVER,
                 failure: None,
-                outcome: Some(report.outcome()),
+                outcome: Some(if has_closed {
+                    FenceOutcome::Done
+                } else {
+                    report.outcome()
+                }),
             };
         }
         Some(Notice::ClientFence(client.address, report))

@@ -20,6 +20,7 @@ mod application;
 mod client_fences;
 mod cloned_disk;
 mod extension;
+mod fenced_hosts;
 mod gateway;
 mod growth;
 mod handback;
@@ -168,6 +169,7 @@ impl HealthMonitor {
     }
 
     fn handle_event(&mut self, event: &HostEvent) -> bool {
+        self.application.handle_event(event);
         match event {
             HostEvent::Mount(Event::Started) => {
                 self.exchange = Exchange::of(COMMANDS, POLL_INTERVAL);

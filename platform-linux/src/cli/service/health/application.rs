@@ -9,6 +9,10 @@ use crate::offline::Volume;
 use crate::offline::reserved::application_label;
 use crate::offline::state::read_state;
 
+/// A limit of the setup, and so no finding that would make the cluster degraded.
+const TWO_VOTERS: &str = "\nFenced clients: a leader that hears no other voter cannot tell a dead host from its own \
+    isolation. With two voters, a client on a dead standby's host therefore needs an operator or a third voter";
+
 /// What the volume says about its application.
 pub(super) struct StoredApplication {
     label: Label,
@@ -38,7 +42,12 @@ impl Health<'_> {
     }
 
     pub(super) fn application_summary(&self) -> Option<String> {
-        let mut text = format!("Application: {}", self.application.as_ref()?.label);
+        let label = self.application.as_ref()?.label;
+        let mut text = format!(
+            "Application: {} version {}",
+            label.name().escape_ascii(),
+            label.version()
+        );
         text.extend(self.application_usage().map(|usage| {
             format!(
                 "; state {}% full ({} of {} bytes)",
@@ -47,6 +56,10 @@ impl Health<'_> {
                 usage.used_bytes_max
             )
         }));
+        if label.has_fenced_clients() && self.view().leader().is_some() && self.view().standbys().count() < 2
+        {
+            text.push_str(TWO_VOTERS);
+        }
         Some(text)
     }
 

@@ -1,0 +1,101 @@
+//! Keeps the lock files of an application's fenced clients as records of their end.
+//!
+//! A free lock shows that its client has closed or died. The file outlasts the client's entry in the state,
+//! because a restore may bring that entry back, also on another volume.
+
+use std::fs::{self, File};
+use std::time::SystemTime;
+
+use ostrakon_core::durable::FENCED_CLIENTS_MAX;
+use ostrakon_core::format::ids::{Rid, VolumeId};
+
+use super::{Found, MountLock, Note, RuntimeDir, check_trusted, is_client, probe_lock};
+use crate::sys::inspect;
+
+/// The most records of ended clients for each volume. A full table's clients fit.
+const RECORDS_MAX: usize = FENCED_CLIENTS_MAX as usize;
+
+impl MountLock {
+    /// Frees a fenced client's lock although its process goes on, because it issues no more writes.
+    pub(crate) fn close_client(self) {
+        // Without the note, this removes the lock file, so the client stays quarantined.
+        self.set_note(Note::Closed, true);
+        let _ = self.file.set_modified(SystemTime::now());
+        // A forked child may still have the file open.
+        let _ = self.file.unlock();
+    }
+}
+
+impl RuntimeDir {
+    /// Makes this client's record the last to be pruned.
+    pub(crate) fn renew_client_record(&self, volume: VolumeId, rid: Rid) {
+        let dir = self.volume_dir(volume);
+        if let (Ok(()), Ok(file)) = (check_trusted(&dir), File::open(dir.join(format!("{rid}.lock")))) {
+            let _ = file.set_modified(SystemTime::now());
+        }
+    }
+
+    /// Removes the oldest records beyond the limit.
+    pub(crate) fn prune_client_records(&self, volume: VolumeId) {
+        let mut locks: Vec<_> = self.files(volume, "lock").collect();
+        if locks.len() <= RECORDS_MAX || check_trusted(&self.volume_dir(volume)).is_err() {
+            return;
+        }
+        locks.retain(|lock| is_client(lock));
+        locks.sort_by_cached_key(|lock| inspect::metadata(lock).and_then(|file| file.modified()).ok());
+        for lock in &locks[..locks.len().saturating_sub(RECORDS_MAX)] {
+            if !matches!(probe_lock(lock), Found::Alive(_)) {
+                for extension in ["lock", Note::Closed.extension(), Note::Client.extension()] {
+                    let _ = fs::remove_file(lock.with_extension(extension));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VOLUME: VolumeId = VolumeId([7; 16]);
+
+    #[test]
+    fn only_the_oldest_records_of_ended_clients_are_pruned() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = RuntimeDir::at(folder.path());
+        let rid = |number: usize| Rid::new(number as u64).unwrap();
+        let lock = |number: usize| {
+            let lock = dir.lock(VOLUME, rid(number)).unwrap();
+            lock.set_note(Note::Client, true);
+            lock
+        };
+        let set_age = |number: usize| {
+            let file = File::open(dir.volume_dir(VOLUME).join(format!("{}.lock", rid(number))));
+            let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(number as u64);
+            file.unwrap().set_modified(time).unwrap();
+        };
+        dir.lock(VOLUME, rid(1)).unwrap().end();
+        let _running = lock(2);
+        for number in 3..RECORDS_MAX + 5 {
+            lock(number).close_client();
+        }
+        for number in 1..=5 {
+            set_age(number);
+        }
+        dir.renew_client_record(VOLUME, rid(3));
+        dir.prune_client_records(VOLUME);
+        let found = [1, 2, 3, 4, 5, 6].map(|number| dir.look_everywhere(rid(number)));
+        let [
+            Found::Dead,
+            Found::Alive(_),
+            Found::Dead,
+            Found::Unknown,
+            Found::Unknown,
+            Found::Dead,
+        ] = found
+        else {
+            panic!("{found:?}");
+        };
+        assert_eq!(dir.files(VOLUME, "closed").count(), RECORDS_MAX);
+    }
+}
