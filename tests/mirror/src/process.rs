@@ -404,6 +404,7 @@ impl Platform for SimPlatform<'_> {
 
     fn tell(&mut self, event: Event) {
         trace!(self.world, "host {}: {event:?}", self.host);
+        self.world.terms.observe(&event, &mut self.world.stats.terms);
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {

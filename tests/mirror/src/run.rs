@@ -10,6 +10,7 @@ use ostrakon_mirror::rules::{Rules, WitnessId};
 use ostrakon_mirror::{Device, Redundancy, Report};
 use ostrakon_simulator::store::Operation;
 use ostrakon_simulator::store::ledger::KEYS;
+use ostrakon_simulator::terms::TermCounts;
 
 use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
@@ -127,6 +128,8 @@ pub struct Stats {
     pub exports: u64,
     /// Promotions that have lost keys to corruption.
     pub corrupt_promotions: u64,
+    /// The elections.
+    pub terms: TermCounts,
 }
 
 impl AddAssign for Stats {
@@ -148,6 +151,7 @@ impl AddAssign for Stats {
         self.commits_lost_to_restores += other.commits_lost_to_restores;
         self.exports += other.exports;
         self.corrupt_promotions += other.corrupt_promotions;
+        self.terms += other.terms;
     }
 }
 

@@ -11,6 +11,7 @@ use ostrakon_simulator::dice::Dice;
 use ostrakon_simulator::store::Operation;
 use ostrakon_simulator::store::ends::ResponsePart;
 use ostrakon_simulator::store::ledger::{KEYS, Ledger};
+use ostrakon_simulator::terms::TermWatch;
 
 use crate::clients::Clients;
 use crate::disk::{Disk, PathState, PendingIo};
@@ -131,6 +132,7 @@ pub(crate) struct World {
     /// The start time of the newest request that has a response.
     pub(crate) last_served_request_at: Time,
     pub(crate) stats: Stats,
+    pub(crate) terms: TermWatch,
     pub(crate) growth: Growth,
     pub(crate) violation: Option<String>,
 }
@@ -201,6 +203,7 @@ impl World {
             clients: Clients::default(),
             last_served_request_at: 0,
             stats: Stats::default(),
+            terms: TermWatch::default(),
             violation: None,
             dice,
         };

@@ -44,13 +44,26 @@ fn print(text: impl std::fmt::Display) {
     println!(r#"{{"event": "result", "text": {:?}}}"#, text.to_string());
 }
 
-fn run_client(device: &str, spec: Spec) {
+fn open(device: &str, spec: Spec) -> std::io::Result<Connection> {
     let timeout = Duration::from_millis(setting("TIMEOUT_MS").unwrap_or(120_000).into());
-    let opened = match setting("HOST") {
+    match setting("HOST") {
         Some(host) => Connection::open_fenced(device, spec, [127, 0, 0, host as u8].into(), timeout),
         None => Connection::open(device, spec, timeout),
-    };
-    let connection = match opened {
+    }
+}
+
+/// Closes as soon as it must, but checks that rarely.
+fn run_writer(device: &str, spec: Spec) {
+    let connection = open(device, spec).expect("a leader registers it");
+    print("open");
+    while !connection.must_close() {
+        std::thread::sleep(Duration::from_millis(700));
+    }
+    print(format_args!("{:?}", connection.close()));
+}
+
+fn run_client(device: &str, spec: Spec) {
+    let mut connection = match open(device, spec) {
         Ok(connection) => connection,
         Err(error) => return print(error),
     };
@@ -58,6 +71,14 @@ fn run_client(device: &str, spec: Spec) {
         match line.as_str() {
             "rid" => print(connection.rid()),
             "drop" => return,
+            "reopen" => {
+                print(format_args!("{:?}", connection.close()));
+                connection = loop {
+                    if let Ok(connection) = open(device, spec) {
+                        break connection;
+                    }
+                };
+            }
             _ => match connection.call(line.as_bytes()) {
                 Ok(response) => print(response.escape_ascii()),
                 Err(error) => print(format_args!("{error:?}")),
@@ -81,6 +102,12 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         "both" => drop(std::thread::spawn(move || run_client(&device, spec))),
+        "writer" => {
+            let writer = std::thread::spawn(move || run_writer(&device, spec));
+            let code = run_voter(spec, Locks, &arguments[2..]);
+            writer.join().expect("the writer does not panic");
+            return code;
+        }
         _ => {}
     }
     run_voter(spec, Locks, &arguments[2..])

@@ -1,5 +1,8 @@
 //! Lost clients, faulty requests, stops, upgrades and restores, with real processes.
 
+#[path = "lifecycle/fenced.rs"]
+mod fenced;
+
 use std::fs;
 use std::io::{PipeWriter, Write};
 use std::ops::{Deref, DerefMut};
@@ -222,6 +225,12 @@ fn guide_fences_a_frozen_writer_and_upgrades_and_restores() {
         .unwrap()
         .1;
     assert!(generation.parse::<u64>().unwrap() > 1 << 50, "{printed}");
+    let log = fs::read_to_string(fixture.image().with_file_name("voters.log")).unwrap();
+    assert_eq!(
+        log.matches("client_quarantined").count(),
+        1,
+        "only the frozen writer: {log}"
+    );
 }
 
 #[test]
@@ -256,6 +265,10 @@ fn failed_fence_blocks_one_client_until_the_operator_confirms() {
     stop_all(&mut voters);
     lost.signal(Signal::KILL);
     lost.wait_exit();
+    // A missing file proves nothing, so only the operator can confirm this client's end.
+    for volume in fs::read_dir(fixture.image().with_file_name("ostrakon")).unwrap() {
+        let _ = fs::remove_file(volume.unwrap().path().join(format!("{rid}.lock")));
+    }
     let refused = fixture
         .expect(3, &["state", "import", "IMAGE", &export, "--force"])
         .1;
@@ -303,7 +316,7 @@ fn lone_leader_fences_nobody_and_lost_clients_clear_themselves() {
     leader.signal(Signal::CONT);
     frozen.close();
     let mut restarted = client(&fixture, FENCED);
-    assert_eq!(restarted.call("0"), "granted");
+    wait::until("the closed client's lock", || restarted.call("0") == "granted");
     wait::until("the dead client's lock", || restarted.call("1") == "granted");
     let events = leader.events_so_far();
     assert!(

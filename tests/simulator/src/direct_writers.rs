@@ -1,7 +1,7 @@
 //! The allocator's clients as fenced clients, which write to a data disk under its locks.
 //!
 //! A writer never checks that it still has its lock. It outlives its mount, goes on after a freeze, and its
-//! writes land up to W late. No write may land after the lock's next holder has begun.
+//! writes land up to W late, also a failed one after its close. No write may land after the lock's next holder has begun.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,7 @@ use super::durable::endpoints_of;
 use super::host::{ProcId, Process, host_id};
 use super::trace::note;
 use super::world::{SimEvent, World, violate};
+use super::writer_episodes::Episodes;
 
 /// Fewer than the hosts of some runs.
 pub(super) const TABLE_ENTRIES: u16 = 12;
@@ -25,6 +26,8 @@ pub(super) enum TableCall {
     Register,
     /// For this client, or an earlier one of its host.
     Release(Option<Rid>),
+    /// An earlier client of its host has closed or died.
+    Report(Rid),
 }
 
 /// One grant of a lock.
@@ -42,6 +45,10 @@ struct Tenure {
 pub(super) struct Writers {
     registered: BTreeSet<Rid>,
     fenced: BTreeSet<Rid>,
+    closed: BTreeSet<Rid>,
+    /// The clients that may have an entry, and whose end no leader has acknowledged.
+    pub(super) unreported: BTreeSet<ProcId>,
+    pub(super) episodes: Option<Episodes>,
     tenures: Vec<Tenure>,
     /// For each lock, the highest token whose holder has written.
     newest: BTreeMap<u8, u64>,
@@ -76,35 +83,90 @@ impl World {
         self.store_clients().find(|host| !is_full || is_registered(host))
     }
 
-    /// Sends a registration if the client needs one, and sometimes a release.
-    pub(super) fn call_table(&mut self, proc: ProcId) -> Option<TableCall> {
+    /// Whether this client has closed, or its process was killed.
+    pub(super) fn has_stopped_writing(&self, proc: ProcId) -> bool {
+        let proc = &self.procs[proc];
+        proc.dead && proc.ended.is_none() || self.calls.writers.closed.contains(&proc.rid)
+    }
+
+    /// An earlier client of this host and boot, whose end it can prove and has not reported.
+    fn ended_neighbour(&self, proc: ProcId) -> Option<Rid> {
+        let is_ended = |&&other: &&ProcId| {
+            other != proc
+                && self.procs[other].boot == self.procs[proc].boot
+                && self.has_stopped_writing(other)
+        };
+        Some(self.procs[*self.calls.writers.unreported.iter().find(is_ended)?].rid)
+    }
+
+    pub(super) fn needs_table_call(&self, proc: ProcId) -> bool {
+        self.ended_neighbour(proc).is_some() || !self.calls.writers.registered.contains(&self.procs[proc].rid)
+    }
+
+    /// Reports and a registration if the client needs them, and sometimes a release.
+    pub(super) fn draw_table_call(&mut self, proc: ProcId) -> Option<TableCall> {
         if !self.has_writers() {
             return None;
+        }
+        // Among random faults, most hosts leave their ended clients to the fence.
+        if let Some(ended) = self.ended_neighbour(proc)
+            && (self.calls.writers.episodes.is_some() || self.dice.one_in(10))
+        {
+            return Some(TableCall::Report(ended));
         }
         let host = self.procs[proc].host;
         let rid = self.procs[proc].rid;
         let mut tenures = self.calls.writers.tenures.iter();
         let former = tenures.find(|it| it.is_writing && it.proc != proc && self.procs[it.proc].host == host);
-        let call = match former.map(|it| it.rid) {
-            former @ Some(_) if self.dice.one_in(20) => TableCall::Release(former),
-            _ if !self.calls.writers.registered.contains(&rid) => TableCall::Register,
-            _ if self.chaos && self.dice.one_in(30) => TableCall::Release(None),
-            _ => return None,
-        };
+        match former.map(|it| it.rid) {
+            former @ Some(_) if self.dice.one_in(20) => Some(TableCall::Release(former)),
+            _ if !self.calls.writers.registered.contains(&rid) => Some(TableCall::Register),
+            _ if self.chaos && self.dice.one_in(30) => Some(TableCall::Release(None)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn send_to_table(&mut self, proc: ProcId, call: TableCall) {
+        let host = self.procs[proc].host;
+        let rid = self.procs[proc].rid;
+        match call {
+            TableCall::Register => {
+                self.calls.writers.closed.remove(&rid);
+                self.calls.writers.unreported.insert(proc);
+            }
+            TableCall::Release(former) => self.stop_writing(former.unwrap_or(rid)),
+            TableCall::Report(_) => {}
+        }
         let address = self.hosts[host].addr.ip();
-        let client = &mut endpoints_of(self.hosts[host].process.as_mut()?)?.client;
+        let endpoints = self.hosts[host].process.as_deref_mut().and_then(endpoints_of);
+        let client = &mut endpoints.expect("the process runs").client;
         let sent = match call {
             TableCall::Register => client.register(address, host_id(host), self.procs[proc].boot),
-            TableCall::Release(former) => {
-                self.calls.writers.finish(self.now, former.unwrap_or(rid), None);
-                self.calls.writers.registered.remove(&former.unwrap_or(rid));
-                client.release(former)
-            }
+            TableCall::Release(former) => client.release(former),
+            TableCall::Report(ended) => client.confirm_fence(ended),
         };
         sent.expect("the client is idle");
         note!(self, &self.procs[proc].name, "calls {call:?}");
         self.touch(host);
-        Some(call)
+    }
+
+    /// The client closes. Its last writes have completed, or have failed and may still land.
+    pub(super) fn stop_writing(&mut self, client: Rid) {
+        self.calls.writers.registered.remove(&client);
+        if !self.calls.writers.closed.insert(client) {
+            return;
+        }
+        if self.dice.one_in(2) {
+            self.check.counts.failed_client_writes += self.issue_last_writes(client);
+        } else {
+            self.calls.writers.finish(self.now, client, None);
+        }
+    }
+
+    /// Whether a client that has ended has a write in flight, for which a leader may be waiting.
+    pub(super) fn has_orphaned_write(&self) -> bool {
+        let mut tenures = self.calls.writers.tenures.iter();
+        tenures.any(|it| it.lands_at > self.now && (!it.is_writing || self.has_stopped_writing(it.proc)))
     }
 
     pub(super) fn check_table_response(
@@ -113,9 +175,14 @@ impl World {
         call: TableCall,
         response: Result<&[u8], Error>,
     ) {
+        let writers = &mut self.calls.writers;
         match (call, response) {
-            (TableCall::Register, Ok([])) => _ = self.calls.writers.registered.insert(self.procs[proc].rid),
-            (TableCall::Register, Err(Error::TooManyFencedClients)) | (TableCall::Release(_), Ok([])) => {}
+            (TableCall::Register, Ok([])) => _ = writers.registered.insert(self.procs[proc].rid),
+            (TableCall::Register, Err(Error::TooManyFencedClients)) if writers.episodes.is_none() => {}
+            (TableCall::Release(None), Ok([])) => _ = writers.unreported.remove(&proc),
+            (TableCall::Release(Some(ended)) | TableCall::Report(ended), Ok([])) => {
+                writers.unreported.remove(&self.by_rid[&ended]);
+            }
             _ => violate!(
                 self,
                 "{} receives {response:?} for {call:?}",
@@ -215,6 +282,13 @@ impl World {
                 .quarantined(self.hosts[host].clock.local(self.now))
                 .next()
             {
+                if self.calls.writers.episodes.is_some() {
+                    // These runs have no operator.
+                    if !client.is_fence_due {
+                        return;
+                    }
+                    self.check_client_fence(leader, client.rid);
+                }
                 let delay = if client.is_fence_due {
                     self.dice.scattered(1_000, 1_000_000)
                 } else {
@@ -248,16 +322,23 @@ impl World {
         let _ = endpoints.server.confirm_fence(victim, outcome);
     }
 
-    fn fence_writer(&mut self, victim: Rid, outcome: FenceOutcome) {
-        self.calls.writers.fenced.insert(victim);
+    /// Returns how many of them are in flight.
+    fn issue_last_writes(&mut self, client: Rid) -> u64 {
+        let mut in_flight = 0;
         for index in 0..self.calls.writers.tenures.len() {
-            if self.calls.writers.tenures[index].rid == victim {
+            if self.calls.writers.tenures[index].rid == client {
                 self.write_as(index);
                 let tenure = &mut self.calls.writers.tenures[index];
                 tenure.is_writing = false;
-                self.check.counts.late_client_writes += u64::from(tenure.lands_at > self.now);
+                in_flight += u64::from(tenure.lands_at > self.now);
             }
         }
+        in_flight
+    }
+
+    fn fence_writer(&mut self, victim: Rid, outcome: FenceOutcome) {
+        self.calls.writers.fenced.insert(victim);
+        self.check.counts.late_client_writes += self.issue_last_writes(victim);
         if outcome == FenceOutcome::Drained {
             self.calls.writers.finish(self.now, victim, None);
         }

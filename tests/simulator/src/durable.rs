@@ -21,6 +21,8 @@ use super::trace::note;
 use super::world::{SimEvent, World, violate};
 
 const LOCKS: u8 = 2;
+/// How far a restore advances the IDs. A run issues fewer.
+pub(super) const RESTORE_STEP: u64 = 1 << 20;
 const SEED: u64 = 0x64_75_72_61_62_6c_65;
 const SPEC: Spec = Spec::new("allocator", 1, 9_000, 24);
 
@@ -118,6 +120,13 @@ impl Application for Allocator {
         let holders = state.as_chunks_mut().0.iter_mut().take(LOCKS.into());
         for holder in holders.filter(|holder| **holder == client.value().to_le_bytes()) {
             holder.fill(0);
+        }
+    }
+
+    fn restored(&self, state: &mut Buffer<'_>) {
+        state.resize(self.state_bytes).expect("the state fits");
+        for id in state.as_chunks_mut().0.iter_mut().skip(LOCKS.into()) {
+            *id = (u64::from_le_bytes(*id) + RESTORE_STEP).to_le_bytes();
         }
     }
 }
@@ -225,7 +234,7 @@ fn client_of(process: &mut Process) -> Option<&mut Client> {
 /// What the clients have sent and received.
 #[derive(Default)]
 pub(crate) struct Calls {
-    sent: u64,
+    pub(super) sent: u64,
     /// Each outstanding call, and the highest ID that was acknowledged before it.
     open: BTreeMap<Rid, (Call, u64)>,
     ids: BTreeSet<u64>,
@@ -289,29 +298,56 @@ impl World {
         self.lose_a_writer();
         for _ in 0..self.dice.scattered(1, 6) {
             let host = self.dice.below(self.hosts.len() as u64);
-            let lock = self.dice.below(u64::from(LOCKS) + 1);
-            self.call(
-                host as usize,
-                if lock < LOCKS.into() {
-                    Call::Lock(lock as u8)
-                } else {
-                    Call::Next
-                },
-            );
+            self.call_any(host as usize);
         }
         let pause = profile.every.draw(&mut self.dice);
         self.after(pause, SimEvent::Work);
+    }
+
+    pub(super) fn call_any(&mut self, host: usize) {
+        let lock = self.dice.below(u64::from(LOCKS) + 1) as u8;
+        self.call(
+            host,
+            if lock < LOCKS {
+                Call::Lock(lock)
+            } else {
+                Call::Next
+            },
+        );
+    }
+
+    pub(super) fn has_open_call(&self, proc: usize) -> bool {
+        self.calls.open.contains_key(&self.procs[proc].rid)
+    }
+
+    pub(super) fn has_no_open_call(&self) -> bool {
+        let mut procs = self.store_clients().filter_map(|host| self.process_on(host));
+        !procs.any(|proc| self.has_open_call(proc))
+    }
+
+    /// The client on this host gives up its open call, and sends its release.
+    pub(super) fn begin_close(&mut self, host: usize) -> Option<usize> {
+        let proc = self.process_on(host)?;
+        client_of(self.hosts[host].process.as_mut()?)?.cancel();
+        self.open_table_call(proc, TableCall::Release(None));
+        Some(proc)
+    }
+
+    fn open_table_call(&mut self, proc: usize, call: TableCall) {
+        let rid = self.procs[proc].rid;
+        if call == TableCall::Release(None) {
+            self.calls.holders.retain(|&(_, holder)| holder != rid);
+        }
+        self.calls.open.insert(rid, (Call::Table(call), 0));
+        self.send_to_table(proc, call);
     }
 
     /// A lock's holder releases it instead.
     fn call(&mut self, host: usize, call: Call) -> Option<()> {
         let proc = self.process_on(host).filter(|&proc| self.is_running(proc))?;
         let rid = Some(self.procs[proc].rid).filter(|rid| !self.calls.open.contains_key(rid))?;
-        if let Some(call) = self.call_table(proc) {
-            if call == TableCall::Release(None) {
-                self.calls.holders.retain(|&(_, holder)| holder != rid);
-            }
-            self.calls.open.insert(rid, (Call::Table(call), 0));
+        if let Some(call) = self.draw_table_call(proc) {
+            self.open_table_call(proc, call);
             return None;
         }
         let (call, request) = match call {
@@ -448,11 +484,7 @@ impl World {
         if self.options.durable.is_none() || self.leader_lacks_application() {
             return;
         }
-        let is_idle = |world: &Self| -> bool {
-            let mut procs = world.store_clients().filter_map(|host| world.process_on(host));
-            world.server().is_some()
-                && !procs.any(|proc| world.calls.open.contains_key(&world.procs[proc].rid))
-        };
+        let is_idle = |world: &Self| world.server().is_some() && world.has_no_open_call();
         for lock in 0..LOCKS {
             let mut has_called = false;
             self.run_until_holds_mut("a lock without a departed holder", |world| {

@@ -372,7 +372,8 @@ impl World {
     /// Makes the clock jump forward, if no write is in flight anywhere and no host has a lease. See the
     /// fault model.
     pub fn jump_clock(&mut self, host: usize, by: Time) -> bool {
-        let may = !self.options.silence.has_lease() && !self.is_written(|_| true);
+        let may =
+            !self.options.silence.has_lease() && !self.is_written(|_| true) && !self.has_orphaned_write();
         if may {
             note!(self, &self.hosts[host].name, "clock jumps by {by} us");
             self.hosts[host].clock.jump(self.now, by);

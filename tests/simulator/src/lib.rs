@@ -75,9 +75,11 @@ pub mod stability;
 pub mod stats;
 pub mod store;
 pub mod storm;
+pub mod terms;
 pub mod time_limit;
 pub mod trace;
 pub mod world;
+mod writer_episodes;
 
 #[cfg(test)]
 mod tests;

@@ -107,6 +107,11 @@ pub fn random_world(rules: Rules, seed: u64, trace_mode: TraceMode) -> World {
     if rules == Rules::Storm {
         return super::storm::world(seed, trace_mode);
     }
+    if rules == Rules::DirectWriters
+        && let Some(world) = super::writer_episodes::world(seed, trace_mode)
+    {
+        return world;
+    }
     let (options, dice) = random_options(rules, seed);
     World::new(options, dice, trace_mode)
 }
@@ -190,6 +195,9 @@ impl World {
         }
         if self.storm.is_some() {
             return self.run_storm();
+        }
+        if self.calls.writers.episodes.is_some() {
+            return self.run_episodes();
         }
         self.begin_chaos();
         self.run_chaos();
@@ -568,31 +576,5 @@ impl World {
     /// damaged superblock copy takes two passes. It may also look for its record.
     fn idle_reads_max(&self) -> u64 {
         4 * (1 + WATCH / 1_000_000) + 2 * u64::from(self.device.geometry().clients_blocks)
-    }
-
-    /// Describes all hosts in one line.
-    pub fn describe(&self) -> String {
-        let server = self.server().map(|host| self.hosts[host].name.clone());
-        let mut text = format!(
-            "server {server:?} ({:?}, fenced {})",
-            self.check.server, self.check.silent_up_to
-        );
-        for host in &self.hosts {
-            let Some(process) = &host.process else { continue };
-            let proc = &self.procs[process.id];
-            text += &format!("; {} {}", proc.name, proc.rid);
-            text += &proc
-                .connected
-                .map_or(String::from(" not connected"), |server| format!(" to {server}"));
-            for (flag, name) in [
-                (process.paused, " paused"),
-                (proc.unmounting, " unmounting"),
-                (proc.cut, " cut"),
-                (proc.rejected, " turned down"),
-            ] {
-                text += if flag { name } else { "" };
-            }
-        }
-        text
     }
 }

@@ -21,6 +21,7 @@ use super::disk::{Area, PendingIo};
 use super::host::{Host, ProcId, host_id};
 use super::host_fault::HostFault;
 use super::options::{FaultKind, Options, Silence, Span};
+use super::terms::TermWatch;
 use super::trace::note;
 use super::world::{SimEvent, World, violate};
 
@@ -59,6 +60,7 @@ struct Overdue {
 pub(crate) struct Seats {
     overdue: BTreeMap<u64, Overdue>,
     writes: u64,
+    terms: TermWatch,
     /// The nodes that a leader has evicted, or whose record was gone from the device for a while.
     pub(super) lapsed: BTreeSet<Rid>,
 }
@@ -240,6 +242,7 @@ impl World {
 
     /// Notes an event, without the checks of the election.
     pub(super) fn observe_with_seats(&mut self, id: ProcId, event: &Event) {
+        self.seats.terms.observe(event, &mut self.check.counts.terms);
         match *event {
             Event::Connected { server, .. } => {
                 let proc = &mut self.procs[id];

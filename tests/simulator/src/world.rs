@@ -460,4 +460,30 @@ impl World {
     pub fn server(&self) -> Option<usize> {
         (0..self.hosts.len()).find(|&host| self.serves(host).is_some())
     }
+
+    /// Describes all hosts in one line.
+    pub fn describe(&self) -> String {
+        let server = self.server().map(|host| self.hosts[host].name.clone());
+        let mut text = format!(
+            "server {server:?} ({:?}, fenced {})",
+            self.check.server, self.check.silent_up_to
+        );
+        for host in &self.hosts {
+            let Some(process) = &host.process else { continue };
+            let proc = &self.procs[process.id];
+            text += &format!("; {} {}", proc.name, proc.rid);
+            text += &proc
+                .connected
+                .map_or(String::from(" not connected"), |server| format!(" to {server}"));
+            for (flag, name) in [
+                (process.paused, " paused"),
+                (proc.unmounting, " unmounting"),
+                (proc.cut, " cut"),
+                (proc.rejected, " turned down"),
+            ] {
+                text += if flag { name } else { "" };
+            }
+        }
+        text
+    }
 }

@@ -26,15 +26,18 @@ fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
 }
 
 #[test]
-fn no_client_writes_after_its_successor_has_begun() {
+fn no_client_writes_late_or_is_fenced_needlessly_and_all_resources_return() {
     let mut late_writes = 0;
-    for seed in 0..100 {
+    let mut failed_writes = 0;
+    for seed in 0..150 {
         let outcome = random_run_under(Rules::DirectWriters, seed, TraceMode::Off);
         let replay = replay_line(Rules::DirectWriters, None, seed);
         assert_eq!(outcome.verdict.failure(), None, "{replay}");
         late_writes += outcome.counts.late_client_writes;
+        failed_writes += outcome.counts.failed_client_writes;
     }
     assert!(late_writes >= 10, "{late_writes}");
+    assert!(failed_writes >= 10, "{failed_writes}");
 }
 
 #[test]

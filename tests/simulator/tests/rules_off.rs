@@ -73,18 +73,46 @@ fn election_stalls_when_log_overflow_recovery_is_disabled() {
     assert_eq!(noticed, [true; 2]);
 }
 
-#[test]
-fn client_writes_after_its_successor_without_the_quarantine() {
+fn expect_writer_failure(rule: Rule, mut seeds: impl Iterator<Item = u64>, expected: &str) {
     let _turn = TURN.lock();
-    switch_off(Rule::ClientQuarantine);
-    let failure = (0..200).find_map(|seed| {
+    switch_off(rule);
+    let failure = seeds.find_map(|seed| {
         random_run_under(Rules::DirectWriters, seed, TraceMode::Off)
             .verdict
             .failure()
     });
     switch_on_all();
     let failure = failure.expect("a run fails");
-    assert!(failure.contains("after its successor has begun"), "{failure}");
+    assert!(failure.contains(expected), "{failure}");
+}
+
+/// The seeds whose runs check fences and reclaims.
+fn episode_seeds() -> impl Iterator<Item = u64> {
+    (2..600).step_by(3)
+}
+
+#[test]
+fn client_writes_after_its_successor_without_the_quarantine() {
+    expect_writer_failure(Rule::ClientQuarantine, 0..200, "after its successor has begun");
+}
+
+#[test]
+fn failed_write_lands_late_without_the_wait_after_a_close() {
+    expect_writer_failure(
+        Rule::ClientCloseWait,
+        episode_seeds(),
+        "after its successor has begun",
+    );
+}
+
+#[test]
+fn healthy_host_is_fenced_without_a_new_leaders_delay() {
+    expect_writer_failure(Rule::ClientFenceDelay, episode_seeds(), "needless fence");
+}
+
+#[test]
+fn crash_loop_blocks_reclaims_without_the_bound() {
+    expect_writer_failure(Rule::ClientWaitBound, episode_seeds(), "is not back");
 }
 
 macro_rules! rules_off {
@@ -102,6 +130,7 @@ macro_rules! rules_off {
             // `tests/boards/tests/rules_off.rs` has the last three.
             let left_out = [
                 $(Rule::$rule,)* Rule::OverflowRecovery, Rule::ClientQuarantine,
+                Rule::ClientCloseWait, Rule::ClientFenceDelay, Rule::ClientWaitBound,
                 Rule::RepairChip, Rule::HarmlessStatusRead, Rule::SuspendPeer,
             ];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();

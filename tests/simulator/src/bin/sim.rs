@@ -415,6 +415,7 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     );
     if plan.rules == Rules::WithSeats {
         eprintln!("{} writes landed after the write timeout", counts.overdue);
+        eprintln!("{:?}", counts.terms);
     }
     if matches!(plan.rules, Rules::WithStore | Rules::WithSeats) {
         let answered = counts.answered;
@@ -427,8 +428,8 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     }
     if plan.rules == Rules::DirectWriters {
         eprintln!(
-            "{} fenced clients had a write in flight",
-            counts.late_client_writes
+            "{} fenced clients had a write in flight, and {} closed after a failed one",
+            counts.late_client_writes, counts.failed_client_writes
         );
     }
     if summary.gave_up {

@@ -22,6 +22,7 @@ use super::clock::Time;
 use super::disk::Area;
 use super::host::{Proc, ProcId, Process};
 use super::service::Act;
+use super::terms::TermCounts;
 use super::trace::note;
 use super::world::{World, violate};
 pub use election::RegionView;
@@ -102,6 +103,8 @@ pub struct Counts {
     pub answered: u64,
     /// Writes of an application's clients that were in flight when their client was fenced.
     pub late_client_writes: u64,
+    /// Their failed writes that were in flight when their client closed.
+    pub failed_client_writes: u64,
     /// Records that recoveries of the store have applied.
     pub replayed: u64,
     /// Online growths that have begun.
@@ -110,6 +113,8 @@ pub struct Counts {
     pub overdue: u64,
     /// Reports of an election log that has overflowed.
     pub overflows: u64,
+    /// The elections, if the volume has seats.
+    pub terms: TermCounts,
 }
 
 /// Largest tolerated share of needless fences, in percent. The measured share is four to five percent.
@@ -153,10 +158,12 @@ impl Counts {
         self.left += other.left;
         self.answered += other.answered;
         self.late_client_writes += other.late_client_writes;
+        self.failed_client_writes += other.failed_client_writes;
         self.replayed += other.replayed;
         self.growths += other.growths;
         self.overdue += other.overdue;
         self.overflows += other.overflows;
+        self.terms += other.terms;
     }
 }
 
