@@ -101,7 +101,10 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::LeftClosed(cause) => of_store_error(cause),
         StoreError::NoStore | StoreError::NoLabel => Exit::NoVolume,
         StoreError::Plan(_) | StoreError::ForElectors | StoreError::OnWitness => Exit::Usage,
-        StoreError::Allocation(_) | StoreError::Unrecoverable(_) | StoreError::NeedsRepair(_) => Exit::Failed,
+        StoreError::Allocation(_)
+        | StoreError::Unrecoverable(_)
+        | StoreError::NeedsRepair(_)
+        | StoreError::Unreported => Exit::Failed,
         StoreError::Change(_)
         | StoreError::ForeignData(_)
         | StoreError::ApplicationState(_)

@@ -227,12 +227,11 @@ impl Paths {
                 "{copy} is now an ordinary volume with unassigned seats. Delete the witness, which holds no keys"
             ),
         };
-        let other = if undone.may_peer_have_more {
-            "may have data that a promotion gave up, so first save its keys with `kv export REPLICA --salvage`"
-        } else {
-            "holds only obsolete data"
-        };
-        format!("{done}. The other host's replica {other}. To erase it, run {ERASE_REPLICA} on that host")
+        // An earlier `undo` and `convert` leave no trace of a promotion.
+        format!(
+            "{done}. The other host's replica is obsolete, but may have data that a promotion gave up. On that \
+             host, save its keys with `ostrakon kv export REPLICA --salvage`, and erase it with {ERASE_REPLICA}"
+        )
     }
 
     fn promote(&self, accepts_loss: bool) -> Result<(Exit, String), MirrorError> {

@@ -70,7 +70,8 @@ Exit codes:
   3  refused: the device contains data, is in use, or has registered nodes
   4  there is no ostrakon volume, or it cannot be read
   5  unclean exit: the node was forced to stop, or could not deregister from the volume
-  6  the service is not running, or is unhealthy";
+  6  the service is not running, or is unhealthy
+ 10  the command has completed, but has discarded the corrupt data that it lists";
 
 /// Leader election, fencing and a key-value store for high-availability clusters.
 ///

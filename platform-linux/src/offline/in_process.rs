@@ -114,7 +114,7 @@ pub fn convert(witness: &Path, replica: &Path) -> Result<(), Failure> {
 /// `ostrakon kv repair`. Returns whether the store was corrupt, or too full to recover.
 pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
     with_write_limit(limit, |write| {
-        rewrite::repair(volume, Voters::Stopped, &mut |_, _| {}, |_, _| {}, write)
+        rewrite::repair(volume, Voters::Stopped, &mut |_, _| {}, |_, _| Ok(()), write)
     })
 }
 

@@ -20,9 +20,9 @@ use crate::offline::Volume;
 use crate::offline::archive::set_bytes;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
-use crate::offline::mirror::ERASE_REPLICA;
+use crate::offline::mirror::{ERASE_REPLICA, SAVE_PEER};
 use crate::offline::store::online::{self, Verified};
-use crate::offline::store::rewrite::Voters;
+use crate::offline::store::rewrite::{Reported, Voters};
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
 use crate::untrusted::printable_json;
 
@@ -49,15 +49,20 @@ pub(in crate::cli) struct RepairArgs {
 }
 
 impl Args {
-    fn print(&self, object: &serde_json::Value, text: &str) {
-        print_line(&if self.json {
+    fn print(&self, object: &serde_json::Value, text: &str) -> Reported {
+        let exit = print_line(&if self.json {
             printable_json(&object.to_string())
         } else {
             text.to_owned()
         });
+        if exit == Exit::Done {
+            Ok(())
+        } else {
+            Err(StoreError::Unreported)
+        }
     }
 
-    fn report(&self, flaws: &[Flaw], losses: &[Loss]) {
+    fn report(&self, flaws: &[Flaw], losses: &[Loss]) -> Reported {
         for Flaw {
             block, kind: part, ..
         } in flaws
@@ -69,7 +74,7 @@ impl Args {
                     set_bytes(&mut object, "below", below);
                 }
             }
-            self.print(&object, &format!("damaged  block {block}: {part}"));
+            self.print(&object, &format!("damaged  block {block}: {part}"))?;
         }
         for loss in losses {
             let mut object = json!({ "type": "lost", "message": loss.to_string() });
@@ -78,18 +83,19 @@ impl Args {
             } else if let Loss::LongKeys(prefix) = loss {
                 set_bytes(&mut object, "prefix", prefix);
             }
-            self.print(&object, &format!("lost     {loss}"));
+            self.print(&object, &format!("lost     {loss}"))?;
         }
+        Ok(())
     }
 }
 
 /// Prints corrupt blocks and losses as `kv repair` does.
-pub(in crate::cli) fn print_damage(flaws: &[Flaw], losses: &[Loss]) {
+pub(in crate::cli) fn print_damage(flaws: &[Flaw], losses: &[Loss]) -> Reported {
     Args {
         device: PathBuf::new(),
         json: false,
     }
-    .report(flaws, losses);
+    .report(flaws, losses)
 }
 
 /// What to do about a corrupt replica.
@@ -108,8 +114,8 @@ fn replica_advice(volume: &Volume) -> String {
         )
     };
     format!(
-        "Keep both hosts running: the scrub repairs the blocks within a day.{resync} If both replicas are \
-         corrupt, stop the other host's voter and then this host's, and run `ostrakon mirror promote \
+        "If the other host's voter is down, first {SAVE_PEER}. Keep both hosts running: the scrub repairs the \
+         blocks within a day.{resync} If they stay corrupt, stop the other host's voter and then this host's, and run `ostrakon mirror promote \
          --accept-loss` on this host. That discards any unrecoverable data listed above"
     )
 }
@@ -118,7 +124,7 @@ fn replica_advice(volume: &Volume) -> String {
 fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<bool, StoreError> {
     match Draft::build(source, survey) {
         Ok(draft) => {
-            args.report(&[], &draft.losses);
+            args.report(&[], &draft.losses)?;
             Ok(draft.lacked_pages)
         }
         // A leader wrote a checkpoint meanwhile, which proves that it could replay the log.
@@ -139,17 +145,18 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     let mut skipped = "";
     let (pages, flaws, lacks_pages) = match online::verify(&source, &mut progress::of("pages checked"))? {
         Verified::Consistent(survey) => {
-            args.report(&survey.flaws, &[]);
+            args.report(&survey.flaws, &[])?;
             let lacks_pages = try_repair(args, &mut source, &survey)?;
             (survey.pages(), survey.flaws, lacks_pages)
         }
         Verified::Changing { pages, flaws } => {
-            args.report(&flaws, &[]);
+            args.report(&flaws, &[])?;
             skipped = ", excluding pages written during the scan";
             (pages, flaws, false)
         }
     };
     let damaged = flaws.len();
+    let doubt = volume.currency(advice::witness().as_deref()).doubt();
     let (exit, verdict) = match damaged {
         0 if lacks_pages => (
             Exit::Failed,
@@ -163,7 +170,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
                 }
             ),
         ),
-        0 => match volume.currency(advice::witness().as_deref()).doubt() {
+        0 => match &doubt {
             Some(doubt) => (
                 Exit::Done,
                 format!("the store is whole, but {doubt}, so it may lack recent changes"),
@@ -194,8 +201,8 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             ),
         ),
     };
-    args.print(
-        &json!({ "type": "verified", "pages": pages, "damaged": damaged }),
+    let _ = args.print(
+        &json!({ "type": "verified", "pages": pages, "damaged": damaged, "is_current": doubt.is_none() }),
         &advice::complete(&format!("pages checked: {pages}{skipped}; {verdict}")),
     );
     Ok(exit)
@@ -211,7 +218,7 @@ pub(super) fn repair(
     let mut has_lost = false;
     let report = |flaws: &[Flaw], losses: &[Loss]| {
         has_lost = !losses.is_empty();
-        args.report(flaws, losses);
+        args.report(flaws, losses)
     };
     let was_damaged = rewrite::repair(
         &args.device,
@@ -231,7 +238,7 @@ pub(super) fn repair(
             "the store was repaired, but the data listed above is lost",
         ),
     };
-    args.print(
+    let _ = args.print(
         &json!({ "type": "repaired", "was_damaged": was_damaged, "has_lost": has_lost }),
         message,
     );

@@ -12,7 +12,7 @@ use ostrakon_mirror::{
 use super::device::DeviceDriver;
 use super::export::ExportDriver;
 use crate::host::{Copies, Part};
-use crate::offline::mirror::ERASE_REPLICA;
+use crate::offline::mirror::{ERASE_REPLICA, SAVE_PEER};
 use crate::untrusted::shell_word;
 
 /// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
@@ -139,8 +139,8 @@ impl Diagnostics {
 
 fn describe_corruption(block: u64, driver: &DeviceDriver) -> String {
     format!(
-        "block {block} of the store is corrupt, and was not repaired from the other replica. If the other host is down, start \
-         it before any repair. Otherwise run `ostrakon kv verify {}`",
+        "block {block} of the store is corrupt, and was not repaired from the other replica. If the other host's voter is \
+         down, {SAVE_PEER}, and start it before any repair. Otherwise run `ostrakon kv verify {}`",
         shell_word(&driver.path)
     )
 }

@@ -85,6 +85,11 @@ impl<E: Into<StoreError>> From<E> for MirrorError {
     }
 }
 
+/// The advice before a resync from a corrupt replica. The peer repairs only a block that is unchanged since they
+/// were in sync, and the resync overwrites its older version of any other.
+pub(crate) const SAVE_PEER: &str =
+    "save the other replica on its host with `ostrakon kv export REPLICA --salvage --output FILE`";
+
 /// The error for a plain-volume tool that is given a replica or a witness: it would change only that device.
 #[derive(Debug)]
 struct BelongsToMirror;
@@ -92,8 +97,8 @@ struct BelongsToMirror;
 impl fmt::Display for BelongsToMirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "the device belongs to a replicated volume, and this command needs an ordinary volume. Before a \
-             repair, let both hosts run, because the other replica may repair the corruption. Otherwise \
+            "the device belongs to a replicated volume, and this command needs an ordinary volume. If the \
+             replica is corrupt, follow the advice of `ostrakon kv verify` instead. Otherwise \
              stop the other host's voter and then this host's. Then, on this host, run \
              `ostrakon mirror undo`, repeat this command for the replica, and run `ostrakon mirror convert`",
         )

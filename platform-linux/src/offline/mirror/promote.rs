@@ -18,11 +18,11 @@ use ostrakon_mirror::rules::{
 use super::locked::LockedReplica;
 use super::make::new_id;
 use super::rollback::saved_blocks;
-use super::{Heartbeat, MirrorError, Result};
+use super::{Heartbeat, MirrorError, Result, SAVE_PEER};
 use crate::clock;
 use crate::offline::exclusive::Write;
 use crate::offline::store::revisions::{REVISION_MAX, by_clock};
-use crate::offline::store::rewrite::{self, Skip, StorePosition};
+use crate::offline::store::rewrite::{self, Reported, Skip, StorePosition};
 use crate::offline::store::{Flaw, Inspection, Loss};
 use crate::offline::witness;
 
@@ -121,7 +121,8 @@ fn risk(locked: &LockedReplica, inspection: &Inspection) -> String {
     } else if inspection.lost_blocks().next().is_some() {
         format!(
             "{path} is corrupt, and a promotion discards the data that `ostrakon kv verify` lists, with any \
-             writes that only the other replica has. If that replica is intact, start its voter instead. {PROCEED}"
+             writes that only the other replica has. To try a repair instead, {SAVE_PEER}, and then start both \
+             voters. {PROCEED}"
         )
     } else {
         format!(
@@ -197,7 +198,7 @@ pub(crate) fn promote(
     witness: &Path,
     replica: &Path,
     accepts_loss: bool,
-    report: impl FnOnce(&[Flaw], &[Loss]),
+    report: impl FnOnce(&[Flaw], &[Loss]) -> Reported,
     write: &mut Write<'_>,
 ) -> Result<Completed> {
     let (locked, inspection) = open_promotable(witness, replica)?;
@@ -209,7 +210,7 @@ pub(crate) fn promote(
     // A voter that still runs would keep acknowledging writes, in the history that this command abandons.
     require_silent_peer(witness, &locked)?;
     if inspection.needs_repair() {
-        report(inspection.flaws(), inspection.losses());
+        report(inspection.flaws(), inspection.losses())?;
     }
     promote_locked(witness, locked, inspection, Some(clock::unix_ms()), write)
 }

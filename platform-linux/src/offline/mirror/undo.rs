@@ -4,7 +4,6 @@ use std::path::Path;
 
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{self, Label};
-use ostrakon_mirror::rules::EPOCHS_PER_LEAP;
 
 use super::content::{open_locked, preallocate};
 use super::locked::LockedReplica;
@@ -20,8 +19,6 @@ use crate::offline::{content, witness};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Undone {
     pub(crate) had_witness: bool,
-    /// Whether the other replica may have data that a promotion gave up, and that no resync has exported.
-    pub(crate) may_peer_have_more: bool,
 }
 
 fn erase(mut device: DeviceFile) -> Result<()> {
@@ -70,11 +67,7 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
     }
     locked.require_intact()?;
     let head = locked.label.head;
-    let undone = Undone {
-        had_witness: is_own,
-        // A promoted replica has no pair id until its next resync ends (C16).
-        may_peer_have_more: head.pair.is_none() && head.epoch >= EPOCHS_PER_LEAP || !locked.covers_peer(),
-    };
+    let undone = Undone { had_witness: is_own };
     let source = Source::open(&locked.volume)?;
     let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
     let mut free_seats: Vec<(BlockNo, Vec<u8>)> = Vec::new();

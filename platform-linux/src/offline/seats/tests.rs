@@ -107,7 +107,7 @@ fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
     let never: &mut Write<'_> = &mut |_, at, _| panic!("block {at} is written");
     let upgraded = upgrade(file.path(), Voters::Unknown, Default::default(), never);
     assert!(matches!(upgraded, Err(StoreError::MayBePaused)));
-    let repaired = repair(file.path(), Voters::Unknown, &mut |_, _| {}, |_, _| {}, never);
+    let repaired = repair(file.path(), Voters::Unknown, &mut |_, _| {}, |_, _| Ok(()), never);
     assert!(matches!(repaired, Err(StoreError::MayBePaused)));
     let grown = grow(file.path(), GrowOptions::default(), never);
     assert!(matches!(grown, Err(StoreError::MayBePaused)));

@@ -107,6 +107,8 @@ pub(crate) enum StoreError {
     MayBePaused,
     OnWitness,
     UnfinishedReset,
+    /// The corrupt blocks or the losses could not be printed.
+    Unreported,
 }
 
 impl fmt::Display for StoreError {
@@ -115,6 +117,7 @@ impl fmt::Display for StoreError {
         match self {
             Self::Change(error) => write!(f, "{error}"),
             Self::Plan(error) => write!(f, "{error}"),
+            Self::Unreported => f.write_str("the corrupt blocks could not be listed, so nothing has changed. Run the command again with a writable standard output"),
             Self::Allocation(error) => write!(f, "{error}"),
             Self::NoStore => f.write_str("the volume has no store. If it holds no application's data either, you can add one: stop all nodes, and run `ostrakon grow --store`"),
             Self::ApplicationState(label) => write!(f, "the volume holds the state of the application {label}; expected free space. Use another volume for the store. --force would destroy that state"),

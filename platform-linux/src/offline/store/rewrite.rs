@@ -90,13 +90,13 @@ pub(crate) fn repair(
     path: &Path,
     voters: Voters,
     progress: Progress<'_>,
-    report: impl FnOnce(&[Flaw], &[Loss]),
+    report: impl FnOnce(&[Flaw], &[Loss]) -> Reported,
     write: &mut Write<'_>,
 ) -> Result<bool> {
     let locked = LockedVolume::open(path, voters)?;
     let mut source = Source::open(&locked.volume)?;
     let Inspection { survey, draft } = Inspection::of(&mut source, progress)?;
-    report(&survey.flaws, &draft.losses);
+    report(&survey.flaws, &draft.losses)?;
     let needs_repair = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
     if !survey.loses_data() {
@@ -116,6 +116,9 @@ pub(crate) fn repair(
     }
     Ok(needs_repair)
 }
+
+/// Whether the operator has been shown the losses. If not, nothing may be discarded.
+pub(crate) type Reported = Result<()>;
 
 /// The store's counters before [`advance_counters`].
 #[derive(Clone, Copy, Debug)]

@@ -69,6 +69,7 @@ impl Tool {
                 let record = |flaws: &[Flaw], losses: &[Loss]| {
                     report.flaws.extend_from_slice(flaws);
                     report.losses.extend_from_slice(losses);
+                    Ok(())
                 };
                 repair(path, Voters::Stopped, &mut |_, _| {}, record, write).map(drop)
             }

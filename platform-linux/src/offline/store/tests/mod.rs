@@ -62,7 +62,7 @@ pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
 }
 
 fn run_repair(path: &Path, write: &mut Write<'_>) -> Result<bool> {
-    repair(path, Voters::Unknown, &mut |_, _| {}, |_, _| {}, write)
+    repair(path, Voters::Unknown, &mut |_, _| {}, |_, _| Ok(()), write)
 }
 
 pub(super) fn flip(path: &Path, at: usize) {
@@ -256,7 +256,10 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
         flip(file.path(), at);
         let mut flaws = Vec::new();
         let mut losses = Vec::new();
-        let report = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
+        let report = |found: &[Flaw], lost: &[Loss]| {
+            (flaws, losses) = (found.to_vec(), lost.to_vec());
+            Ok(())
+        };
         repair(
             file.path(),
             Voters::Unknown,
@@ -360,7 +363,10 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
     let file = image(&bytes);
     let mut flaws = Vec::new();
     let mut losses = Vec::new();
-    let report = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
+    let report = |found: &[Flaw], lost: &[Loss]| {
+        (flaws, losses) = (found.to_vec(), lost.to_vec());
+        Ok(())
+    };
     let repaired = repair(
         file.path(),
         Voters::Stopped,
@@ -442,7 +448,7 @@ fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
                 path,
                 Voters::Stopped,
                 &mut |_, _| {},
-                |_, _| {},
+                |_, _| Ok(()),
                 &mut write_durably,
             )
             .map(drop)

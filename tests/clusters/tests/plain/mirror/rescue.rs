@@ -257,6 +257,14 @@ fn check(hosts: &Mirrored, setup: &Setup, fault: Fault, line: &str, intact: &[&s
     let Setup { kind, host, .. } = *setup;
     let before = with_fault(setup, fault);
     restore(hosts, host, &before);
+    if fault == Fault::Leaf && matches!(line, PROMOTE | REPAIR) {
+        let unlisted = run(hosts, host, &["sh", "-c", r#"exec "$@" >/dev/full"#, "sh"], line);
+        assert!(
+            unlisted.code == 1 && save(hosts, host) == before,
+            "{line}: {}",
+            unlisted.text
+        );
+    }
     let Ended { code, text } = run_with_fault(hosts, setup, fault, line);
     let messages: Vec<&str> = text.lines().filter(|line| !line.starts_with('{')).collect();
     let case = format!("{kind:?}, {fault:?}, {line}: exit code {code}: {messages:?}");
