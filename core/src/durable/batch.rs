@@ -4,7 +4,7 @@ use zerocopy::FromBytes;
 
 use super::deadlines::Deadlines;
 use super::fenced::{Entry, RELEASED};
-use super::image::{Image, SessionHead};
+use super::image::{Image, SessionHead, View};
 use super::slots::{Slot, SlotState};
 use super::storage::Origin;
 use super::{Application, Buffer, Error, FenceStage, FencedClient, Label, Problem, Request, Spec};
@@ -31,6 +31,21 @@ fn copy_state<'a>(image: &Image<'_>, memory: &'a mut [u8]) -> Buffer<'a> {
 }
 
 impl Batch<'_> {
+    /// Whether [`adopt`](Self::adopt) frees what ended clients held, so that their last writes must land first. An
+    /// import drops the replaced state's clients, and a build with a smaller table has no room for them.
+    pub(super) fn frees_on_adoption(&self, origin: Origin) -> bool {
+        let Origin::Copy { label, is_imported } = origin else {
+            return false;
+        };
+        let view = View {
+            has_table: label.is_fenced(),
+            ..self.image.view()
+        };
+        let count = self.spec.fenced_clients;
+        is_imported && self.spec.label.is_fenced()
+            || view.entry_count() > count && view.unconfirmed() <= count.into()
+    }
+
     /// Makes a loaded image this build's own.
     pub(super) fn adopt(&mut self, origin: Origin, clients: u32) -> Result<(), Problem> {
         let own = self.spec.label();
@@ -45,11 +60,10 @@ impl Batch<'_> {
         }
         self.image.has_table = found.has_fenced_clients();
         // A build without fenced clients would free what those in the table hold.
-        if !own.has_fenced_clients() && self.image.view().entry_count() > 0 {
+        if !own.has_fenced_clients() && self.image.view().unconfirmed() > 0 {
             return Err(Problem::OtherApplication);
         }
         self.image.view().validate(self.spec, clients)?;
-        self.image.set_table(own.has_fenced_clients());
         let mut state = copy_state(&self.image, self.state);
         if found != own
             && self.application.upgrade(&mut state, found.version()).is_err()
@@ -60,7 +74,14 @@ impl Batch<'_> {
         if is_imported && state.result.is_ok() {
             self.application.restored(&mut state);
         }
+        while self.image.view().entry_count() > self.spec.fenced_clients
+            && let Some((index, client)) = self.image.view().first_confirmed()
+        {
+            self.application.reclaim(&mut state, client);
+            self.image.remove_entry(index);
+        }
         state.result.map_err(|_| Problem::LimitsTooSmall)?;
+        self.image.set_table(own.has_fenced_clients());
         self.image.set_state(&state);
         Ok(())
     }
@@ -183,12 +204,12 @@ impl Batch<'_> {
 
     fn register(&mut self, sender: Rid, entry: &Entry, slot: &mut Slot) {
         let view = self.image.view();
-        let is_confirmed = |other: FencedClient| other.stage == FenceStage::Confirmed;
+
         match view.entry(sender) {
             Some((_, FenceStage::Registered)) => {}
             Some((_, FenceStage::Quarantined)) => return refuse(slot, Error::Evicted),
             None if view.entry_count() < self.spec.fenced_clients => self.image.add_entry(entry),
-            None if !view.fenced_clients().any(is_confirmed) => {
+            None if view.first_confirmed().is_none() => {
                 return refuse(slot, Error::TooManyFencedClients);
             }
             None | Some((_, FenceStage::Confirmed)) => {

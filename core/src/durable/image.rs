@@ -70,7 +70,7 @@ impl<'a> View<'a> {
         }
         let is_too_long = |session: Session| usize::from(session.head.length.get()) > spec.message_bytes;
         if self.state().len() > spec.state_bytes
-            || self.entry_count() > spec.fenced_clients
+            || self.unconfirmed() > spec.fenced_clients.into()
             || self.sessions().any(is_too_long)
         {
             return Err(Problem::LimitsTooSmall);
@@ -83,6 +83,20 @@ impl<'a> View<'a> {
             Some(Ok((count, _))) if self.has_table => count.get(),
             _ => 0,
         }
+    }
+
+    /// The number of fenced clients that may still issue writes.
+    pub(super) fn unconfirmed(self) -> usize {
+        self.fenced_clients()
+            .filter(|client| client.stage != FenceStage::Confirmed)
+            .count()
+    }
+
+    /// The confirmed client that has waited longest, and its index.
+    pub(super) fn first_confirmed(self) -> Option<(u16, Rid)> {
+        let mut entries = (0..).zip(self.fenced_clients());
+        let (index, client) = entries.find(|(_, client)| client.stage == FenceStage::Confirmed)?;
+        Some((index, client.rid))
     }
 
     fn state_start(self) -> usize {

@@ -413,11 +413,10 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         let drained_at = batch.deadlines.drain.until;
         let result = match storage.handle_disk(batch.spec, &mut batch.image, outcome) {
             Ok(None) => return,
-            // An import frees what the replaced state's clients held, although their last writes may still land.
-            // The wait precedes the first commit, after which no leader would know of the import.
-            Ok(Some(Origin::Copy {
-                is_imported: true, ..
-            })) if batch.spec.label.is_fenced() && drained_at.if_ever().is_some_and(|at| now < at) => {
+            // The wait precedes the first commit, after which no leader would know of those clients.
+            Ok(Some(origin))
+                if batch.frees_on_adoption(origin) && drained_at.if_ever().is_some_and(|at| now < at) =>
+            {
                 *storage = Storage::new(storage.site, drained_at);
                 return;
             }

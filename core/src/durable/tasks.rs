@@ -3,7 +3,7 @@
 use super::batch::Batch;
 use super::slots::{Slot, SlotState, Slots};
 use super::storage::Storage;
-use super::{Error, FenceStage, Problem};
+use super::{Error, Problem};
 use crate::format::ids::Rid;
 use crate::platform::time::Instant;
 use crate::server::stream::IsMounted;
@@ -77,10 +77,9 @@ impl Parts<'_> {
             return Some(Task::Confirmation(client));
         }
         if deadlines.may_have_drained {
-            let mut entries = (0..).zip(view.fenced_clients());
-            match entries.find(|(_, fenced)| fenced.stage == FenceStage::Confirmed) {
+            match view.first_confirmed() {
                 Some((index, client)) if deadlines.drain.has_elapsed(index) => {
-                    return Some(Task::Drained(client.rid));
+                    return Some(Task::Drained(client));
                 }
                 _ => deadlines.may_have_drained = false,
             }

@@ -124,7 +124,7 @@ impl Connection {
             )));
         }
         let volume = open_owned(device.as_ref(), spec)?;
-        let ended = ended_clients(&volume);
+        let ended = ended_clients(&volume).unwrap_or_default();
         let runtime = RuntimeDir::default_dir();
         for &client in &ended {
             runtime.renew_client_record(volume.state().volume, client);
@@ -135,9 +135,14 @@ impl Connection {
         let lock = runtime.lock(connection.shared.volume, connection.rid())?;
         lock.set_note(Note::Client, true);
         if let Err(error) = connection.run(Operation::Register(address)) {
-            // It may be registered, and must not cost its host a fence. It has written nothing.
-            lock.close_client();
-            if !matches!(error, CallError::Request(_)) {
+            if matches!(
+                error,
+                CallError::Request(Error::NotFenceable | Error::TooManyFencedClients)
+            ) {
+                lock.remove();
+            } else {
+                // It may be registered, and must not cost its host a fence. It has written nothing.
+                lock.close_client();
                 connection.timeout = UNMOUNT_TIMEOUT;
                 let _ = connection.run(Operation::Release(None));
             }
@@ -146,7 +151,7 @@ impl Connection {
         connection.lock = Some(lock);
         // The first read misses a client that died before its registration was committed.
         if let Ok(volume) = Volume::open(device.as_ref(), Access::Read) {
-            let _ = connection.confirm(&ended_clients(&volume));
+            let _ = connection.confirm(&ended_clients(&volume).unwrap_or_default());
         }
         shutdown::register(&connection.shared);
         Ok(connection)

@@ -1,5 +1,5 @@
 //! Finds the fenced clients that have ended on this host, so that the leader need not fence it. Only positive
-//! evidence counts: a free lock, or a later boot.
+//! evidence counts: a record of the close, a free lock, or a later boot.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -21,10 +21,10 @@ use crate::stderr_log::log_error;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The ended clients that the state lists as registered or quarantined.
-pub(super) fn ended_clients(volume: &Volume) -> Vec<Rid> {
-    let Ok(Some(state)) = read_state(volume) else {
-        return Vec::new();
+/// The ended clients that the state lists as registered or quarantined. `None` if it cannot be read.
+pub(super) fn ended_clients(volume: &Volume) -> Option<Vec<Rid>> {
+    let Some(state) = read_state(volume).ok()? else {
+        return Some(Vec::new());
     };
     let dirs = RuntimeDir::candidates();
     let host = machine::host_id();
@@ -32,12 +32,12 @@ pub(super) fn ended_clients(volume: &Volume) -> Vec<Rid> {
     let has_ended = |client: &FencedClient| {
         // After a restore, the lock may be in the directory of the lost volume.
         matches!(kill::look(&dirs, None, client.rid), Found::Dead)
+            || dirs.iter().any(|dir| dir.has_closed(client.rid))
             || client.is_of_other_boot(client.address, host, boot) && is_address_of_this_host(client.address)
     };
-    (state.fenced_clients())
-        .filter(|client| client.stage != FenceStage::Confirmed && has_ended(client))
-        .map(|client| client.rid)
-        .collect()
+    let ended =
+        (state.fenced_clients()).filter(|client| client.stage != FenceStage::Confirmed && has_ended(client));
+    Some(ended.map(|client| client.rid).collect())
 }
 
 /// A voter that starts reports them too, because after a reboot or a restore no client may start on its host.
@@ -61,7 +61,7 @@ pub(crate) fn report_ended_clients(device: &Path, spec: Spec) {
 
 fn report(device: &Path, spec: Spec) -> Option<()> {
     let volume = Volume::open(device, Access::Read).ok()?;
-    let ended = ended_clients(&volume);
+    let ended = ended_clients(&volume)?;
     if ended.is_empty() {
         return Some(());
     }

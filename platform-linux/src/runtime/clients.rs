@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use ostrakon_core::durable::FENCED_CLIENTS_MAX;
 use ostrakon_core::format::ids::{Rid, VolumeId};
 
-use super::{Found, MountLock, Note, RuntimeDir, check_trusted, is_client, probe_lock};
+use super::{Found, MountLock, Note, RuntimeDir, check_trusted, entries, is_client, probe_lock};
 use crate::sys::inspect;
 
 /// The most records of ended clients for each volume. A full table's clients fit.
@@ -27,6 +27,13 @@ impl MountLock {
 }
 
 impl RuntimeDir {
+    /// Whether this client of any volume has closed. Unlike a free lock, that still counts after a reboot.
+    pub(crate) fn has_closed(&self, rid: Rid) -> bool {
+        let note = format!("{rid}.{}", Note::Closed.extension());
+        entries(&self.0.join("ostrakon"))
+            .any(|dir| check_trusted(&dir).is_ok() && inspect::exists(&dir.join(&note)))
+    }
+
     /// Makes this client's record the last to be pruned.
     pub(crate) fn renew_client_record(&self, volume: VolumeId, rid: Rid) {
         let dir = self.volume_dir(volume);
@@ -97,5 +104,9 @@ mod tests {
             panic!("{found:?}");
         };
         assert_eq!(dir.files(VOLUME, "closed").count(), RECORDS_MAX);
+        assert_eq!(
+            [2, 3, 4].map(|number| dir.has_closed(rid(number))),
+            [false, true, false]
+        );
     }
 }

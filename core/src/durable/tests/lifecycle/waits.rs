@@ -171,6 +171,22 @@ fn first_leaders_after_an_import_wait_for_the_replaced_clients_writes() {
 }
 
 #[test]
+fn build_with_a_smaller_table_serves_after_the_closed_clients_writes() {
+    let mut rig = crowd(3);
+    rig.release(0);
+    rig.release(1);
+    rig.lead(SPEC.with_fenced_clients(1));
+    rig.pass(WRITE_TIME - SECOND);
+    assert!(!rig.server.is_serving());
+    rig.pass(SECOND);
+    assert!(rig.server.is_serving());
+    assert_eq!(
+        [0, 1, 2].map(|client| rig.is_listed(client)),
+        [false, false, true]
+    );
+}
+
+#[test]
 fn client_shares_a_voters_host_only_within_one_boot() {
     let client = fenced_rig().server.fenced_clients().next().unwrap();
     for (last_byte, host, boot, expected) in [
