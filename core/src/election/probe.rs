@@ -30,6 +30,7 @@ impl Election {
         let spreads = done.count() < SEAL_BLOCKS && voter.inputs.wanted && safety::holds(Rule::Seal);
         if !spreads
             || collect_pays
+            || voter.skips_seal(ballot)
             || voter.seen.overflow.is_partial
             || voter.seen.blocks_to_purge().is_some()
         {

@@ -76,6 +76,7 @@ impl Election {
     /// Acts on a completed read. R6 comes first, so that an overtaken ballot neither fences nor claims.
     fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
         self.record_view(&reading);
+        self.voter.note_leader(now);
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
             self.stage.overtaken(now, &mut self.voter);
         }

@@ -125,6 +125,8 @@ pub(super) struct Yielded {
 pub(super) struct Holdoff {
     /// Consecutive holdoffs. Each lasts twice as long, up to `HOLDOFF_MAX`.
     in_a_row: u8,
+    /// Its cause is a failed fence, which the next leader will have made needless.
+    is_for_fence: bool,
     until: Instant,
     /// When the turns of the other voters end.
     turns_until: Instant,
@@ -228,6 +230,7 @@ impl Voter {
             },
             holdoff: Holdoff {
                 in_a_row: 0,
+                is_for_fence: false,
                 until: Instant(0),
                 turns_until: Instant(0),
                 candidate_at: Instant(0),
@@ -375,6 +378,7 @@ impl Voter {
             // The next candidate also needs time to find that the predecessor is dead.
             let turn = STALLED_MIN + took.min(self.settings.fence_time_max.times(2));
             self.let_others_try(now, turn);
+            self.holdoff.is_for_fence = true;
         }
         self.published.void_term = self.published.void_term.max(ballot.term);
         self.published.void_due = true;
@@ -391,6 +395,18 @@ impl Voter {
         };
         self.emit(Event::GaveUp { ballot, why });
         stage
+    }
+
+    /// Ends the holdoff after a failed fence, once another voter has led. The backoff stays, because this host's
+    /// fence may be at fault.
+    pub(super) fn note_leader(&mut self, now: Instant) {
+        let holdoff = &mut self.holdoff;
+        let has_led = |server: Ballot| server.term >= self.published.void_term;
+        if holdoff.is_for_fence && self.seen.server().is_some_and(has_led) {
+            holdoff.is_for_fence = false;
+            holdoff.until = holdoff.until.min(now);
+            holdoff.turns_until = now;
+        }
     }
 
     /// Gives each other active voter a turn of this length to become a candidate.
@@ -520,12 +536,14 @@ impl Holdoff {
 
     /// Each of the others gets a turn of this length.
     pub(super) fn let_others_try(&mut self, now: Instant, others: usize, turn: Duration) {
+        self.is_for_fence = false;
         self.turns_until = now + turn.times(others as u64);
     }
 
     /// Begins a pause after this voter failed to serve. The pause doubles with each failure in a
     /// row, because the cause is likely to remain.
     pub(super) fn begin(&mut self, now: Instant) {
+        self.is_for_fence = false;
         let long_ago = now.since(self.until) >= HOLDOFF_MAX;
         self.in_a_row = if long_ago {
             1
@@ -546,6 +564,7 @@ impl Holdoff {
     }
 
     pub(super) const fn make_permanent(&mut self) {
+        self.is_for_fence = false;
         self.until = Instant::NEVER;
     }
 }

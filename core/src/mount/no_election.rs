@@ -63,6 +63,7 @@ impl Election {
         elected(&self) -> Option<Ballot>;
         fenced_predecessors(&self) -> core::iter::Empty<Rid>;
         fence_status(&self, Ballot, Instant) -> FenceStatus;
+        awaited_attempt(&self, Instant) -> Option<(Ballot, Instant)>;
         own(&self) -> Option<Ballot>;
         wrote_since(&self, Rid, Instant) -> bool;
         is_replaced(&self, Ballot) -> bool;

@@ -201,6 +201,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    /// With a [power fence](Platform::has_power_fence): an earlier candidate whose request may still act, and
+    /// until when. This node requests no fence before then, unless that candidate gives up.
+    #[doc(hidden)]
+    pub fn awaited_fence_attempt(&self, now: Instant) -> Option<(Ballot, Instant)> {
+        self.election.as_ref()?.awaited_attempt(now)
+    }
+
     fn await_fence_attempts(&mut self, now: Instant) -> bool {
         self.election
             .as_mut()

@@ -50,6 +50,7 @@ impl Candidate {
             if voter.seen.has_seats() && voter.seen.log.is_crowded() {
                 // Only a claim empties the log, and with seats, safety does not depend on the seal.
                 voter.emit(Event::Elected(ballot));
+                voter.emit(Event::Sealed(ballot));
                 VoterStage::Claim(Claim::begin(ballot))
             } else if voter.settings.can_fence && voter.seen.log.is_crowded() {
                 VoterStage::Silence(Silence::begin(now, ballot, false, voter))
@@ -69,6 +70,15 @@ impl Voter {
     pub(super) fn has_log_space(&self, now: Instant) -> bool {
         let active = 1 + self.seen.peers.count_active(self.recently(now));
         self.seen.log.has_room_for(self.config.rid, active) && !self.seen.overflow.is_partial
+    }
+
+    /// With seats, safety does not depend on the seal. So a ballot that the log lists needs none, unless a rival
+    /// may be about to claim the same term. Of two winners, at least one reads the other's first vote. Its seal
+    /// then takes so long that it finds the other's claim.
+    pub(in crate::election) fn skips_seal(&self, own: Ballot) -> bool {
+        let seen = &self.seen;
+        let is_expected = |ballot: Ballot| ballot == own || seen.server() == Some(ballot);
+        seen.has_seats() && seen.log.ballots().all(is_expected) && seen.rival().is_none()
     }
 
     /// Adds the ballot to the log, so that each later write carries it (R4).

@@ -46,7 +46,8 @@ pub(super) enum VoterStage {
     BackOff(BackOff),
     /// Raised the term and voted for itself.
     Candidate(Candidate),
-    /// Has won the votes, and writes its ballot to so many blocks that every later collect sees it (R4).
+    /// Has won the votes, and writes its ballot to so many blocks that every later collect sees it (R4). With
+    /// seats and no rival, one block is enough.
     Seal(Ballot),
     /// Makes sure that no lower ballot writes any more, by fencing if necessary (R7).
     Silence(Silence),
@@ -200,6 +201,9 @@ impl VoterStage {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
             Self::Seal(_) if voter.inputs.holds_back => (None, Next::Vote),
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
+                (None, Next::ReadSuperAgain)
+            }
+            Self::Seal(_) if voter.skips_seal(own) && voter.seen.seal.carriers().count() > 0 => {
                 (None, Next::ReadSuperAgain)
             }
             Self::Silence(silence) => silence.advance(now, voter),

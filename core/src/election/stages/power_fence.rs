@@ -24,15 +24,12 @@ impl Election {
     /// Postpones this winner's timeout while an attempt is running, whether its own or a predecessor's.
     /// Returns whether it may request fences.
     pub(crate) fn await_fence_attempts(&mut self, now: Instant) -> bool {
+        let waits = self.awaited_attempt(now).is_some();
         let VoterStage::Silence(silence) = &mut self.stage else {
             return true;
         };
         let voter = &self.voter;
         let timeout = voter.settings.fence_time_max;
-        // The named leader had all its answers before its claim. Any other predecessor may have requested a
-        // fence until this ballot was sealed, and that request outlives a crash.
-        let may_fence = |victim: &Victim| !victim.is_silent() && voter.seen.server() != Some(victim.ballot);
-        let waits = now < silence.since + timeout + CHECK_AGE_MAX && voter.victims.iter().any(may_fence);
         // A platform that never answers must not keep the other voters from trying.
         let is_running = |victim: &Victim| victim.is_being_fenced() && now < victim.due + timeout.times(2);
         let has_attempt = voter.victims.iter().any(is_running);
@@ -45,6 +42,20 @@ impl Election {
             silence.until = silence.until.max(now + FENCE_RETRY_PAUSE);
         }
         !waits
+    }
+
+    /// A predecessor whose fence request may still act, and until when.
+    pub(crate) fn awaited_attempt(&self, now: Instant) -> Option<(Ballot, Instant)> {
+        let VoterStage::Silence(silence) = &self.stage else {
+            return None;
+        };
+        let voter = &self.voter;
+        let until = silence.since + voter.settings.fence_time_max + CHECK_AGE_MAX;
+        // The named leader had all its answers before its claim. Any other predecessor may have requested a
+        // fence until this ballot was sealed, and that request outlives a crash.
+        let may_fence = |victim: &&Victim| !victim.is_silent() && voter.seen.server() != Some(victim.ballot);
+        let victim = voter.victims.iter().find(may_fence)?;
+        (now < until).then_some((victim.ballot, until))
     }
 
     /// See [`Mount::fence_status`](crate::Mount::fence_status).

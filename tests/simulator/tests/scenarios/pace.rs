@@ -6,10 +6,11 @@ use std::cell::RefCell;
 use ostrakon_core::bounds::{CLIENTS_DEFAULT, TRANSFER_BLOCKS_MAX};
 use ostrakon_seeds::Selection;
 use ostrakon_simulator::options::Span;
+use ostrakon_simulator::scenario::Scenario;
 use ostrakon_simulator::voters;
 
 /// Median time in microseconds from the leader's crash until a client of a survivor is served.
-fn failover(hosts: usize, latency: u64) -> u64 {
+fn failover(cluster: Scenario, hosts: usize, latency: u64) -> u64 {
     let times = RefCell::new(Vec::new());
     let ideal = |options: &mut ostrakon_simulator::Options| {
         options.clients_max = CLIENTS_DEFAULT;
@@ -20,7 +21,7 @@ fn failover(hosts: usize, latency: u64) -> u64 {
         options.fence.delay = Span(0, 0);
         options.fence.report = Span(0, 0);
     };
-    voters(hosts)
+    cluster
         .quorum(hosts.min(3) as u16 - 1)
         .clients(1)
         .with(ideal)
@@ -41,14 +42,20 @@ fn failover(hosts: usize, latency: u64) -> u64 {
 }
 
 /// The number of sequential disk operations in a failover.
-fn operations(hosts: usize) -> u64 {
-    (failover(hosts, 40_000) - failover(hosts, 10_000)).div_ceil(30_000)
+fn operations(cluster: impl Fn(usize) -> Scenario, hosts: usize) -> u64 {
+    (failover(cluster(hosts), hosts, 40_000) - failover(cluster(hosts), hosts, 10_000)).div_ceil(30_000)
+}
+
+#[test]
+fn failover_with_seats_waits_for_no_seal() {
+    let operations = operations(|hosts| voters(hosts).seats(), 2);
+    assert!(operations <= 40, "{operations} disk operations in sequence");
 }
 
 #[test]
 fn failover_needs_few_sequential_disk_operations() {
     for (hosts, most) in [(2, 76), (3, 53), (5, 40)] {
-        let operations = operations(hosts);
+        let operations = operations(voters, hosts);
         println!("{hosts} voters, one of them killed: {operations} disk operations in sequence");
         // The limits hold for the median of the default seeds.
         assert!(

@@ -2,6 +2,7 @@
 
 use ostrakon_core::platform::event::{Event, GaveUp, Unmounted};
 use ostrakon_simulator::agent::AgentProfile;
+use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::machine::Rules;
 use ostrakon_simulator::options::{FenceKind, Span};
 use ostrakon_simulator::run::{Verdict, has_condition, random_world};
@@ -128,6 +129,38 @@ fn wait_for_dead_candidate_ends_after_one_fence_timeout() {
         world.crash(1);
         world.expect_within(TIMEOUT_MS + 6_000, "a leader", |world| world.server() == Some(0));
     });
+}
+
+#[test]
+fn failed_fence_holds_no_voter_back_once_another_has_led() {
+    let trio = pair(PROMPT).quorum(2).seeds(6).with(|options| options.voters = 3);
+    let has_given_up = std::cell::Cell::new(false);
+    trio.run(|world| {
+        world.restart(0);
+        world.restart(1);
+        let leader = world.expect_leader();
+        let standby = 1 - leader;
+        world.set_fault(2, Some(HostFault::PortTaken));
+        world.restart(2);
+        world.expect_connected_all();
+        world.hang_switch(2 * TIMEOUT_MS + 3_000);
+        world.crash(leader);
+        world.expect_within(6 * TIMEOUT_MS, "a fence", |world| world.check.counts.fences > 0);
+        let is_refusal = |event: &Event| {
+            matches!(
+                event,
+                Event::GaveUp {
+                    why: GaveUp::FenceRefused(_),
+                    ..
+                }
+            )
+        };
+        has_given_up.set(has_given_up.get() || world.count_events(standby, is_refusal) > 0);
+        world.expect_within(10_000, "the only host that can serve", |world| {
+            world.server() == Some(standby)
+        });
+    });
+    assert!(has_given_up.get() || ostrakon_seeds::Selection::from_env().is_some());
 }
 
 #[test]

@@ -56,6 +56,35 @@ fn frozen_leader_is_replaced_and_stops_after_thaw() {
 }
 
 #[test]
+fn simultaneous_starts_give_one_leader_that_reports_its_seal() {
+    voters(2).quorum(1).seats().seeds(200).run(|world| {
+        let leader = settled(world);
+        let terms = world.check.counts.terms;
+        assert_eq!((terms.repeated, terms.fallen), (0, 0), "{terms:?}");
+        let stages = world
+            .history
+            .iter()
+            .filter(|(_, proc, _)| world.procs[*proc].host == leader);
+        let stages: Vec<&Event> = stages
+            .map(|(.., event)| event)
+            .filter(|event| {
+                matches!(
+                    event,
+                    Event::Elected(_) | Event::Sealed(_) | Event::Serving { .. }
+                )
+            })
+            .collect();
+        assert!(
+            matches!(
+                stages[..],
+                [.., Event::Elected(_), Event::Sealed(_), Event::Serving { .. }]
+            ),
+            "{stages:?}"
+        );
+    });
+}
+
+#[test]
 fn voter_without_a_seat_votes_and_never_leads() {
     voters(3).quorum(2).seats().run(|world| {
         let leader = settled(world);
