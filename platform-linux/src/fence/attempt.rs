@@ -38,6 +38,8 @@ struct State {
     has_started_agent: bool,
     /// The running agent reboots its victim, which would stay off if the agent were cancelled.
     is_rebooting: bool,
+    /// An agent could not be killed.
+    has_survivor: bool,
 }
 
 impl State {
@@ -70,6 +72,7 @@ impl Attempt {
                 status: FenceStatus::Unchecked,
                 has_started_agent: false,
                 is_rebooting: false,
+                has_survivor: false,
             }),
             changed: Condvar::new(),
         }
@@ -147,6 +150,17 @@ impl Attempt {
         drop(self.wait_while(self.state(), self.time_left(), |state| {
             state.status != FenceStatus::Leaving
         }));
+    }
+
+    pub(super) fn note_survivor(&self) {
+        self.state().has_survivor = true;
+    }
+
+    /// Waits until the timeout if an agent could not be killed. Even a node that leaves keeps its ballot meanwhile.
+    pub(super) fn await_survivor(&self) {
+        if self.state().has_survivor {
+            std::thread::sleep(self.time_left());
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -21,6 +21,7 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
 use super::embedded::EmbeddedClient;
+use super::fence_log::FenceLog;
 use super::hooks::environment;
 use super::leader_tasks::LeaderTasks;
 use super::mirror::{MirrorDriver, MirrorOptions, SuperblockFinder};
@@ -188,6 +189,7 @@ impl<S: Service> Host<S> {
             started_reported: false,
             last_disk_error: None,
             waits: WaitReporter::default(),
+            fence_log: FenceLog::default(),
             ended: None,
         };
         Ok(Self {
@@ -449,6 +451,7 @@ impl<'a> Driver<'a> {
         mount.turn(self);
         if let Some(fencer) = &self.system.fencer {
             fencer.supervise(|victim, ready_at| mount.fence_status(victim, ready_at));
+            self.system.fence_log.update(mount, fencer, &mut self.emitted);
         }
         self.report_waiting(mount);
         for event in self.emitted.drain(..) {

@@ -17,6 +17,7 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
+use super::fence_log::FenceLog;
 use super::leader_tasks::{LeaderTasks, MountRequest};
 use super::mirror::{MirrorDriver, SuperblockFinder, Wake};
 use super::rejoin::Rejoin;
@@ -110,6 +111,7 @@ pub(super) struct System {
     pub(super) buffer: Option<AlignedBuffer>,
     pub(super) device: Arc<LockedDevice>,
     pub(super) fencer: Option<Fencer>,
+    pub(super) fence_log: FenceLog,
     /// The periodic self-test of the fence agents.
     pub(super) fence_self_test: Option<Trial>,
     pub(super) tasks: LeaderTasks,

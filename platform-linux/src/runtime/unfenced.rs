@@ -1,9 +1,10 @@
-//! Files that tell `ostrakon status` why this host's voter could not fence a leader.
+//! Files that tell `ostrakon status` why this host's voter could not fence a leader, or waits before it does.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::PathBuf;
 
-use ostrakon_core::format::ids::{Ballot, VolumeId};
+use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 
 use super::{RuntimeDir, check_trusted};
 use crate::sys::inspect;
@@ -11,12 +12,17 @@ use crate::sys::inspect;
 impl RuntimeDir {
     /// Notes for `ostrakon status` why a leader could not be fenced. `None` removes the note.
     pub(crate) fn note_unfenced(&self, volume: VolumeId, leader: Ballot, why: Option<String>) {
-        let path = self.unfenced_note(volume, leader);
-        // The log has the reason too.
-        let _ = match why {
-            Some(why) => fs::write(path, why),
-            None => fs::remove_file(path),
-        };
+        write_note(self.unfenced_note(volume, leader), why.as_deref());
+    }
+
+    /// The same for the reason why this candidate waits before its first fence.
+    pub(crate) fn note_fence_wait(&self, volume: VolumeId, candidate: Rid, why: Option<&str>) {
+        write_note(self.unfenced_note(volume, candidate), why);
+    }
+
+    /// Why this candidate waits, if it runs on this host.
+    pub(crate) fn fence_wait(&self, volume: VolumeId, candidate: Rid) -> Option<String> {
+        self.read_note(volume, candidate)
     }
 
     /// Removes the fence failures that earlier mounts have noted.
@@ -28,11 +34,23 @@ impl RuntimeDir {
 
     /// Why this host could not fence a leader in its last try.
     pub(crate) fn unfenced(&self, volume: VolumeId, leader: Ballot) -> Option<String> {
-        check_trusted(&self.volume_dir(volume)).ok()?;
-        inspect::read_to_string(self.unfenced_note(volume, leader)).ok()
+        self.read_note(volume, leader)
     }
 
-    fn unfenced_note(&self, volume: VolumeId, leader: Ballot) -> PathBuf {
-        self.volume_dir(volume).join(format!("{leader}.unfenced"))
+    fn read_note(&self, volume: VolumeId, subject: impl Display) -> Option<String> {
+        check_trusted(&self.volume_dir(volume)).ok()?;
+        inspect::read_to_string(self.unfenced_note(volume, subject)).ok()
     }
+
+    fn unfenced_note(&self, volume: VolumeId, subject: impl Display) -> PathBuf {
+        self.volume_dir(volume).join(format!("{subject}.unfenced"))
+    }
+}
+
+fn write_note(path: PathBuf, text: Option<&str>) {
+    // The log has the reason too.
+    let _ = match text {
+        Some(text) => fs::write(path, text),
+        None => fs::remove_file(path),
+    };
 }

@@ -33,8 +33,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Output {
-    /// `None` if the child timed out, and was killed with its process group.
+    /// `None` if the child timed out, and its process group was sent SIGKILL.
     pub status: Option<ExitStatus>,
+    /// After that, the group still has processes that this user may not kill, as behind `sudo`.
+    pub has_survived: bool,
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
 }
@@ -107,10 +109,14 @@ pub fn run_cancellable(
             break;
         }
     }
+    let group = Pid::from_child(&running.child);
+    let status = running.finish(Duration::ZERO, || false)?;
     Ok(Output {
-        status: running.finish(Duration::ZERO, || false)?,
+        status,
         stdout: stdout.finish(),
         stderr: stderr.finish(),
+        has_survived: status.is_none()
+            && rustix::process::test_kill_process_group(group) == Err(rustix::io::Errno::PERM),
     })
 }
 

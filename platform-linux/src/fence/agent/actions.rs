@@ -91,7 +91,9 @@ impl AgentCall {
                 left.as_secs() + 1
             ));
         }
-        if let (Err(AgentError::TimedOut { .. }), Some(why)) = (&result, attempt.cancellation()) {
+        if result.as_ref().is_err_and(AgentError::has_survived) {
+            attempt.note_survivor();
+        } else if let (Err(AgentError::TimedOut { .. }), Some(why)) = (&result, attempt.cancellation()) {
             attempt.await_timeout(agent);
             return Err(format!(
                 "{agent} was cancelled, because {why}. If the fence device had accepted the request, the host \
@@ -213,7 +215,12 @@ impl AgentCall {
     ) -> Result<Output, AgentError> {
         let mut pairs = self.pairs.clone();
         pairs.retain(|pair| overrides.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
+        // The delay has passed. Without the parameter, an agent would add its own default.
+        let has_delay = pairs.iter().any(|pair| delay_of(pair).is_some());
         pairs.retain(|pair| delay_of(pair).is_none());
+        if has_delay && self.agent.reads("delay") {
+            pairs.push(pair_of("delay", "0"));
+        }
         pairs.splice(..0, overrides.iter().map(|(key, value)| pair_of(key, value)));
         // fence_kdump needs the address that will send the crash message. The plug is for another agent.
         let has_plug = keys::value(&pairs, "plug").is_some();

@@ -45,6 +45,9 @@ const HEAD_BYTES: u64 = 8192;
 /// Programs that run the rest of their command line as it is.
 const LAUNCHERS: [&str; 7] = ["doas", "env", "ip", "nice", "python3", "sudo", "timeout"];
 
+/// Precedes the stderr of an agent that is still running, because `AgentError` can get no further field.
+const SURVIVED: &str = "and this user cannot kill it, as behind sudo, so it may still act";
+
 /// The key by which an agent names its section of the map.
 const SECTION: &str = "section";
 
@@ -123,7 +126,7 @@ pub enum AgentError {
         /// The agent's stderr.
         stderr: String,
     },
-    /// The agent took too long and was killed.
+    /// The agent took too long, and was killed if this user may do that.
     TimedOut {
         /// The agent.
         agent: String,
@@ -149,10 +152,15 @@ impl fmt::Display for AgentError {
                     write!(f, "{agent}: not confirmed: {how}, expected exit code 0"),
                 )
             }
-            Self::TimedOut { agent, limit, stderr } => (
-                stderr.as_str(),
-                write!(f, "{agent}: no response within {} ms, killed", limit.as_millis()),
-            ),
+            Self::TimedOut { agent, limit, stderr } => {
+                let (said, end) = stderr
+                    .strip_prefix(SURVIVED)
+                    .map_or((&**stderr, "killed"), |said| (said, SURVIVED));
+                (
+                    said,
+                    write!(f, "{agent}: no response within {} ms, {end}", limit.as_millis()),
+                )
+            }
         };
         result?;
         if said.is_empty() {
@@ -163,6 +171,12 @@ impl fmt::Display for AgentError {
 }
 
 impl std::error::Error for AgentError {}
+
+impl AgentError {
+    fn has_survived(&self) -> bool {
+        matches!(self, Self::TimedOut { stderr, .. } if stderr.starts_with(SURVIVED))
+    }
+}
 
 impl FenceAgent {
     /// Parses an agent's command line, which is split at white space. `key=value` pairs may follow
@@ -372,7 +386,10 @@ impl FenceAgent {
             Ok(output) => output,
             Err(error) => return Err(AgentError::Start { agent, error }),
         };
-        let stderr = message::of(&output, input);
+        let mut stderr = message::of(&output, input);
+        if output.has_survived {
+            stderr.insert_str(0, SURVIVED);
+        }
         Err(match output.status {
             Some(status) => AgentError::Refused {
                 agent,

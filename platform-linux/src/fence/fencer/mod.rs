@@ -234,6 +234,14 @@ impl Fencer {
         }
     }
 
+    /// Tells `ostrakon status` why this node requests no fence yet, or that this has ended.
+    pub(crate) fn note_wait(&self, why: Option<&str>) {
+        let config = &self.config;
+        config
+            .runtime
+            .note_fence_wait(config.volume, config.own.ballot.rid, why);
+    }
+
     /// Whether an agent may be running for a pending request.
     pub(crate) fn may_run_agent(&self) -> bool {
         self.has_power_fence() && !self.running.is_empty()
@@ -485,6 +493,9 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
     let confirmed = config
         .chain()
         .fence(config.volume, parties, attempt, &mut failures);
+    if confirmed.is_none() {
+        attempt.await_survivor();
+    }
     let how = if only_kills(config) {
         How::Killed
     } else {

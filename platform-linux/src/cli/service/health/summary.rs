@@ -94,7 +94,14 @@ impl Health<'_> {
 
     /// Explains an unresponsive or missing leader.
     fn why_no_answer(&self) -> String {
-        match (self.pending_failover(), &self.leader) {
+        let pending = self.pending_failover();
+        if let Some(PendingFailover::Elected(candidate)) = &pending
+            && let Some(why) =
+                RuntimeDir::default_dir().fence_wait(self.volume.state().volume, candidate.ballot.rid)
+        {
+            return format!("a failover has begun: {why}");
+        }
+        match (pending, &self.leader) {
             // A monitor may show only the summary, so it has the command.
             (Some(PendingFailover::FenceFails(victim, why)), _) => format!(
                 "blocked, because this host cannot fence the leader at {}: {why}. Fix the fencing \

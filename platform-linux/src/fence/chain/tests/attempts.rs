@@ -53,17 +53,18 @@ fn report_under(fencer: &mut Fencer, status: FenceStatus) -> FenceReport {
 }
 
 #[test]
-fn ostrakon_waits_for_delay_and_agent_does_not_get_it() {
+fn ostrakon_waits_for_delay_and_agent_gets_zero() {
     let rack = Rack::new("10.0.0.2 plug=2 Delay=1").agent("fence_x", &with_parameters(&["delay"]), "");
     let begun = Instant::now();
     assert!(rack.fences() && begun.elapsed() >= Duration::from_secs(1));
-    assert_eq!(rack.log(), ["action=off plug=2"]);
+    assert_eq!(rack.log(), ["action=off plug=2 delay=0"]);
 }
 
 #[test]
 fn delay_keeps_its_meaning_where_it_was_no_wait() {
     let rack = Rack::new("10.0.0.2 plug=2 delay=600").agent("fence_x", &with_parameters(&["plug"]), "");
     assert!(rack.fences(), "this agent has always ignored it");
+    assert_eq!(rack.log(), ["action=off plug=2"]);
     let mut rack = Rack::new("10.0.0.2 plug=2 delay=600").agent("x", "", "[ $OSTRAKON_MAP_DELAY = 600 ]");
     rack.config.agents[0] = FenceAgent::parse_script(&rack.config.agents[0].to_string()).unwrap();
     assert!(rack.fences());
@@ -149,6 +150,29 @@ fn cancelled_agent_is_killed_and_counts_as_running_and_interrupted() {
     assert!(
         retry.how.is_none() && retry.failures[0].contains("interrupted"),
         "{retry:?}"
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn agent_that_cannot_be_killed_counts_as_running_until_its_timeout() {
+    let another_user = "exec setpriv --reuid 65534 sh -c 'echo started; exec sleep 12' >other";
+    let mut rack = Rack::new("10.0.0.2 plug=2").agent("x", "", another_user);
+    rack.config.time_max = Duration::from_secs(8);
+    // Only this thread and the fencer's threads lose it.
+    let mut capabilities = rustix::thread::capabilities(None).unwrap();
+    capabilities.effective.remove(rustix::thread::CapabilitySet::KILL);
+    rustix::thread::set_capabilities(None, capabilities).unwrap();
+    let begun = Instant::now();
+    let mut fencer = rack.run_agent();
+    until("the other user's process", || {
+        rack.read("other").is_some_and(|text| !text.is_empty())
+    });
+    let report = report_under(&mut fencer, FenceStatus::Leaving);
+    assert!(begun.elapsed() >= rack.config.time_max);
+    assert!(
+        matches!(&report.failures[..], [why] if why.contains("cannot kill it") && !why.contains("killed")),
+        "{report:?}"
     );
 }
 

@@ -1,0 +1,139 @@
+//! Adjusts what the log says about fences: it explains a wait for an earlier candidate's request, and omits the
+//! repeated failures of a node that is leaving.
+
+use std::time::SystemTime;
+
+use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::fence::FenceStatus;
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::server::Memory;
+use ostrakon_core::server::service::Service;
+
+use super::{HostEvent, Notice};
+use crate::clock;
+use crate::fence::Fencer;
+use crate::stderr_log::log_error;
+
+/// A candidate that is alive gives up sooner.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct FenceLog {
+    wait: CandidateWait,
+    has_failed_while_leaving: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+enum CandidateWait {
+    #[default]
+    None,
+    Since(Instant),
+    Reported,
+}
+
+impl FenceLog {
+    /// Runs after each turn of the mount, whose events are in `events`.
+    pub(super) fn update<M: Memory, S: Service>(
+        &mut self,
+        mount: &Mount<M, S>,
+        fencer: &Fencer,
+        events: &mut Vec<HostEvent>,
+    ) {
+        let now = clock::now();
+        if fencer.has_power_fence() {
+            self.report_wait(now, mount.awaited_fence_attempt(now), fencer);
+        }
+        self.omit_repeats(events, |victim| {
+            mount.fence_status(victim, now) == FenceStatus::Leaving
+        });
+    }
+
+    fn report_wait(&mut self, now: Instant, awaited: Option<(Ballot, Instant)>, fencer: &Fencer) {
+        self.wait = match (self.wait, awaited) {
+            (CandidateWait::None, Some(_)) => CandidateWait::Since(now),
+            (CandidateWait::Since(since), Some((candidate, until))) if now.since(since) >= REPORT_DELAY => {
+                let end = SystemTime::now() + clock::std_duration(until.since(now));
+                let text = format!(
+                    "this host is elected, but waits until {} (one fence-timeout) before it fences. The earlier \
+                     candidate {candidate} may have sent a fence request that can still act, or make a running host \
+                     seem \"already off\"",
+                    humantime::format_rfc3339_seconds(end)
+                );
+                log_error(&text);
+                fencer.note_wait(Some(&text));
+                CandidateWait::Reported
+            }
+            (wait, Some(_)) => wait,
+            (CandidateWait::Reported, None) => {
+                fencer.note_wait(None);
+                CandidateWait::None
+            }
+            (_, None) => CandidateWait::None,
+        };
+    }
+
+    /// A leaving node starts no agent. It retries only because an operator may confirm the fence, or a local victim
+    /// may die.
+    fn omit_repeats(&mut self, events: &mut Vec<HostEvent>, is_leaving: impl Fn(Ballot) -> bool) {
+        let is_repeat = self.has_failed_while_leaving;
+        events.retain(|event| match event {
+            HostEvent::Mount(Event::Fencing { victim, .. }) => !(is_repeat && is_leaving(*victim)),
+            HostEvent::Mount(Event::FenceFailed { victim, .. }) if is_leaving(*victim) => {
+                self.has_failed_while_leaving = true;
+                !is_repeat
+            }
+            HostEvent::Notice(Notice::Fence(report)) if report.how.is_none() => {
+                !(is_repeat && is_leaving(report.victim))
+            }
+            _ => true,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Rid, Term};
+    use ostrakon_core::platform::event::Silenced;
+
+    use super::*;
+    use crate::fence::{FenceReport, How};
+
+    #[test]
+    fn leaving_node_logs_one_failure_and_any_success() {
+        let victim = Ballot {
+            term: Term(3),
+            rid: Rid::new(7).unwrap(),
+        };
+        let report = |how| {
+            let failures = Vec::new();
+            HostEvent::Notice(Notice::Fence(FenceReport {
+                victim,
+                how,
+                failures,
+            }))
+        };
+        let failure = [
+            HostEvent::Mount(Event::Fencing { victim, attempt: 1 }),
+            report(None),
+            HostEvent::Mount(Event::FenceFailed { victim, attempt: 1 }),
+        ];
+        let how = Silenced::Fenced;
+        let success = [
+            report(Some(How::Operator)),
+            HostEvent::Mount(Event::Silenced { victim, how }),
+        ];
+        let mut log = FenceLog::default();
+        let mut logged = |events: &[HostEvent], is_leaving| {
+            let mut events = events.to_vec();
+            log.omit_repeats(&mut events, |_| is_leaving);
+            events.len()
+        };
+        assert_eq!(
+            [false, false, true, true].map(|is_leaving| logged(&failure, is_leaving)),
+            [3, 3, 3, 0]
+        );
+        assert_eq!(logged(&success, true), 2);
+    }
+}
