@@ -10,7 +10,7 @@ use ostrakon_harness::failure::Result;
 use rustix::process::Signal;
 
 use crate::peers::{Etcd, Sanlock};
-use crate::report::{median, spread};
+use crate::report::spread;
 use crate::rotation::Rotation;
 use crate::{Bench, server, switch, voter};
 
@@ -39,16 +39,9 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let label = "sanlock, I/O timeout 1 s";
     let times = sanlock.map(|thread| thread.join().expect("no measurement panics"));
     if let Some(times) = times.and_then(|times| bench.report.optional(label, times)) {
-        row(&mut rows, label, &times, None);
+        row(&mut rows, label, &times);
     }
-    let head = [
-        "",
-        "killed, ms",
-        "sequential disk operations",
-        "frozen, ms",
-        "clean stop, ms",
-        "join, ms",
-    ];
+    let head = ["", "killed, ms", "frozen, ms", "clean stop, ms", "join, ms"];
     bench.report.table("Failover with a fence", TEXT, &head, &rows);
     measured
 }
@@ -59,7 +52,7 @@ fn ostrakon_and_etcd(bench: &mut Bench, rows: &mut Vec<Vec<String>>) -> Result<(
     for (label, tight) in [("etcd", false), ("etcd, tuned", true)] {
         let times = Etcd::start(bench, tight).and_then(|mut etcd| etcd.failovers(rounds));
         if let Some(times) = bench.report.optional(label, times) {
-            row(rows, label, &times, None);
+            row(rows, label, &times);
         }
     }
     Ok(())
@@ -70,7 +63,6 @@ fn ostrakon(bench: &Bench, rows: &mut Vec<Vec<String>>) -> Result<()> {
     let mut builds: Vec<(&str, &Path)> = vec![("ostrakon", &bench.binary)];
     builds.extend(bench.before.as_deref().map(|binary| ("before", binary)));
     let mut rotation = Rotation::default();
-    let mut undelayed_ms = vec![0.0; builds.len()];
     let setups = [
         ("agent", Fence::Kill, 0),
         ("switch", switch()?, 0),
@@ -89,25 +81,16 @@ fn ostrakon(bench: &Bench, rows: &mut Vec<Vec<String>>) -> Result<()> {
         for index in rotation.next_order(builds.len()) {
             let (build, binary) = builds[index];
             let times = failovers(bench, binary, &fence, &[&delay], rounds)?;
-            if matches!(fence, Fence::Kill) && delay_ms == 0 {
-                undelayed_ms[index] = median(&times.killed);
-            }
-            // Each operation on the critical path adds its delay to the total. A delay of 1 ms would be lost in
-            // the noise.
-            let added_ms = median(&times.killed) - undelayed_ms[index];
-            let operations = (delay_ms > 1).then(|| added_ms / f64::from(delay_ms));
-            row(rows, &format!("{build}, {setup}"), &times, operations);
+            row(rows, &format!("{build}, {setup}"), &times);
         }
     }
     Ok(())
 }
 
-fn row(rows: &mut Vec<Vec<String>>, label: &str, times: &Times, operations: Option<f64>) {
-    let operations = operations.map_or_else(String::new, |operations| format!("{operations:.0}"));
+fn row(rows: &mut Vec<Vec<String>>, label: &str, times: &Times) {
     rows.push(vec![
         label.to_owned(),
         spread(&times.killed),
-        operations,
         spread(&times.frozen),
         spread(&times.clean),
         spread(&times.join),

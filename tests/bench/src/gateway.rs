@@ -5,6 +5,7 @@ mod figure;
 mod go;
 mod lineup;
 mod loads;
+pub(crate) mod operations;
 mod pauses;
 pub(crate) mod resync;
 mod system;
@@ -23,6 +24,7 @@ use figure::{Column, Figure, rows};
 use go::Client;
 use lineup::Lineup;
 use loads::{IMPORTED, LARGE_READS, PUTS, RANGE, SLOW_DISK, SMALL_REQUESTS};
+use pauses::{Pauses, RETRY_TIMEOUT};
 use system::{Setup, System};
 
 const DISK_DELAY: Duration = Duration::from_millis(1);
@@ -124,9 +126,12 @@ fn measure(bench: &Bench, client: &Client, snapshot: Option<&Path>, lineup: &mut
         &mut results.small
     });
     for fault in [Fault::Kill, Fault::Freeze] {
+        let mut pauses = Setup::ALL.map(|_| Pauses::new(fault, RETRY_TIMEOUT));
+        for _ in 0..bench.rounds() {
+            lineup.in_turn(|running, _| pauses[running.setup as usize].measure(&mut running.system));
+        }
         lineup.in_turn(|running, results| {
-            let pauses = pauses::measure(&mut running.system, fault, bench.rounds())?;
-            results.failover.extend(pauses);
+            results.failover.extend(pauses[running.setup as usize].column());
             Ok(())
         });
     }

@@ -26,10 +26,11 @@ use report::{CHART, Report};
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 8] = [
+const PARTS: [Part; 9] = [
     ("etcd", gateway::run),
     ("tuned", gateway::tuned::run),
     ("sweep", gateway::resync::run),
+    ("operations", gateway::operations::run),
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("service", service::run),

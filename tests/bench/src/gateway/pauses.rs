@@ -16,32 +16,39 @@ use crate::report::spread;
 
 /// etcd loses a put that it has passed to a dead leader, and says so only after 7 s. So a second
 /// client gives each put up after this time, and sends the next.
-const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 const VALUE_BYTES: usize = 100;
 
 /// Bounds the attempts while a server refuses at once.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
-pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result<Column> {
-    measure_with(system, fault, kills, RETRY_TIMEOUT, Duration::ZERO)
+/// One system's rounds with one fault.
+pub(super) struct Pauses {
+    fault: Fault,
+    /// The second client gives each put up after this time.
+    retry_timeout: Duration,
+    patient: Vec<Duration>,
+    hasty: Vec<Duration>,
+    failed: usize,
 }
 
-/// The second client gives each put up after `retry_timeout`. The system gets `rest` between rounds.
-pub(super) fn measure_with(
-    system: &mut System,
-    fault: Fault,
-    kills: usize,
-    retry_timeout: Duration,
-    rest: Duration,
-) -> Result<Column> {
-    let mut patient = Vec::new();
-    let mut hasty = Vec::new();
-    let mut failed = 0;
-    for round in 0..kills {
-        if round > 0 {
-            std::thread::sleep(rest);
+impl Pauses {
+    pub(super) const fn new(fault: Fault, retry_timeout: Duration) -> Self {
+        Self {
+            fault,
+            retry_timeout,
+            patient: Vec::new(),
+            hasty: Vec::new(),
+            failed: 0,
         }
+    }
+
+    /// Runs one round.
+    pub(super) fn measure(&mut self, system: &mut System) -> Result<()> {
+        let Self {
+            fault, retry_timeout, ..
+        } = *self;
         let leader = system.leader()?;
         let addr = system.addr((leader + 1) % system.hosts());
         let killed = &OnceLock::new();
@@ -58,26 +65,31 @@ pub(super) fn measure_with(
         });
         signal?;
         let (wait, errors) = first?;
-        patient.push(wait);
-        failed += errors;
-        hasty.push(second?.0);
-        system.restart(leader, fault)?;
+        self.patient.push(wait);
+        self.failed += errors;
+        self.hasty.push(second?.0);
+        system.restart(leader, fault)
     }
-    let rows = [
-        ("the client waits".to_owned(), spread(&patient)),
-        (format!("failed puts in {kills} rounds"), failed.to_string()),
-        (
-            format!("the client retries after {} ms", retry_timeout.as_millis()),
-            spread(&hasty),
-        ),
-    ];
-    let what_happens = match fault {
-        Fault::Kill => "killed",
-        Fault::Freeze => "frozen",
-    };
-    Ok(rows
-        .map(|(what, value)| Figure::plain(format!("leader {what_happens}: {what}"), value))
-        .into())
+
+    pub(super) fn column(&self) -> Column {
+        let rows = [
+            ("the client waits".to_owned(), spread(&self.patient)),
+            (
+                format!("failed puts in {} rounds", self.patient.len()),
+                self.failed.to_string(),
+            ),
+            (
+                format!("the client retries after {} ms", self.retry_timeout.as_millis()),
+                spread(&self.hasty),
+            ),
+        ];
+        let what_happens = match self.fault {
+            Fault::Kill => "killed",
+            Fault::Freeze => "frozen",
+        };
+        rows.map(|(what, value)| Figure::plain(format!("leader {what_happens}: {what}"), value))
+            .into()
+    }
 }
 
 /// Puts until some puts that began after the kill are acknowledged. Returns the longest time between

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::gateways::{Fault, Gateways, Role};
 use ostrakon_harness::mirrored::{Device, Mirrored};
@@ -99,6 +100,14 @@ impl System {
         hosts.run(0, "mirror create WITNESS --copy COPY")?;
         (0..GATEWAY_HOSTS).try_for_each(|host| hosts.boot(host))?;
         hosts.wait_until_in_sync().map(|_| hosts)
+    }
+
+    pub(super) const fn cluster(&self) -> &Cluster {
+        match self {
+            Self::Gateways(Gateways { cluster, .. })
+            | Self::Replicas(Mirrored { cluster, .. })
+            | Self::Etcd(Etcd { cluster, .. }) => cluster,
+        }
     }
 
     pub(super) fn hosts(&self) -> usize {

@@ -10,10 +10,11 @@ use ostrakon_harness::failure::Result;
 use ostrakon_harness::gateways::Fault;
 
 use super::figure::{Column, Figure, rows};
-use super::pauses;
+use super::pauses::Pauses;
 use super::system::System;
 use crate::Bench;
 use crate::peers::{Etcd, etcd_version};
+use crate::rotation::Rotation;
 
 const SILENCE_MS: &str = "50";
 
@@ -53,18 +54,19 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
             puts[at].to_string(),
         ));
     }
-    for ((system, column), rest) in systems
-        .iter_mut()
-        .zip(&mut columns)
-        .zip([ROUND_PAUSE, Duration::ZERO])
-    {
-        let measured = pauses::measure_with(system, Fault::Freeze, bench.rounds(), RETRY_TIMEOUT, rest);
-        column.extend(
-            bench
-                .report
-                .optional("a frozen, tuned leader", measured)
-                .unwrap_or_default(),
-        );
+    let mut pauses = [(); 2].map(|()| Pauses::new(Fault::Freeze, RETRY_TIMEOUT));
+    let mut rotation = Rotation::default();
+    for round in 0..bench.rounds() {
+        if round > 0 {
+            std::thread::sleep(ROUND_PAUSE);
+        }
+        for at in rotation.next_order(systems.len()) {
+            let measured = pauses[at].measure(&mut systems[at]);
+            bench.report.optional("a frozen, tuned leader", measured);
+        }
+    }
+    for (column, pauses) in columns.iter_mut().zip(&pauses) {
+        column.extend(pauses.column());
     }
     let text = format!(
         "Two hosts without a fence and with `--silence-ms {SILENCE_MS}`, and three members of etcd {} with a\n\
