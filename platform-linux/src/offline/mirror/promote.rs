@@ -259,9 +259,12 @@ fn note_contents(locked: &mut LockedReplica, inspection: &Inspection) -> (u64, b
     if !is_rerun || inspection.kept_revision() < own.position.revision {
         own.position.revision = inspection.kept_revision();
     }
-    // The recorded position of an out-of-date replica does not show that its log has lost its end since.
-    own.position.logged = own.position.logged.min(inspection.kept_record());
-    own.position.committed = own.position.committed.min(own.position.logged);
+    // The recorded position of an out-of-date replica does not show that its log has lost its end since. Any other
+    // position is the log's own, and includes the records of a half-written request, which the peer counts too.
+    if locked.label.head.standing == Standing::Behind && !is_rerun {
+        own.position.logged = own.position.logged.min(inspection.kept_record());
+        own.position.committed = own.position.committed.min(own.position.logged);
+    }
     if loses_data {
         own.note_corruption();
     }
