@@ -173,10 +173,15 @@ async fn serve_http1(
     handle: impl Fn(Request) -> BoxFuture<'static, Response>,
     gateway: &Gateway,
 ) -> hyper::Result<()> {
+    let input = stream.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
+        // As in etcd, a probe that half-closes gets its response, while a watch or lock ends with its client.
+        let input = input.clone();
+        input.defer_eof(request.method().is_safe() && request.body().is_end_stream());
         let is_read = Arc::new(AtomicBool::new(request.body().is_end_stream()));
         let request = request.map(|body| RequestBody::Http1(body, Arc::clone(&is_read)));
         handle(request).map(move |mut response: Response| {
+            input.defer_eof(false);
             // The rest of the request is in the way of the next one, so the client must reconnect.
             let status = response.status();
             let is_cut_short = !status.is_success() && !is_read.load(Ordering::Relaxed);

@@ -30,6 +30,8 @@ struct Inner {
     claim: Option<Claim>,
     /// The inner stream may have buffered bytes of its own, as TLS does.
     needs_flush: bool,
+    /// The end of the input is not reported yet.
+    defers_eof: bool,
 }
 
 impl Corked {
@@ -41,11 +43,18 @@ impl Corked {
             account,
             claim: None,
             needs_flush: false,
+            defers_eof: false,
         })))
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hides a half-close from the reader, which would take it for a disconnect. The reader must poll again
+    /// after this ends.
+    pub(super) fn defer_eof(&self, defers: bool) {
+        self.inner().defers_eof = defers;
     }
 
     /// Whether the input starts with `prefix`. Consumes nothing.
@@ -126,6 +135,9 @@ impl AsyncRead for Corked {
         let before = buffer.remaining();
         if inner.peeked.is_empty() {
             ready!(Pin::new(&mut inner.stream).poll_read(context, buffer))?;
+            if inner.defers_eof && buffer.remaining() == before {
+                return Poll::Pending;
+            }
         } else {
             let length = inner.peeked.len().min(before);
             buffer.put_slice(inner.peeked.drain(..length).as_slice());

@@ -85,6 +85,21 @@ fn each_connection_that_gateway_closes_is_logged_with_reason() {
 }
 
 #[test]
+fn http1_probe_that_half_closes_gets_its_response() {
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    for path in ["/metrics", "/health"] {
+        let mut socket = TcpStream::connect(&gateway.addr).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        write!(socket, "GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        socket.shutdown(Shutdown::Write).unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 "), "{path}: {response}");
+    }
+}
+
+#[test]
 fn refusal_reaches_http1_client_that_reads_only_after_sending() {
     const BODY_BYTES: usize = 24 << 20;
     let fixture = store("8M");
