@@ -3,13 +3,17 @@
 #include "sockets.h"
 
 #include <errno.h>
+#include <string.h>
+#include <sys/socket.h>
+
+/* lwIP declares the rest in <sys/socket.h> too, and neither it nor newlib has all of these headers. */
+#ifndef LWIP_SOCKET
 #include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
-#include <string.h>
-#include <sys/socket.h>
 #include <unistd.h>
+#endif
 
 static const int on = 1;
 
@@ -69,6 +73,7 @@ static int32_t net_write(void *context, int32_t fd, const uint8_t *bytes, size_t
 
 static void net_close(void *context, int32_t fd) { close(fd); }
 
+/* lwIP resets the connection only if data is outstanding, as a ping to a dead peer is. Otherwise it sends a FIN. */
 void sockets_abort(void *context, int32_t fd) {
     const struct linger not_at_all = {.l_onoff = 1, .l_linger = 0};
     setsockopt(fd, SOL_SOCKET, SO_LINGER, &not_at_all, sizeof not_at_all);

@@ -5,7 +5,7 @@
 //! cargo run -p ostrakon-kit --example udp
 //! ```
 //!
-//! `line.rs` and `firmware` are what a board needs. `hardware.rs` simulates the appliance on a host.
+//! `line.rs`, `start_network` and `firmware` are what a board needs. `hardware.rs` simulates the appliance on a host.
 
 mod hardware;
 mod line;
@@ -15,7 +15,7 @@ use std::cell::Cell;
 use embassy_executor::Spawner;
 use embassy_futures::select::{Either, select, select3};
 use embassy_net::udp::{PacketMetadata, UdpSocket};
-use embassy_net::{IpEndpoint, Ipv4Address, Ipv4Cidr, Stack, StackResources, StaticConfigV4};
+use embassy_net::{IpEndpoint, Ipv4Address, Ipv4Cidr, Runner, Stack, StackResources, StaticConfigV4};
 use embassy_time::Timer;
 use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains};
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
@@ -76,8 +76,13 @@ const fn address(bay: &Bay) -> Ipv4Address {
     Ipv4Address::new(10, 0, 0, bay.number)
 }
 
-/// Runs until the node ends. `store` receives the handle for other tasks.
-async fn firmware(bay: &'static Bay, store: &Cell<Option<Handle>>) -> Result<(), kv::Error> {
+/// The stack needs a task of its own. A socket wakes it at each poll, so a shared task would never sleep.
+#[embassy_executor::task(pool_size = 2)]
+async fn run_network(mut network: Runner<'static, Nic>) -> ! {
+    network.run().await
+}
+
+fn start_network(spawner: Spawner, bay: &'static Bay) -> Stack<'static> {
     let config = embassy_net::Config::ipv4_static(StaticConfigV4 {
         address: Ipv4Cidr::new(address(bay), 24),
         gateway: None,
@@ -85,9 +90,19 @@ async fn firmware(bay: &'static Bay, store: &Cell<Option<Handle>>) -> Result<(),
     });
     let mut seed = [0; 8];
     hardware::true_random(&mut seed);
-    let mut resources = StackResources::<1>::new();
-    let (stack, mut network) = embassy_net::new(Nic(bay), config, &mut resources, u64::from_le_bytes(seed));
+    // A board has a static instead.
+    let resources = Box::leak(Box::new(StackResources::<1>::new()));
+    let (stack, network) = embassy_net::new(Nic(bay), config, resources, u64::from_le_bytes(seed));
+    spawner.spawn(run_network(network).expect("one task for each controller"));
+    stack
+}
 
+/// Runs until the node ends. `store` receives the handle for other tasks.
+async fn firmware(
+    bay: &'static Bay,
+    stack: Stack<'static>,
+    store: &Cell<Option<Handle>>,
+) -> Result<(), kv::Error> {
     // Each direction holds a whole window of the link.
     let [mut rx_packets, mut tx_packets] = [[PacketMetadata::EMPTY; 16]; 2];
     let [mut rx_bytes, mut tx_bytes] = [[0; 1024]; 2];
@@ -123,9 +138,10 @@ async fn firmware(bay: &'static Bay, store: &Cell<Option<Handle>>) -> Result<(),
     };
     let (handle, runner) = Node::new(kit, Box::leak(memory), Options::serial(slot))?.split();
     store.set(Some(handle));
-    let node = runner.run(async |time: Duration| Timer::after_micros(time.0).await);
-    let Either::Second(end) = select(network.run(), node).await;
-    end.map(drop)
+    runner
+        .run(async |time: Duration| Timer::after_micros(time.0).await)
+        .await
+        .map(drop)
 }
 
 fn reset(bay: &Bay) {
@@ -134,10 +150,11 @@ fn reset(bay: &Bay) {
 }
 
 /// Simulates a hardware reset by cancelling the firmware.
-async fn controller(bay: &'static Bay, store: &Cell<Option<Handle>>) {
+async fn controller(spawner: Spawner, bay: &'static Bay, store: &Cell<Option<Handle>>) {
+    let stack = start_network(spawner, bay);
     loop {
         bay.reset.reset();
-        if let Either::Second(end) = select(bay.reset.wait(), Box::pin(firmware(bay, store))).await {
+        if let Either::Second(end) = select(bay.reset.wait(), Box::pin(firmware(bay, stack, store))).await {
             println!("{}: stops with {end:?}", bay.number);
         }
         store.set(None);
@@ -177,12 +194,12 @@ async fn script(stores: &[Cell<Option<Handle>>; 2]) -> Result<(), kv::Error> {
 }
 
 #[embassy_executor::main]
-async fn main(_spawner: Spawner) {
+async fn main(spawner: Spawner) {
     let stores = [Cell::new(None), Cell::new(None)];
     let script = async { script(&stores).await.expect("each call succeeds") };
     select3(
-        controller(&BAYS[0], &stores[0]),
-        controller(&BAYS[1], &stores[1]),
+        controller(spawner, &BAYS[0], &stores[0]),
+        controller(spawner, &BAYS[1], &stores[1]),
         script,
     )
     .await;
