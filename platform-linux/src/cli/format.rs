@@ -95,6 +95,17 @@ impl Args {
     }
 }
 
+/// Each voter needs a record in the client table. Electors have no such table.
+pub(super) fn check_quorum_fits(quorum_count: u16, clients_max: u32) -> Result<(), Exit> {
+    if (1..quorum_count.into()).contains(&clients_max) {
+        return Err(Exit::Usage.because(format_args!(
+            "a quorum of {quorum_count} voters does not fit into --clients-max {clients_max}, which counts voters \
+             too. Lower the quorum, or format with a higher limit"
+        )));
+    }
+    Ok(())
+}
+
 // The options of a store, for `format`, `grow` and `mirror create`.
 #[derive(clap::Args, Debug)]
 pub(super) struct StoreArgs {
@@ -188,6 +199,9 @@ pub(super) fn run(args: &Args) -> Exit {
             "{} does not exist; add --size to create a new image file",
             args.device.display()
         ));
+    }
+    if let Err(exit) = check_quorum_fits(options.quorum_count, options.clients_max) {
+        return exit;
     }
     if args.store && args.clients_max == 0 {
         return Exit::Usage

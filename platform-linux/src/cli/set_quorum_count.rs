@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::Exit;
 use super::exit::{refusal, store_refusal};
+use super::format::check_quorum_fits;
 use super::seat::Stopped;
 use super::show::print_line;
 use crate::disk::Access;
@@ -26,10 +27,12 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    if let Ok(volume) = Volume::open(&args.device, Access::Read)
-        && let Err(error) = args.stopped.voters().check(&volume)
-    {
-        return store_refusal(&args.device, error);
+    if let Ok(volume) = Volume::open(&args.device, Access::Read) {
+        if let Err(error) = args.stopped.voters().check(&volume) {
+            return store_refusal(&args.device, error);
+        } else if let Err(exit) = check_quorum_fits(args.count, volume.state().geometry.clients_max) {
+            return exit;
+        }
     }
     match change::quorum_count(&args.device, args.count) {
         Ok(before) => print_line(&format!(

@@ -125,6 +125,9 @@ pub struct Copies {
 }
 
 impl Copies {
+    /// What a replica does before the resync that follows a promotion.
+    pub(crate) const EXPORTING: &str = "exports its abandoned keys before the resync";
+
     /// Cause and remedy after the replicas have diverged.
     pub(crate) const SPLIT_BRAIN: &str = "split brain: the replicas have diverged, so failover and resync are stopped. \
         Neither is overwritten until you choose one: see `ostrakon status` and docs/two-copies.md#split-brain";

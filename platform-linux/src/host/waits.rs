@@ -87,7 +87,17 @@ pub(super) struct WaitReporter {
     is_elected: bool,
     /// Whether the superblock was invalid, and no later event has shown it to be readable.
     superblock_invalid: bool,
+    /// A leader that has rejected this node is not reported as unresponsive.
+    refusal: Refusal,
     schedule: Option<ReportSchedule>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Refusal {
+    #[default]
+    None,
+    New,
+    By(Ballot),
 }
 
 struct ReportSchedule {
@@ -108,6 +118,7 @@ impl WaitReporter {
                 self.is_elected = true;
                 self.superblock_invalid = false;
             }
+            Event::Fault(Fault::Refused(_)) => self.refusal = Refusal::New,
             // After an I/O error nothing is known of the content.
             Event::Fault(Fault::Super(ref error)) => {
                 self.superblock_invalid = !matches!(error, SuperError::Io(_));
@@ -131,6 +142,10 @@ impl WaitReporter {
 
     /// The report that is due now, if there is one.
     pub(super) fn due(&mut self, now: Instant, situation: &WaitContext<'_>) -> Option<Waiting> {
+        if let (Refusal::New, Some(leader)) = (self.refusal, situation.view.and_then(SuperView::live_server))
+        {
+            self.refusal = Refusal::By(leader);
+        }
         let Some(wait) = self.current_cause(situation) else {
             self.schedule = None;
             return None;
@@ -186,6 +201,7 @@ impl WaitReporter {
         }
         let view = situation.view?;
         match (view.live_server(), view.state.server_addr) {
+            (Some(server), _) if self.refusal == Refusal::By(server) => None,
             (Some(server), Some(addr)) => Some(Wait::Server { server, addr }),
             _ => (!situation.voter).then_some(Wait::Voter),
         }
@@ -195,7 +211,10 @@ impl WaitReporter {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::format::ids::{Rid, Term};
+    use ostrakon_core::format::wire::Status;
+    use ostrakon_core::format::{Geometry, SuperBlock};
     use ostrakon_core::platform::disk::DiskError;
+    use ostrakon_core::superblock::Copies;
 
     use super::*;
 
@@ -259,6 +278,47 @@ mod tests {
         assert!(waits.due(at(99), &served).is_none() && waits.next_deadline().is_none());
         assert!(waits.due(at(100), &leaving).is_none());
         assert_eq!(waits.due(at(110), &leaving).unwrap().wait, Wait::Others);
+    }
+
+    #[test]
+    fn leader_that_has_rejected_this_node_is_not_called_unresponsive() {
+        let geometry = Geometry::plan(4096, 64).unwrap();
+        let state = SuperBlock {
+            server: Some(VICTIM),
+            server_addr: Some(([10, 0, 0, 1], 1).into()),
+            ..SuperBlock::of_new_volume(
+                crate::entropy::volume_id(),
+                crate::entropy::volume_key(),
+                1,
+                geometry,
+            )
+        };
+        let mut view = SuperView {
+            state,
+            copies: Copies::Equal,
+        };
+        let mut waits = WaitReporter::default();
+        waits.handle_event(&Event::Fault(Fault::Refused(Status::Full)));
+        waits.due(
+            at(0),
+            &WaitContext {
+                view: Some(&view),
+                ..ALONE
+            },
+        );
+        assert_eq!(waits.next_deadline(), None);
+        view.state.server = Some(Ballot {
+            term: Term(4),
+            ..VICTIM
+        });
+        waits.due(
+            at(1),
+            &WaitContext {
+                view: Some(&view),
+                ..ALONE
+            },
+        );
+        assert!(waits.next_deadline().is_some());
     }
 
     #[test]

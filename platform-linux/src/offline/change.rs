@@ -54,9 +54,13 @@ impl fmt::Display for ChangeError {
             Self::Mounted(count) => write!(
                 f,
                 "nodes still registered on the volume: {count}, expected none. Stop them first. If they \
-                 have crashed, run a voter until its log shows that it has evicted them"
+                 have crashed, or were stopped one by one, start a quorum of voters, wait until the leader's log \
+                 shows that it has evicted them, and stop all voters together"
             ),
-            Self::Damaged(what) => write!(f, "{what}: start a voter, which repairs the corruption"),
+            Self::Damaged(what) => write!(
+                f,
+                "{what}: start a quorum of voters, whose leader repairs the corruption"
+            ),
             Self::Changed => f.write_str(
                 "another host wrote to the volume during this command: keep all nodes \
                     stopped, and try again",

@@ -23,6 +23,7 @@ pub(crate) mod allocation;
 pub(crate) mod archive;
 #[doc(hidden)]
 pub mod change;
+pub(crate) mod compression;
 #[doc(hidden)]
 pub mod content;
 mod damage;

@@ -2,7 +2,7 @@
 //!
 //! - `keys`, `txn`, `lease`: ordinary requests. `lock` and `holder` run a program under a lock.
 //! - `session`, `print`, `progress`, `hyphens`, `limits`: the connection, output and argument checks.
-//! - `export`, `import`: backups, built on `archive`, `destination`, `sorted`, `users` and `window`.
+//! - `export`, `import`: backups, built on `offline::archive`, `destination`, `sorted`, `users` and `window`.
 //! - `verify`: finds and repairs corruption.
 
 pub(super) mod destination;
@@ -41,8 +41,9 @@ Exit codes:
 
 /// Read and change the key-value store of a volume.
 ///
-/// The volume must be formatted with --store, and a voter must lead. Each command joins the cluster
-/// as a plain client. Its request is applied exactly once, even across a failover.
+/// The volume must be formatted with --store. `verify`, `repair` and `export --salvage` use the device directly.
+/// The other commands need a leader, and join the cluster as a plain client. Their request is applied exactly once,
+/// even across a failover.
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
     Get(keys::Get),

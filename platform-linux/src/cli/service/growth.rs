@@ -193,9 +193,12 @@ impl Coordinator<'_> {
             .filter(|record| record.voter)
             .collect();
         let is_complete = |roster: &Roster| {
-            voters
-                .iter()
-                .all(|record| roster.voters.contains_key(&record.rid.value()))
+            // A crashed voter's record stays until its eviction, although its host has restarted.
+            let has_reported = |addr| {
+                let mut records = voters.iter().filter(|record| record.addr == addr);
+                records.any(|record| roster.voters.contains_key(&record.rid.value()))
+            };
+            voters.iter().all(|record| has_reported(record.addr))
         };
         let reply = self
             .client()

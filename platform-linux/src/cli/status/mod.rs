@@ -206,10 +206,13 @@ fn text(status: &Value) -> String {
             )
         } else {
             match status["seats"] {
+                // After a claim, the mark lies just below the leader, and names no node.
+                Value::Null if status["server"]["live"] == true => {
+                    "silent        earlier leaders can no longer write".to_owned()
+                }
                 Value::Null => format!(
-                    "silent        leaders up to term {}, rid {}, can no longer write",
-                    status["silent_up_to"]["term"],
-                    string_of(&status["silent_up_to"]["rid"])
+                    "silent        leaders up to term {} can no longer write",
+                    status["silent_up_to"]["term"]
                 ),
                 _ => "fence         none: only the two voters with a seat can lead".to_owned(),
             }
@@ -241,9 +244,12 @@ fn text(status: &Value) -> String {
             voter["write_nr"]
         )
     }));
+    let needed = match status["seats"] {
+        Value::Null => format!(", and {SEAL_BLOCKS} are needed to seal it"),
+        _ => String::new(),
+    };
     lines.push(format!(
-        "election log  leaders: {}; the latest is recorded in {} of {REGION_BLOCKS} blocks, and \
-         {SEAL_BLOCKS} are needed to seal it",
+        "election log  leaders: {}; the latest is recorded in {} of {REGION_BLOCKS} blocks{needed}",
         items(&status["log"]).len(),
         status["carried_by"]
     ));

@@ -334,11 +334,8 @@ impl FenceAgent {
 
     /// Whether this is `ostrakon fence-kill`, which reaches only processes of the same host.
     pub fn is_kill(&self) -> bool {
-        self.is_ostrakon() && self.arguments.iter().any(|argument| argument == "fence-kill")
-    }
-
-    fn is_ostrakon(&self) -> bool {
-        self.program == "ostrakon"
+        file_name(&self.program) == "ostrakon"
+            && self.arguments.iter().any(|argument| argument == "fence-kill")
     }
 
     /// Declares that this executable implements the agent `ostrakon`.
@@ -347,7 +344,7 @@ impl FenceAgent {
     }
 
     fn is_built_in(&self) -> bool {
-        self.is_ostrakon() && IS_BUILT_IN.load(Ordering::Relaxed)
+        self.program == "ostrakon" && IS_BUILT_IN.load(Ordering::Relaxed)
     }
 
     fn command(&self) -> Command {

@@ -149,6 +149,13 @@ fn rejects_agent_options_that_disable_stdin() {
 }
 
 #[test]
+fn kill_agent_is_recognized_by_its_full_path_and_runs_that_file() {
+    let agent = FenceAgent::parse("/opt/bin/ostrakon fence-kill").unwrap();
+    assert!(agent.is_kill());
+    assert_eq!(agent.command().get_program(), "/opt/bin/ostrakon");
+}
+
+#[test]
 fn hung_agent_is_killed_despite_blocked_stdin() {
     let begun = Instant::now();
     let error = Script::new("exec sleep 100")

@@ -130,8 +130,7 @@ impl Diagnostics {
             impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
         }
         Some(MirrorHealth {
-            copies: reportable[2]
-                .then(|| replication_status(&report, self.is_stopping, undo_error, &export.files)),
+            copies: reportable[2].then(|| replication_status(&report, self.is_stopping, undo_error, export)),
             impaired,
         })
     }
@@ -301,7 +300,7 @@ fn replication_status(
     report: &Report,
     is_stopping: bool,
     undo_error: Option<&str>,
-    exports: &[String],
+    export: &ExportDriver,
 ) -> Copies {
     let peer = report.peer.map_or("the other host".to_owned(), |addr| {
         format!("the other host ({addr})")
@@ -314,6 +313,9 @@ fn replication_status(
             Some(percent),
             "the leader is finishing the resync before it stops".to_owned(),
         ),
+        Redundancy::Resyncing(percent) if export.is_running => {
+            (1, Some(percent), Copies::EXPORTING.to_owned())
+        }
         Redundancy::Resyncing(percent) => (1, Some(percent), "a resync is running".to_owned()),
         Redundancy::One(cause) => (1, None, describe_degraded(cause, &peer)),
     };
@@ -329,7 +331,7 @@ fn replication_status(
         swept_percent,
         healed_blocks: report.healed,
         message,
-        exports: exports.to_vec(),
+        exports: export.files.clone(),
         obstacle: report
             .obstacle
             .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),

@@ -31,6 +31,7 @@ pub(super) struct ExportDriver {
     events: Receiver<ExportEvent>,
     pub(super) files: Vec<String>,
     pub(super) error: Option<String>,
+    pub(super) is_running: bool,
 }
 
 /// The thread. It runs until the driver is dropped.
@@ -71,10 +72,12 @@ impl ExportDriver {
             events,
             files: Vec::new(),
             error: None,
+            is_running: false,
         })
     }
 
-    pub(super) fn submit(&self, name: ExportName) {
+    pub(super) fn submit(&mut self, name: ExportName) {
+        self.is_running = true;
         // The thread lives as long as this value.
         let _ = self.requests.send(name);
     }
@@ -89,6 +92,7 @@ impl ExportDriver {
                 ExportEvent::Ended(result) => {
                     mirror.handle_exported(now, result.is_ok());
                     self.error = result.err();
+                    self.is_running = false;
                 }
             }
         }

@@ -220,7 +220,10 @@ impl MirrorDriver {
                 }
                 Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
                 Output::Reopen => self.replica.close(),
-                Output::Export(name) => self.export.submit(name),
+                Output::Export(name) => {
+                    self.export.submit(name);
+                    self.diagnostics.invalidate();
+                }
                 Output::Connect(to) => self.link.connect(now, to),
                 Output::Disconnect => self.link.disconnect(),
                 Output::Send(message) => self.link.send(&message),

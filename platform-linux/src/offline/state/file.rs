@@ -6,6 +6,7 @@ use ostrakon_core::durable::{Label, Stored};
 
 use super::State;
 use crate::offline::checksum;
+use crate::offline::compression::decompressor;
 
 const MAGIC: [u8; 8] = *b"OSTRAPPL";
 const VERSION: u32 = 1;
@@ -37,7 +38,11 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
         .take(FILE_BYTES_MAX)
         .read_to_end(&mut bytes)
         .map_err(|error| error.to_string())?;
-    if !MAGIC.starts_with(&bytes[..bytes.len().min(MAGIC.len())]) {
+    if let Some(unpack) = decompressor(&bytes) {
+        return Err(format!(
+            "this is compressed: run `{unpack} FILE | ostrakon state import DEVICE`"
+        ));
+    } else if !MAGIC.starts_with(&bytes[..bytes.len().min(MAGIC.len())]) {
         return Err(
             "this is not an export of an application's state; expected a file that `state export` has written. \
                     For a store's export, use `ostrakon kv import`"
@@ -57,11 +62,19 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
         ));
     }
     let end = HEADER_BYTES.saturating_add(length as usize);
-    let (covered, crc) = (bytes.split_at_checked(end))
-        .filter(|(_, crc)| crc.len() >= CHECKSUM_BYTES)
+    let (covered, (crc, rest)) = (bytes.split_at_checked(end))
+        .and_then(|(covered, rest)| Some((covered, rest.split_at_checked(CHECKSUM_BYTES)?)))
         .ok_or_else(|| truncated(end.saturating_add(CHECKSUM_BYTES)))?;
     if crc != checksum(covered).to_le_bytes() {
         return Err("the export is corrupt: its checksum does not match. Use another copy".to_owned());
+    }
+    // Tapes and `dd` pad with zeros, and editors add a newline.
+    if rest.iter().any(|&byte| byte != 0 && !byte.is_ascii_whitespace()) {
+        return Err(format!(
+            "an intact export is followed by {} other bytes; expected one export. Cut the file after byte {}",
+            rest.len(),
+            end + CHECKSUM_BYTES
+        ));
     }
     Stored::new(label, covered[HEADER_BYTES..].to_vec()).ok_or_else(|| {
         "the export has a valid checksum, but a malformed state. Use another export".to_owned()

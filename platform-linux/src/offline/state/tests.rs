@@ -34,11 +34,16 @@ fn truncated_damaged_or_foreign_file_is_refused() {
         };
         assert!(decode(&damaged[..]).unwrap_err().contains(expected), "{length}");
     }
-    assert!(
-        decode(&[GOLDEN, b"\n"].concat()[..])
-            .unwrap_err()
-            .contains("corrupt")
+    assert_eq!(
+        encode(&decode(&[GOLDEN, b"\n\0\0"].concat()[..]).unwrap()),
+        GOLDEN
     );
+    assert!(
+        decode(&[GOLDEN, GOLDEN].concat()[..])
+            .unwrap_err()
+            .contains("expected one export")
+    );
+    assert!(decode(&b"\x1f\x8b\x08"[..]).unwrap_err().contains("zcat"));
     let mut malformed = GOLDEN[..GOLDEN.len() - 4].to_vec();
     malformed[52] = 3;
     malformed.extend(crate::offline::checksum(&malformed).to_le_bytes());

@@ -2,6 +2,7 @@
 //! Each fault also has a stable kind, used in JSON and as the label of `ostrakon_errors_total`.
 
 use ostrakon_core::format::hello::Offer;
+use ostrakon_core::format::wire::Status;
 use ostrakon_core::platform::event::Fault;
 
 use super::store;
@@ -53,6 +54,12 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
             format!("the volume allows {volume} clients, but this node has memory for only {memory}"),
         ),
         Fault::CannotListen(addr) => ("cannot_listen", format!("cannot listen at {addr}")),
+        Fault::Refused(Status::Full) => (
+            "refused",
+            "the leader rejected this node, because the client table is full. It retries until another node leaves \
+             or is evicted. `format --clients-max` sets the limit"
+                .to_owned(),
+        ),
         Fault::Refused(status) => ("refused", format!("the leader rejected this node: {status:?}")),
         Fault::ServerSpeaks(offer) => (
             "server_speaks",

@@ -204,10 +204,7 @@ impl Narrator {
                 new_description(
                     "sealed",
                     json!({ "term": ballot.term.0 }),
-                    format!(
-                        "term {}: the election result is on disk, visible to all later candidates",
-                        ballot.term
-                    ),
+                    format!("term {}: the election result is on disk", ballot.term),
                 )
             }
             Event::GaveUp { ballot, why } => {

@@ -17,6 +17,7 @@ use super::{Args, capacity, etcd, refused};
 use crate::cli::Exit;
 use crate::cli::kv::session::{CommandError, reject_format_1};
 use crate::kv::LeaseId;
+use crate::offline::compression::decompressor;
 use crate::untrusted::printable;
 
 /// Input larger than this multiple of the store's capacity is rejected early, because it may be endless.
@@ -29,15 +30,6 @@ const HEAD_BYTES: u64 = 20;
 /// The magic number of bbolt, etcd's snapshot format, and its offset.
 const SNAPSHOT_MAGIC: &[u8] = b"\xed\xda\x0c\xed";
 const SNAPSHOT_MAGIC_AT: usize = 16;
-
-/// The magic numbers of compressed files, and the commands that decompress them.
-const COMPRESSED: [(&[u8], &str); 5] = [
-    (b"\x1f\x8b", "zcat"),
-    (b"\x28\xb5\x2f\xfd", "zstdcat"),
-    (b"\xfd7zXZ", "xzcat"),
-    (b"BZh", "bzcat"),
-    (b"PK\x03\x04", "unzip -p"),
-];
 
 /// Accumulates the input while it is read.
 pub(super) struct Input {
@@ -131,7 +123,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
         .take(HEAD_BYTES)
         .read_to_end(&mut head)
         .map_err(unreadable)?;
-    if let Some((_, unpack)) = COMPRESSED.iter().find(|(start, _)| head.starts_with(start)) {
+    if let Some(unpack) = decompressor(&head) {
         let why = format!("{name} is compressed: run `{unpack} FILE | ostrakon kv import DEVICE`");
         return Err(CommandError::Because(Exit::Failed, why));
     }

@@ -406,12 +406,19 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
             .map(|fill| format!("store {}% full", fill.percent())),
     );
     state.extend(host.faults().map(|(part, _)| format!("{} impaired", part.name())));
+    let own = host.voter.and_then(|voter| voter.copies.as_ref());
+    if own.is_some_and(|own| own.message == Copies::EXPORTING) {
+        state.push(Copies::EXPORTING.to_owned());
+    }
+    // The leader's report does not say which of two standbys is its peer.
+    let has_replica = |standby: &HostView<'_>| standby.voter.is_some_and(|voter| voter.copies.is_some());
+    let is_replaced = !host.leads
+        && view.standbys().filter(has_replica).count() > 1
+        && own.is_some_and(|own| own.count < 2);
     // A standby may not know yet that its replica is out of date, so trust the leader's report.
-    let replica = match (
-        view.replicas(),
-        host.voter.and_then(|voter| voter.copies.as_ref()?.standing),
-    ) {
+    let replica = match (view.replicas(), own.and_then(|own| own.standing)) {
         (None, _) | (_, None) => NO_VALUE.to_owned(),
+        (Some(both), _) if both.count == 2 && is_replaced => "out of date".to_owned(),
         (Some(both), _) if both.count == 2 => "in sync".to_owned(),
         (Some(both), _) if both.message == Copies::SPLIT_BRAIN => "diverged".to_owned(),
         (_, Some(CopyStanding::Alone)) => "standalone".to_owned(),

@@ -244,8 +244,13 @@ fn single_slow_query_or_slow_login_is_no_problem() {
     let map = "* delay=45 power_wait=12";
     let metadata = with_parameters(&["delay", "power_wait", "ipmitool_path"]);
     let once = Rack::new(map).agent("fence_x", &metadata, "[ -e seen ] || sleep 1.1; touch seen");
-    // A busy machine may slow down the second query too.
-    find_problem(&once.config);
+    let begun = Instant::now();
+    let problem = find_problem(&once.config);
+    // A busy machine may slow down the second query too, beyond its limit of 1 s.
+    assert!(
+        problem.is_none() || begun.elapsed() > Duration::from_millis(2_100),
+        "{problem:?}"
+    );
     assert_eq!(once.log().len(), 2, "the slow query is repeated");
     let metadata = with_parameters(&["delay", "power_wait"]);
     let login = Rack::new(map).agent("fence_x", &metadata, "sleep 1.1");
