@@ -2678,7 +2678,7 @@ int32_t ostrakon_kit_start(struct ostrakon_kit *kit, const struct ostrakon_confi
 // for one disk request. Call it again after `*sleep_us`, when the link receives a byte, or after any
 // other call to the kit, its elector or its mount. Only during a call of `ostrakon_kv_begin` does an
 // overdue turn catch up, as `ostrakon_kv_wait` always does. `*sleep_us` is 0 once for each new result of
-// that call. A store node may block for two requests.
+// that call. A store node may block for two requests, and a leader on shared memory also checks the chip.
 //
 // Returns NOTHING once the run has ended. `*how`, if not null, then receives the UNMOUNTED event's
 // `detail`. After DISK_LOST or CLOCK_LOST, reset the machine. Later turns return the same result.
