@@ -498,7 +498,7 @@ enum ostrakon_event_kind
     OSTRAKON_EVENT_KIND_ASKING = 4,
     // This mount won the votes for `ballot`.
     OSTRAKON_EVENT_KIND_ELECTED = 5,
-    // `ballot` is sealed: every later read of the quorum region will see it.
+    // `ballot` is sealed: every later read of the quorum region will see it, unless the volume has seats.
     OSTRAKON_EVENT_KIND_SEALED = 6,
     // This mount abandoned `ballot` before serving. `detail` gives the reason, and may refer to `other`.
     OSTRAKON_EVENT_KIND_GAVE_UP = 7,

@@ -27,7 +27,7 @@ pub enum ostrakon_event_kind {
     Asking = 4,
     /// This mount won the votes for `ballot`.
     Elected = 5,
-    /// `ballot` is sealed: every later read of the quorum region will see it.
+    /// `ballot` is sealed: every later read of the quorum region will see it, unless the volume has seats.
     Sealed = 6,
     /// This mount abandoned `ballot` before serving. `detail` gives the reason, and may refer to `other`.
     GaveUp = 7,

@@ -43,7 +43,7 @@ pub enum Event {
     },
     /// This node won the votes.
     Elected(Ballot),
-    /// This node's ballot is sealed: every later candidate will see it.
+    /// This node's ballot is sealed: every later candidate will see it, unless the volume has seats.
     Sealed(Ballot),
     /// This node gave its ballot up before it served.
     GaveUp {

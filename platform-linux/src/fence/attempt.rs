@@ -156,11 +156,9 @@ impl Attempt {
         self.state().has_survivor = true;
     }
 
-    /// Waits until the timeout if an agent could not be killed. Even a node that leaves keeps its ballot meanwhile.
-    pub(super) fn await_survivor(&self) {
-        if self.state().has_survivor {
-            std::thread::sleep(self.time_left());
-        }
+    /// Whether an agent that could not be killed may still act. Even a node that leaves keeps its ballot meanwhile.
+    pub(super) fn has_survivor(&self) -> bool {
+        self.state().has_survivor && !self.time_left().is_zero()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

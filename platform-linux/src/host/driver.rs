@@ -453,7 +453,9 @@ impl<'a> Driver<'a> {
             fencer.supervise(|victim, ready_at| mount.fence_status(victim, ready_at));
             self.system.fence_log.update(mount, fencer, &mut self.emitted);
         }
-        self.report_waiting(mount);
+        if !self.system.fence_log.is_waiting() {
+            self.report_waiting(mount);
+        }
         for event in self.emitted.drain(..) {
             if !extension.hear(&event) {
                 on_event(event);

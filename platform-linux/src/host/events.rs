@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::Duration;
@@ -44,6 +44,8 @@ pub enum Notice {
     VolatileCache(String),
     /// A warning from this host's preflight checks, with its remedy.
     SetUp(String),
+    /// This winner starts no fence while this earlier candidate's request may act. The text says until when.
+    AwaitsCandidate(Ballot, String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
     /// A fence agent fails for this host, is too slow or says that it is off, or the leader reserves other

@@ -14,10 +14,9 @@ use ostrakon_core::server::service::Service;
 use super::{HostEvent, Notice};
 use crate::clock;
 use crate::fence::Fencer;
-use crate::stderr_log::log_error;
 
 /// A candidate that is alive gives up sooner.
-const REPORT_DELAY: Duration = Duration::from_secs(2);
+pub(crate) const CANDIDATE_REPORT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct FenceLog {
@@ -43,17 +42,30 @@ impl FenceLog {
     ) {
         let now = clock::now();
         if fencer.has_power_fence() {
-            self.report_wait(now, mount.awaited_fence_attempt(now), fencer);
+            self.report_wait(now, mount.awaited_fence_attempt(now), fencer, events);
         }
         self.omit_repeats(events, |victim| {
             mount.fence_status(victim, now) == FenceStatus::Leaving
         });
     }
 
-    fn report_wait(&mut self, now: Instant, awaited: Option<(Ballot, Instant)>, fencer: &Fencer) {
+    /// Whether this node waits for an earlier candidate, so that no other cause applies.
+    pub(super) const fn is_waiting(&self) -> bool {
+        matches!(self.wait, CandidateWait::Reported)
+    }
+
+    fn report_wait(
+        &mut self,
+        now: Instant,
+        awaited: Option<(Ballot, Instant)>,
+        fencer: &Fencer,
+        events: &mut Vec<HostEvent>,
+    ) {
         self.wait = match (self.wait, awaited) {
             (CandidateWait::None, Some(_)) => CandidateWait::Since(now),
-            (CandidateWait::Since(since), Some((candidate, until))) if now.since(since) >= REPORT_DELAY => {
+            (CandidateWait::Since(since), Some((candidate, until)))
+                if now.since(since) >= CANDIDATE_REPORT_DELAY =>
+            {
                 let end = SystemTime::now() + clock::std_duration(until.since(now));
                 let text = format!(
                     "this host is elected, but waits until {} (one fence-timeout) before it fences. The earlier \
@@ -61,8 +73,8 @@ impl FenceLog {
                      seem \"already off\"",
                     humantime::format_rfc3339_seconds(end)
                 );
-                log_error(&text);
                 fencer.note_wait(Some(&text));
+                events.push(HostEvent::Notice(Notice::AwaitsCandidate(candidate, text)));
                 CandidateWait::Reported
             }
             (wait, Some(_)) => wait,

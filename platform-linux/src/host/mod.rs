@@ -56,6 +56,7 @@ pub(crate) use extension::ExtensionPair;
 pub use extension::{LoopExtension as Steer, ServicePolicy as Course};
 #[doc(hidden)]
 pub use extension::{LoopExtension, ServicePolicy, Steering};
+pub(crate) use fence_log::CANDIDATE_REPORT_DELAY;
 #[doc(hidden)]
 pub use guard::Guard;
 #[doc(hidden)]

@@ -493,8 +493,11 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
     let confirmed = config
         .chain()
         .fence(config.volume, parties, attempt, &mut failures);
-    if confirmed.is_none() {
-        attempt.await_survivor();
+    while confirmed.is_none() && attempt.has_survivor() {
+        if config.runtime.is_confirmed(config.volume, victim.ballot) {
+            return MethodResult::done(How::Operator);
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
     let how = if only_kills(config) {
         How::Killed

@@ -504,6 +504,7 @@ fn describe_notice(notice: &Notice) -> Description {
         Notice::StoreFill(fill) => health::fill(*fill),
         Notice::Copies(copies) => health::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),
+        Notice::AwaitsCandidate(candidate, text) => waiting::for_candidate(*candidate, text),
         Notice::Hook(report) => new_description(
             "hook",
             json!({ "hook": report.occasion.name(), "error": report.error }),

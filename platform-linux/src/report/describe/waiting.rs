@@ -1,10 +1,11 @@
 //! The `waiting` event, which explains why a node makes no progress: what it waits for, what the operator
 //! can do, and during shutdown, how to force an exit.
 
+use ostrakon_core::format::ids::Ballot;
 use serde_json::json;
 
 use super::{Description, new_description};
-use crate::host::{Wait, Waiting};
+use crate::host::{CANDIDATE_REPORT_DELAY, Wait, Waiting};
 
 pub(super) fn describe(waiting: &Waiting) -> Description {
     let (kind, about, mut text) = match &waiting.wait {
@@ -95,9 +96,20 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
     description
 }
 
+pub(super) fn for_candidate(candidate: Ballot, text: &str) -> Description {
+    let fields = json!({
+        "for": "candidate",
+        "seconds": CANDIDATE_REPORT_DELAY.as_millis_ceil() / 1000,
+        "message": text,
+        "victim_rid": candidate.rid.to_string(),
+        "victim_term": candidate.term.0,
+    });
+    new_description("waiting", fields, text)
+}
+
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Ballot, Rid, Term};
+    use ostrakon_core::format::ids::{Rid, Term};
     use ostrakon_core::platform::time::Duration;
 
     use super::*;
