@@ -13,7 +13,7 @@ use crate::offline::{Damage, Volume, checksum, mirror};
 #[doc(alias = "store header")]
 #[derive(Clone, Debug)]
 pub struct StoreHead {
-    /// Each block with its number. A checkpoint record's slot is `None` if it was never written.
+    /// Each block with its number. A checkpoint record's slot is `None` if it was never written completely.
     pub blocks: Vec<(BlockNo, Result<Option<HeadBlock>, Damage>)>,
 }
 
@@ -46,6 +46,15 @@ impl StoreHead {
         if state.geometry.reserved_blocks < HeadBlock::COUNT {
             return None;
         }
+        let is_torn_checkpoint = |at, bytes: &[u8]| {
+            let whole = super::unfinished::torn_checkpoint(bytes);
+            whole.is_some_and(|whole| {
+                matches!(
+                    HeadBlock::decode(&whole, at, state, checksum),
+                    Ok(HeadBlock::Root(_))
+                )
+            })
+        };
         // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
         let decode = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
             // An earlier volume may have had another kind of block in this place.
@@ -54,6 +63,7 @@ impl StoreHead {
             {
                 Ok(Ok(None))
             }
+            Err(BlockError::Checksum { .. }) if is_torn_checkpoint(at, bytes) => Ok(Ok(None)),
             Err(error @ (BlockError::Magic { .. } | BlockError::Volume { .. })) => Ok(Err(error.into())),
             decoded => decoded.map(|block| Ok(Some(block))),
         };

@@ -313,7 +313,10 @@ impl LockedVolume {
         let (survey, mut draft) =
             self.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;
         // An interrupted run may have left the new checkpoint record without its second copy.
-        if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
+        if clear_private(&source, &mut draft, tokens_slot)?
+            || !survey.flaws.is_empty()
+            || survey.has_unfinished_write
+        {
             self.commit(&source, &survey, &draft, write)?;
         }
         Ok(())

@@ -12,6 +12,7 @@
 //! - `rescue`: reconstructs a lost checkpoint record.
 //! - `survey`, `flaw`, `draft`: as above.
 //! - `inspection`: a full survey with its draft.
+//! - `unfinished`: tells an unfinished write from corruption.
 //! - `online`: verifies a store while its leader keeps writing.
 //! - `replay`, `row_repair`: the two steps that build a draft.
 //! - `packing`: frees pages if a replay runs out of them.
@@ -52,6 +53,7 @@ mod source;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 
 use std::fmt;
 use std::io;

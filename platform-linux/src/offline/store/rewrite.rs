@@ -108,7 +108,12 @@ pub(crate) fn repair(
     // A tree that leaves the next leaders too few free pages is rewritten even if it is intact.
     let needs_packing = is_overfull(source.codec.layout(), survey.checkpoint.used);
     // A commit also clears a leader's note of a corrupt page that has turned out to be intact.
-    if needs_repair || survey.checkpoint.damaged != 0 || needs_packing || !garbage.is_empty() {
+    if needs_repair
+        || survey.has_unfinished_write
+        || survey.checkpoint.damaged != 0
+        || needs_packing
+        || !garbage.is_empty()
+    {
         let (survey, mut draft) =
             locked.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
         draft.garbage.extend(garbage);

@@ -12,7 +12,7 @@ use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Sheet, is_valid_r
 use super::logs::Logs;
 use super::replay::TOOLS_TERM;
 use super::rescue::{Candidate, Rescue};
-use super::{Flaw, FlawKind, Result, Source, StoreError, StoreHead};
+use super::{Flaw, FlawKind, Result, Source, StoreError, StoreHead, unfinished};
 use crate::offline::change::ChangeError;
 
 /// The number of pages that a quick survey reads.
@@ -53,8 +53,10 @@ pub(crate) struct Survey {
     /// The numbers of all pages visited, including corrupt ones.
     pub(super) used_pages: HashSet<u32>,
     /// One past the last readable log block.
-    pub(super) log_end: u64,
+    pub(crate) log_end: u64,
     pub(crate) flaws: Vec<Flaw>,
+    /// A block has only one copy, because the write of the other has not finished. That is no flaw.
+    pub(super) has_unfinished_write: bool,
 }
 
 /// What a repair from one candidate checkpoint would lose. Lower is better, and earlier fields weigh more.
@@ -349,7 +351,14 @@ impl<'a> Pass<'a> {
                     .codec
                     .read_root(&found, at)
                     .is_some_and(|other| age(other) > age(checkpoint));
-            if found != block && !is_reused && !corrupt.contains(&at) {
+            if found == block || is_reused {
+                continue;
+            }
+            let is_newest =
+                self.found.stored == Some(checkpoint) && source.codec.root_blocks().any(|slot| slot == at);
+            if is_newest && unfinished::is_checkpoint_write(source, &checkpoint, at, &found, &block)? {
+                self.found.has_unfinished_write = true;
+            } else if !corrupt.contains(&at) {
                 corrupt.push(at);
             }
         }
@@ -399,11 +408,20 @@ impl<'a> Pass<'a> {
         let codec = &self.source.codec;
         let checkpoint = self.found.checkpoint;
         let (end, is_intact) = codec.judge_log(&checkpoint, |at| source.read(at))?;
+        let mut durable_end = None;
         for number in checkpoint.log_from..end {
             let generation = checkpoint.name.generation;
             for at in codec.log_blocks(checkpoint.name, number) {
                 let name = codec.read_log(&source.read(at)?, at).map(|(name, _)| name);
-                if !name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
+                if name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
+                    continue;
+                }
+                if durable_end.is_none() {
+                    durable_end = Some(unfinished::durable_log_end(source, &checkpoint, end)?);
+                }
+                if Some(number) >= durable_end && unfinished::is_log_write(source, &checkpoint, number, at)? {
+                    self.found.has_unfinished_write = true;
+                } else {
                     self.add_flaw(at, FlawKind::LogCopy, number);
                 }
             }

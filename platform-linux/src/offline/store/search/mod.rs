@@ -5,6 +5,7 @@
 
 mod busy;
 mod load;
+mod power_cuts;
 mod tools;
 
 use std::collections::BTreeMap;

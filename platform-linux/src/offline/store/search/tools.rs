@@ -117,7 +117,7 @@ impl Image {
         self.write(world.device.blocks.iter().map(|(at, block)| (*at, &block[..])));
     }
 
-    fn write<'a>(&self, blocks: impl Iterator<Item = (u64, &'a [u8])>) {
+    pub(super) fn write<'a>(&self, blocks: impl Iterator<Item = (u64, &'a [u8])>) {
         for (at, block) in blocks {
             let offset = (self.first + at) * BLOCK_BYTES as u64;
             self.file.as_file().write_all_at(block, offset).unwrap();
