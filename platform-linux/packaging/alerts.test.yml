@@ -168,3 +168,156 @@ tests:
         eval_time: 130s
         exp_samples:
           - {labels: '{alertname="OstrakonCopyHealed"}', value: 1}
+  # From here on, each situation is tested at both scrape intervals, for any alert up to the given time.
+  - name: a host that was stopped in maintenance, every 5 s
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x120}
+      - {series: 'ostrakon_successors{volume="v",instance="a"}', values: 0x120}
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 0x120}
+      - {series: 'ostrakon_maintenance{volume="v",instance="a"}', values: 0x120}
+      - {series: 'ostrakon_maintenance{volume="v",instance="b"}', values: 1x120}
+      - {series: 'ostrakon_connected{volume="v",instance="b"}', values: 0x120}
+      - {series: 'ostrakon_stopped{volume="v",instance="b",file_name="ostrakon.prom"}', values: 1x120}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="/run/ostrakon.prom"}', values: 0x120}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoSuccessor"}', value: 1}
+          - {labels: '{alertname="OstrakonServiceDown"}', value: 1}
+          - {labels: '{alertname="OstrakonDisconnected"}', value: 1}
+  - name: a killed node beside a stopped one, every 5 s
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_stopped{instance="b",file_name="ostrakon-1.prom"}', values: 1x120}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="ostrakon-1.prom"}', values: 0x120}
+      - {series: 'ostrakon_stopped{instance="b",file_name="ostrakon-2.prom"}', values: 0x120}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="ostrakon-2.prom"}', values: 0x120}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="OstrakonMetricsStale"}', value: 1}
+  - name: a slow resync that stalls, every 5 s
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x120}
+      - {series: 'ostrakon_copies{volume="v",instance="a"}', values: 2 1x120}
+      - {series: 'ostrakon_swept_percent{volume="v",instance="a"}', values: 100 0 1x23 2x23 3x23 3x120}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 6m
+        exp_samples: []
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="OstrakonOneCopy"}', value: 1}
+  - name: a lost replica, every 5 s
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x120}
+      - {series: 'ostrakon_copies{volume="v",instance="a"}', values: 2 1x120}
+      - {series: 'ostrakon_swept_percent{volume="v",instance="a"}', values: 100 0x120}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 25s
+        exp_samples:
+          - {labels: '{alertname="OstrakonOneCopy"}', value: 1}
+  - name: a skipped fence, and a switchover between two scrapes, every 5 s
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_fences_total{volume="v",result="skipped"}', values: 0 1x120}
+      - {series: 'ostrakon_fences_total{volume="v",result="failed"}', values: 0x120}
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 0x120}
+      - {series: 'ostrakon_leads{volume="v",instance="b"}', values: 0 0 1x120}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples: []
+  - name: all hosts stopped, every 5 s
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 0x120}
+      - {series: 'ostrakon_leads{volume="v",instance="b"}', values: 0x120}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 20s
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoLeader"}', value: 1}
+  - name: a host that was stopped in maintenance, every 60 s
+    interval: 60s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x10}
+      - {series: 'ostrakon_successors{volume="v",instance="a"}', values: 0x10}
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 0x10}
+      - {series: 'ostrakon_maintenance{volume="v",instance="a"}', values: 0x10}
+      - {series: 'ostrakon_maintenance{volume="v",instance="b"}', values: 1x10}
+      - {series: 'ostrakon_connected{volume="v",instance="b"}', values: 0x10}
+      - {series: 'ostrakon_stopped{volume="v",instance="b",file_name="ostrakon.prom"}', values: 1x10}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="/run/ostrakon.prom"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoSuccessor"}', value: 1}
+          - {labels: '{alertname="OstrakonServiceDown"}', value: 1}
+          - {labels: '{alertname="OstrakonDisconnected"}', value: 1}
+  - name: a killed node beside a stopped one, every 60 s
+    interval: 60s
+    input_series:
+      - {series: 'ostrakon_stopped{instance="b",file_name="ostrakon-1.prom"}', values: 1x10}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="ostrakon-1.prom"}', values: 0x10}
+      - {series: 'ostrakon_stopped{instance="b",file_name="ostrakon-2.prom"}', values: 0x10}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="ostrakon-2.prom"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="OstrakonMetricsStale"}', value: 1}
+  - name: a slow resync that stalls, every 60 s
+    interval: 60s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x10}
+      - {series: 'ostrakon_copies{volume="v",instance="a"}', values: 2 1x10}
+      - {series: 'ostrakon_swept_percent{volume="v",instance="a"}', values: 100 0 1x1 2x1 3x1 3x10}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 6m
+        exp_samples: []
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="OstrakonOneCopy"}', value: 1}
+  - name: a lost replica, every 60 s
+    interval: 60s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x10}
+      - {series: 'ostrakon_copies{volume="v",instance="a"}', values: 2 1x10}
+      - {series: 'ostrakon_swept_percent{volume="v",instance="a"}', values: 100 0x10}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 135s
+        exp_samples:
+          - {labels: '{alertname="OstrakonOneCopy"}', value: 1}
+  - name: a skipped fence, and a switchover between two scrapes, every 60 s
+    interval: 60s
+    input_series:
+      - {series: 'ostrakon_fences_total{volume="v",result="skipped"}', values: 0 1x10}
+      - {series: 'ostrakon_fences_total{volume="v",result="failed"}', values: 0x10}
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 0x10}
+      - {series: 'ostrakon_leads{volume="v",instance="b"}', values: 0 0 1x10}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples: []
+  - name: all hosts stopped, every 60 s
+    interval: 60s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 0x10}
+      - {series: 'ostrakon_leads{volume="v",instance="b"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 130s
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoLeader"}', value: 1}

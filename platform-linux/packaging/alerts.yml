@@ -1,13 +1,14 @@
 # Alert rules for Prometheus. Add this file to rule_files.
 # OstrakonMetricsStale needs node_exporter, and "ostrakon" in the name of each metrics-file.
 # With a scrape and an evaluation every 5 s, a host failure raises its alert within 30 s.
+# The rules work with scrape intervals of up to 60 s. Those with `idelta` wait for a second scrape.
 groups:
   - name: ostrakon
     rules:
       - alert: OstrakonServiceDown
         expr: >
           max by (volume) (ostrakon_service_ready) == 0
-          unless max by (volume) (ostrakon_maintenance) == 1
+          unless max by (volume) (ostrakon_maintenance unless ostrakon_connected == 0) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -15,7 +16,7 @@ groups:
       - alert: OstrakonServiceUnhealthy
         expr: >
           max by (volume) (ostrakon_service_ready - ostrakon_service_healthy) == 1
-          unless max by (volume) (ostrakon_maintenance) == 1
+          unless max by (volume) (ostrakon_maintenance unless ostrakon_connected == 0) == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -23,7 +24,7 @@ groups:
       - alert: OstrakonNoSuccessor
         expr: >
           min by (volume) (ostrakon_successors and ostrakon_leads == 1) == 0
-          unless max by (volume) (ostrakon_maintenance) == 1
+          unless max by (volume) (ostrakon_maintenance unless ostrakon_connected == 0) == 1
         for: 10s
         labels: {severity: warning}
         annotations:
@@ -31,7 +32,8 @@ groups:
       - alert: OstrakonNoLeader
         expr: >
           max by (volume) (ostrakon_leads) == 0
-        for: 15s
+          unless min by (volume) (idelta(ostrakon_leads[3m])) < 0
+        for: 10s
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader. Run `ostrakon status`, and read the log of each host.
@@ -87,7 +89,10 @@ groups:
           summary: This host cannot reach a leader, or ostrakon was stopped there.
       - alert: OstrakonMetricsStale
         expr: >
-          time() - node_textfile_mtime_seconds{file=~".*ostrakon.*"} > 120
+          label_replace(
+            time() - node_textfile_mtime_seconds{file=~".*ostrakon.*"} > 120,
+            "file_name", "$1", "file", "(?:.*/)?(.*)")
+          unless on (instance, file_name) ostrakon_stopped == 1
         for: 0m
         labels: {severity: critical}
         annotations:
@@ -101,8 +106,9 @@ groups:
           summary: The store has a corrupt block. Run `ostrakon kv verify` to see which data is affected.
       - alert: OstrakonOneCopy
         expr: >
-          min by (volume) (ostrakon_copies and ostrakon_leads == 1) == 1
-          unless max by (volume) (delta(ostrakon_swept_percent[30s])) > 0
+          min by (volume) (
+            ostrakon_copies and ostrakon_leads == 1 and idelta(ostrakon_copies[3m]) == 0
+            unless (ostrakon_swept_percent > 0 and changes(ostrakon_swept_percent[3m]) > 0)) == 1
         for: 15s
         labels: {severity: critical}
         annotations:

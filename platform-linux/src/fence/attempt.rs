@@ -8,9 +8,25 @@ use std::time::{Duration, Instant};
 use ostrakon_core::platform::fence::FenceStatus;
 use ostrakon_core::platform::time;
 
-use super::FenceAgent;
+use super::{FenceAgent, FenceReport};
 use crate::clock;
 use crate::stderr_log::log_error;
+
+const VICTIM_STOPPED: &str = "the former leader has stopped by itself";
+const WITHDRAWN: &str = "this node has withdrawn from the election";
+const LEAVING: &str = "this node is leaving";
+
+impl FenceReport {
+    /// Whether the fence was skipped or cancelled, because it was no longer needed. The released fields can
+    /// say that only in their text.
+    pub(crate) fn was_skipped(&self) -> bool {
+        let has_reason = |reason: &str| {
+            let clause = format!(", because {reason}");
+            self.failures.iter().any(|failure| failure.contains(&clause))
+        };
+        self.how.is_none() && [VICTIM_STOPPED, WITHDRAWN, LEAVING].into_iter().any(has_reason)
+    }
+}
 
 /// Who decides whether an attempt goes on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,7 +62,7 @@ impl State {
     /// Why no agent may start.
     const fn obstacle(&self) -> Option<&'static str> {
         match self.status {
-            FenceStatus::VictimSilent => Some("the former leader has stopped by itself"),
+            FenceStatus::VictimSilent => Some(VICTIM_STOPPED),
             _ => self.cancellation(),
         }
     }
@@ -54,8 +70,8 @@ impl State {
     /// Why a running agent must end.
     const fn cancellation(&self) -> Option<&'static str> {
         match self.status {
-            FenceStatus::Withdrawn => Some("this node has withdrawn from the election"),
-            FenceStatus::Leaving => Some("this node is leaving"),
+            FenceStatus::Withdrawn => Some(WITHDRAWN),
+            FenceStatus::Leaving => Some(LEAVING),
             _ => None,
         }
     }

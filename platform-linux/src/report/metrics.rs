@@ -39,8 +39,12 @@ pub(crate) struct Metrics {
     labels: String,
     events: BTreeMap<&'static str, u64>,
     errors: BTreeMap<&'static str, u64>,
-    /// The number of failed and of successful fencing attempts.
-    fences: [u64; 2],
+    /// The number of failed, of successful and of skipped fencing attempts.
+    fences: [u64; 3],
+    /// The file's name, escaped for a label. It joins `ostrakon_stopped` to the collector's own metrics.
+    file_name: String,
+    /// The process ends because it was told to.
+    is_stopped: bool,
     connected: bool,
     leads: bool,
     /// Whether the service's program is running.
@@ -63,6 +67,7 @@ impl Metrics {
         let (finished, done) = mpsc::channel();
         let newest = Arc::new(Mutex::new(String::new()));
         let shared = Arc::clone(&newest);
+        let file_name = escape(&path.file_name().unwrap_or_default().to_string_lossy());
         let path = path.to_owned();
         write(&path, "")?;
         std::thread::Builder::new()
@@ -86,7 +91,9 @@ impl Metrics {
             labels: String::new(),
             events: BTreeMap::new(),
             errors: BTreeMap::new(),
-            fences: [0; 2],
+            fences: [0; 3],
+            file_name,
+            is_stopped: false,
             connected: false,
             leads: false,
             program: false,
@@ -119,12 +126,13 @@ impl Metrics {
     /// Sets the service name. It gets its own metric, because a new label would break all existing time
     /// series.
     pub(crate) fn named(mut self, name: Option<&str>) -> Self {
-        self.name = name.map(|name| {
-            name.replace('\\', r"\\")
-                .replace('"', "\\\"")
-                .replace('\n', r"\n")
-        });
+        self.name = name.map(escape);
         self
+    }
+
+    /// Marks the last state as that of a planned stop, so that the file does not count as stale.
+    pub(super) const fn mark_stopped(&mut self) {
+        self.is_stopped = true;
     }
 
     /// Switches the labels to a new mount (session) of this node. The counters keep their values.
@@ -163,6 +171,7 @@ impl Metrics {
                 }
                 Notice::Store(store::Notice::Stuck { .. }, _) => self.is_store_stuck = true,
                 Notice::Store(store::Notice::Recovered { .. }, _) => self.is_store_stuck = false,
+                Notice::Fence(report) if report.was_skipped() => self.fences[2] += 1,
                 Notice::Fence(report) => self.fences[usize::from(report.how.is_some())] += 1,
                 _ => {}
             },
@@ -183,8 +192,17 @@ impl Metrics {
     }
 
     fn text(&self) -> String {
-        let mut text = String::new();
         let labels = &self.labels;
+        let mut text = format!(
+            "# HELP ostrakon_stopped Whether ostrakon was told to stop, and no longer updates this file.\n\
+             # TYPE ostrakon_stopped gauge\nostrakon_stopped{{{labels}{}file_name=\"{}\"}} {}\n",
+            if labels.is_empty() { "" } else { "," },
+            self.file_name,
+            u8::from(self.is_stopped)
+        );
+        if labels.is_empty() {
+            return text;
+        }
         if let Some(name) = &self.name {
             text +=
                 "# HELP ostrakon_service_info The name of the service.\n# TYPE ostrakon_service_info gauge\n";
@@ -262,7 +280,7 @@ impl Metrics {
                  ostrakon_fences_total counter"
             ),
         );
-        for (result, count) in ["failed", "done"].iter().zip(self.fences) {
+        for (result, count) in ["failed", "done", "skipped"].iter().zip(self.fences) {
             line(
                 &mut text,
                 format_args!("ostrakon_fences_total{{{labels},result=\"{result}\"}} {count}"),
@@ -273,17 +291,26 @@ impl Metrics {
 }
 
 impl Drop for Metrics {
-    /// Writes the last state: a mount that has ended neither leads nor is connected.
+    /// Writes the last state: a mount that has ended neither leads nor is connected, and is not in
+    /// maintenance, which would mute the other hosts' alerts.
     fn drop(&mut self) {
         self.connected = false;
         self.leads = false;
         self.program = false;
-        if !self.labels.is_empty() {
-            self.publish();
+        if let Some(service) = &mut self.service {
+            service.end();
         }
+        self.publish();
         self.changed = None;
         let _ = self.done.recv_timeout(LAST_WRITE);
     }
+}
+
+fn escape(label: &str) -> String {
+    label
+        .replace('\\', r"\\")
+        .replace('"', "\\\"")
+        .replace('\n', r"\n")
 }
 
 fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
@@ -343,6 +370,35 @@ mod tests {
     }
 
     #[test]
+    fn stopped_host_marks_its_file_and_leaves_maintenance() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("ostrakon.prom");
+        for is_planned in [false, true] {
+            let mut metrics = Metrics::start(&path).unwrap();
+            metrics.service = Some(ServiceGauges::new(true));
+            metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
+            metrics.count(&HostEvent::Notice(Notice::Maintenance(true)), "maintenance");
+            if is_planned {
+                metrics.mark_stopped();
+            }
+            let newest = Arc::clone(&metrics.newest);
+            drop(metrics);
+            let last = newest.lock().unwrap();
+            let value = |name| {
+                last.lines()
+                    .find(|line| line.starts_with(name))
+                    .unwrap()
+                    .ends_with(" 1")
+            };
+            assert_eq!(
+                [value("ostrakon_stopped{"), value("ostrakon_maintenance{")],
+                [is_planned, false]
+            );
+            assert!(last.contains("file_name=\"ostrakon.prom\"}"), "{last}");
+        }
+    }
+
+    #[test]
     fn events_update_metrics() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ostrakon.prom");
@@ -350,11 +406,16 @@ mod tests {
         metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
         metrics.count(&serving(4), "serving");
         metrics.count(&HostEvent::Mount(Event::Fault(Fault::LogFull)), "error");
-        for how in [Some(How::Barred), None] {
+        let skipped = "fence_x was not run, because the former leader has stopped by itself";
+        for (how, failure) in [
+            (Some(How::Barred), None),
+            (None, Some("timeout")),
+            (None, Some(skipped)),
+        ] {
             let report = FenceReport {
                 victim: ballot(3),
                 how,
-                failures: Vec::new(),
+                failures: failure.map(str::to_owned).into_iter().collect(),
             };
             metrics.count(&HostEvent::Notice(Notice::Fence(report)), "fence_report");
         }
@@ -367,6 +428,7 @@ mod tests {
             "kind=\"log_full\"} 1\n",
             "result=\"done\"} 1\n",
             "result=\"failed\"} 1\n",
+            "result=\"skipped\"} 1\n",
         ] {
             assert!(text.contains(line), "{line}: {text}");
         }

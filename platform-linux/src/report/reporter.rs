@@ -130,3 +130,13 @@ impl Reporter {
         self.printer.line(prefix.unwrap_or_default() + &line);
     }
 }
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        if let Some(metrics) = &mut self.metrics
+            && self.orders.standing() != Order::Stay
+        {
+            metrics.mark_stopped();
+        }
+    }
+}

@@ -40,6 +40,12 @@ impl ServiceGauges {
         }
     }
 
+    /// The process ends.
+    pub(super) const fn end(&mut self) {
+        self.health = Health::NotReady;
+        self.maintenance = false;
+    }
+
     fn health_after(&self, event: &RunnerEvent) -> Health {
         match event {
             RunnerEvent::Started(..) if self.is_ready_at_start => Health::Good,
