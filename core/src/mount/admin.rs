@@ -2,6 +2,7 @@
 //! are withheld from a leader whose handshake says that it does not implement them.
 
 use super::Mount;
+use crate::format::ClientRecord;
 use crate::format::wire::{Command, RequestId};
 use crate::server::Memory;
 use crate::server::service::Service;
@@ -18,5 +19,24 @@ impl<M: Memory, S: Service> Mount<M, S> {
     #[doc(hidden)]
     pub fn leader_lacks_admin(&self) -> bool {
         self.connected_to().is_some() && self.client.requests.withholds_admin
+    }
+
+    /// Whether this node has begun to [`unmount`](Self::unmount), and so submits no more requests.
+    #[doc(hidden)]
+    pub fn is_unmounting(&self) -> bool {
+        self.is_leaving()
+    }
+
+    /// Whether this node's server delays a voter's farewell, because other nodes need its vote.
+    #[doc(hidden)]
+    pub fn holds_farewell(&self) -> bool {
+        self.server.holds_farewell()
+    }
+
+    /// Passes each client of this node's server to `visit`, and whether it waits for the response to its
+    /// farewell. This scans the whole client table.
+    #[doc(hidden)]
+    pub fn visit_members(&mut self, visit: impl FnMut(&ClientRecord, bool)) {
+        self.server.visit_members(visit);
     }
 }

@@ -1,7 +1,8 @@
 //! Periodic self-test of the fence agents: each is asked for the power status of this host.
 //!
-//! Other hosts use the same map. If an agent fails here, they cannot fence this host. If it says
-//! that this host is off, they would switch off the wrong host.
+//! Other hosts use the same map. If it lacks this host, they cannot fence it. If an agent says that this
+//! host is off, they would switch off the wrong host. A query that fails proves nothing, because only the
+//! other hosts need to reach the device.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -21,8 +22,33 @@ pub(crate) enum Fenceability {
     Restored,
     /// The map lacks this line.
     NotInMap(String),
-    /// An agent fails for this reason.
+    /// An agent is too slow, or says that this host is off.
     Failing(String),
+    /// Why an agent cannot query this host's device, or `None` once it can again.
+    Unanswered(Option<String>),
+}
+
+/// What one test has found.
+#[derive(PartialEq, Eq, Default)]
+struct Problems {
+    certain: Vec<Fenceability>,
+    unanswered: Option<String>,
+}
+
+impl Problems {
+    fn changes_since(&self, before: &Self) -> Vec<Fenceability> {
+        let mut changes = if self.certain == before.certain {
+            Vec::new()
+        } else if self.certain.is_empty() {
+            vec![Fenceability::Restored]
+        } else {
+            self.certain.clone()
+        };
+        if self.unanswered != before.unanswered {
+            changes.push(Fenceability::Unanswered(self.unanswered.clone()));
+        }
+        changes
+    }
 }
 
 /// A fence agent self-test that repeats in its own thread, until it is dropped.
@@ -53,26 +79,26 @@ impl Trial {
         };
         let can_change = config.map.is_some() || !config.agents.iter().all(FenceAgent::is_kill);
         let body = move || {
-            let mut before = Vec::new();
+            let mut before = Problems::default();
             let mut has_passed = false;
             loop {
                 let check = config
                     .chain()
                     .check_host(config.volume, &config.own, config.time_max);
                 let missing_line = check.missing_line.map(Fenceability::NotInMap);
-                let failing = problem_in(check.statuses).map(Fenceability::Failing);
-                let found: Vec<_> = missing_line.into_iter().chain(failing).collect();
+                let (unanswered, answered) =
+                    (check.statuses.into_iter()).partition(|status| matches!(status.power, Power::Failed(_)));
+                let failing = problem_in(answered).map(Fenceability::Failing);
+                let found = Problems {
+                    certain: missing_line.into_iter().chain(failing).collect(),
+                    unanswered: problem_in(unanswered),
+                };
+                let passes = found == Problems::default();
                 // One failure after a success may be a collision with another host's login.
-                let is_in_doubt = std::mem::replace(&mut has_passed, found.is_empty()) && !found.is_empty();
+                let is_in_doubt = std::mem::replace(&mut has_passed, passes) && !passes;
                 let pause = if is_in_doubt { interval / 16 } else { interval };
                 if found != before && !is_in_doubt {
-                    let restored = found.is_empty().then_some(Fenceability::Restored);
-                    if found
-                        .iter()
-                        .cloned()
-                        .chain(restored)
-                        .all(|change| send.send(change).is_ok())
-                    {
+                    if (found.changes_since(&before).into_iter()).all(|change| send.send(change).is_ok()) {
                         wake();
                     }
                     before = found;
@@ -94,10 +120,11 @@ impl Trial {
         }
     }
 
-    /// Why other hosts could not fence this host. Each problem is returned once, and again if it recurs.
+    /// Why other hosts may be unable to fence this host. Each problem is returned once, and again if it recurs.
     pub fn trouble(&self) -> Option<String> {
         self.changes.try_iter().find_map(|change| match change {
             Fenceability::Failing(why) => Some(why),
+            Fenceability::Unanswered(why) => why,
             Fenceability::Restored | Fenceability::NotInMap(_) => None,
         })
     }

@@ -48,8 +48,8 @@ pub enum Notice {
     AwaitsCandidate(Ballot, String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
-    /// A fence agent fails for this host, is too slow or says that it is off, or the leader reserves other
-    /// disks. The text says why.
+    /// A fence agent is too slow or says that this host is off, or the leader reserves other disks. The
+    /// text says why.
     NotFenceable(String),
     /// The fence map and the agents work for this host again.
     Fenceable,
@@ -118,4 +118,7 @@ pub enum Notice {
     ClientQuarantined(Rid, IpAddr),
     /// A fence of that client has completed. The report's victim has its ID, and term 0.
     ClientFence(IpAddr, FenceReport),
+    /// Why this host cannot query its own fence device, or `None` once it can again. Other hosts may still
+    /// be able to fence it.
+    FenceSelfTest(Option<String>),
 }

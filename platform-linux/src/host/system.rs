@@ -267,6 +267,7 @@ impl System {
                 Fenceability::Restored => Notice::Fenceable,
                 Fenceability::NotInMap(line) => Notice::NotInMap(line),
                 Fenceability::Failing(why) => Notice::NotFenceable(why),
+                Fenceability::Unanswered(why) => Notice::FenceSelfTest(why),
             }));
         }
         while let Some(what) = self.fencer.as_ref().and_then(Fencer::next_forgotten) {

@@ -12,7 +12,7 @@ use crate::disk::Access;
 use crate::fence::published;
 use crate::offline::Volume;
 use crate::placement::roster::{Role, Settings, Voter};
-use crate::placement::{CheckScope, NetworkNeeds, Profile, Reason, SelfCheckFn};
+use crate::placement::{CheckScope, Effect, NetworkNeeds, Profile, Reason, SelfCheckFn};
 use crate::program::service::Address;
 use crate::setup::{Finding, Options, ReplicatedVolume, Setup, Topic, leader};
 use crate::{clock, machine};
@@ -34,9 +34,13 @@ pub(super) fn profile(options: &Options) -> Profile {
             .into_iter()
             .filter_map(|(key, value)| Some((key.to_owned(), value?)))
             .collect(),
-        plug: String::from_utf8_lossy(published(&options.fence_param.unwrap_or_default())).into_owned(),
+        plug: plug(options),
         ..Profile::default()
     }
+}
+
+fn plug(options: &Options) -> String {
+    String::from_utf8_lossy(published(&options.fence_param.unwrap_or_default())).into_owned()
 }
 
 /// This voter's entry in the roster, the leader's list of voters.
@@ -51,6 +55,7 @@ pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
         settings: voter_settings(options),
         gateway: options.gateway_settings.clone(),
         client_addr: options.client_addr,
+        plug: (!options.agents().is_empty()).then(|| plug(options)),
         // Seat 2 opens the link, whichever host leads.
         replication_addr: if options.seat == Some(SeatNumber::One) {
             options.replica_addr()
@@ -112,27 +117,30 @@ pub(super) fn self_check(
             Ok(volume) => volume,
             Err(error) => return vec![error.to_string().into()],
         };
-        // A leader with a lease needs no fence.
-        let leader = volume
-            .as_ref()
-            .and_then(leader)
-            .filter(|leader| leader.quiet_ms == 0);
+        let leader = volume.as_ref().and_then(leader);
         let findings = match scope {
             CheckScope::Risks => return texts(&setup.risks(replicated)),
             CheckScope::ToolRisks => return texts(&setup.tool_risks()),
             CheckScope::DiskRisks => return texts(&setup.disk_risks()),
             CheckScope::Stop => return setup.stop_obstacle().into_iter().map(Reason::from).collect(),
+            CheckScope::StandbyFence(standby) => return texts(&setup.fence_problems(&standby)),
             CheckScope::Vote => setup.vote_obstacles(),
             CheckScope::Host | CheckScope::HostAndFence => setup.obstacles(leader.as_ref()),
         };
         findings
             .into_iter()
             .map(|finding| Reason {
-                blocks_vote: finding.topic == Topic::Volume,
+                effect: match finding.topic {
+                    Topic::Volume => Effect::BlocksVote,
+                    _ if finding.level.blocks_failover() => Effect::BlocksTakeover,
+                    _ => Effect::WeakensFence,
+                },
                 text: finding.text,
             })
             .chain(
+                // A leader with a lease needs no fence.
                 leader
+                    .filter(|leader| leader.quiet_ms == 0)
                     .and_then(|leader| why_cannot_fence(&setup.options, param, &leader))
                     .map(Reason::from),
             )

@@ -17,7 +17,7 @@ use super::clients::{NEXT_CLIENT, SharedConnections};
 use super::roster::{self, RosterServer};
 use super::snapshot::{BulletinExtras, ExtendedMessage};
 use super::write_times::{WRITE_TIME, WriteTimeTable};
-use super::{Bulletin, ClusterView, Message, MountId, ServiceSnapshot};
+use super::{Bulletin, ClusterView, HostReport, Message, MountId, Profile, ServiceSnapshot};
 use crate::clock;
 
 pub(super) const COMMANDS: Commands = Commands {
@@ -81,6 +81,24 @@ impl Board {
         }
         let target = self.bulletin.heir()?;
         Some(&self.bulletin.hosts.get(&target)?.node)
+    }
+
+    /// Takes the report of a leader that is stopping, and so can no longer send it as a request.
+    pub(super) fn set_own_report(
+        &mut self,
+        now: Instant,
+        id: MountId,
+        report: &HostReport,
+        profile: &Profile,
+    ) {
+        if id != self.bulletin.leader {
+            return;
+        }
+        self.last_polls.entry(id).and_modify(|poll| poll.at = now);
+        if self.bulletin.leading() != Some(report) {
+            self.extras.profiles.insert(id, profile.clone());
+            self.handle_message(now, id, Message::Report(report.clone()));
+        }
     }
 
     /// Receives a chunk of a message. `None` if it is out of sequence, or the message is invalid.

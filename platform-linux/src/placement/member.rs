@@ -375,6 +375,10 @@ impl Member {
         mount: &mut Mount<HeapMemory, impl HasBoard>,
     ) -> Option<Instant> {
         self.reporter.collect_result();
+        if mount.is_unmounting() {
+            let id = mount.rid().value();
+            (mount.service().board()).set_own_report(now, id, &self.own, &self.reporter.profile);
+        }
         self.post();
         self.exchange.send(now, mount)
     }

@@ -59,7 +59,7 @@ pub(crate) use node_service::{ApplicationServer, NodeService};
 pub(crate) use poller::{LeaderReply, Subject};
 #[doc(hidden)]
 pub use poller::{Progress, Visitor};
-pub(crate) use self_check::{CheckScope, Reason, SelfCheckFn};
+pub(crate) use self_check::{CheckScope, Effect, Reason, SelfCheckFn};
 pub(crate) use snapshot::{Profile, ServiceSnapshot, StandbyCommand};
 #[doc(hidden)]
 pub use state::StateDir;

@@ -2,6 +2,8 @@
 //! as a plain client, and polls the leader's *roster* (voter health) and *bulletin* (service status). A
 //! callback sees each update, and decides to send a message, wait, or finish and unmount.
 
+use std::net::SocketAddr;
+
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::Event;
@@ -72,6 +74,8 @@ pub(crate) enum Subject {
     Voters,
     /// Both, from a leader that runs the service.
     Service,
+    /// Like `Service`, unless the roster shows that no voter runs one.
+    Undetermined,
     /// Only the bulletin.
     Bulletin,
 }
@@ -80,6 +84,7 @@ pub(crate) enum Subject {
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderReply {
     pub(crate) server: Ballot,
+    pub(crate) addr: SocketAddr,
     quorum: usize,
     pub(crate) roster: Option<Roster>,
     pub(crate) snapshot: Option<ServiceSnapshot>,
@@ -115,6 +120,8 @@ pub(super) struct Poller {
     awaiting_since: Option<Instant>,
     /// How long the command may take after the first complete reply.
     timeout: Option<Duration>,
+    /// How long a leader that has admitted the command may take to complete its reply.
+    pub(super) reply_time: Duration,
 }
 
 impl Poller {
@@ -129,6 +136,7 @@ impl Poller {
             awaiting_since: None,
             until,
             timeout: Some(timeout),
+            reply_time: SLOW_LEADER_TIME,
         }
     }
 
@@ -162,14 +170,19 @@ impl Poller {
     /// The command's deadline, extended while a reply is outstanding.
     fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
         let is_awaited = self.reply.as_ref().is_some_and(|reply| {
-            let leader = reply.roster.as_ref().and_then(Roster::leading);
-            self.outbox.is_some() || !is_complete && leader.is_none_or(|leader| leader.role == Role::Service)
+            // A stopping leader before 0.9.1 is missing from its own roster, and waits for this client.
+            let awaits_bulletin = |roster: &Roster| {
+                roster
+                    .leading()
+                    .is_some_and(|leader| leader.role == Role::Service)
+            };
+            self.outbox.is_some() || !is_complete && reply.roster.as_ref().is_none_or(awaits_bulletin)
         });
         // The public `Visitor` promises its own deadlines.
         self.awaiting_since =
             (is_awaited && self.subject != Subject::Bulletin).then(|| self.awaiting_since.unwrap_or(now));
         self.awaiting_since
-            .map_or(self.until, |since| self.until.max(since + SLOW_LEADER_TIME))
+            .map_or(self.until, |since| self.until.max(since + self.reply_time))
     }
 
     /// Processes responses, and returns whether the reply is complete.
@@ -177,11 +190,12 @@ impl Poller {
         let text = self.roster.receive_text(now, mount);
         let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
         let snapshot = self.bulletin.receive(now, mount);
-        if let Some((server, _)) = mount.connected_to() {
+        if let Some((server, Some(addr))) = mount.connected_to() {
             self.reply.take_if(|reply| reply.server != server);
             let quorum = mount.super_view()?.state.quorum_count.into();
             self.reply.get_or_insert(LeaderReply {
                 server,
+                addr,
                 quorum,
                 roster: None,
                 snapshot: None,
@@ -192,6 +206,9 @@ impl Poller {
         let reply = self.reply.as_mut()?;
         self.has_update |= roster.is_some() || snapshot.is_some();
         reply.roster = roster.or(reply.roster.take());
+        if self.subject == Subject::Undetermined && reply.roster.as_ref().is_some_and(Roster::lacks_service) {
+            self.subject = Subject::Voters;
+        }
         // Ignore a new leader's bulletin until it contains the leader's own report.
         let snapshot = snapshot.filter(|snapshot| snapshot.bulletin.leading().is_some());
         reply.snapshot = snapshot.or(reply.snapshot.take());
@@ -212,7 +229,7 @@ impl Poller {
             Subject::Voters => {
                 reply.roster.as_ref()?.leading()?.role != Role::Service || reply.snapshot.is_some()
             }
-            Subject::Service => {
+            Subject::Service | Subject::Undetermined => {
                 reply.snapshot.is_some() && (reply.roster.is_some() || self.roster.is_unsupported())
             }
             Subject::Bulletin => reply.snapshot.is_some(),
@@ -250,7 +267,7 @@ impl Poller {
             .reply
             .as_ref()
             .and_then(|reply| Some(reply.roster.as_ref()?.leading()?.role));
-        if self.subject == Subject::Service && self.timeout.is_some() && role == Some(Role::Server) {
+        if self.subject != Subject::Voters && self.timeout.is_some() && role == Some(Role::Server) {
             self.until = self.until.min(now + HANDOVER_TIME);
         }
         let deadline = self.deadline(now, is_complete);
@@ -293,6 +310,7 @@ mod tests {
         let server = Ballot { term: Term(1), rid };
         poller.reply = Some(LeaderReply {
             server,
+            addr: ([10, 0, 0, 1], 340).into(),
             quorum: 1,
             roster: None,
             snapshot: None,

@@ -7,6 +7,7 @@ use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
+use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::MountId;
@@ -31,15 +32,24 @@ pub(super) fn truncate_reason(why: &str) -> String {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Reason {
     pub(crate) text: String,
-    /// Whether the host cannot write to the volume.
-    pub(crate) blocks_vote: bool,
+    pub(crate) effect: Effect,
+}
+
+/// What a finding of the self-check prevents.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    /// The host cannot write to the volume.
+    BlocksVote,
+    BlocksTakeover,
+    /// A fence agent fails, but another agent or a lease would replace it.
+    WeakensFence,
 }
 
 impl From<String> for Reason {
     fn from(text: String) -> Self {
         Self {
             text,
-            blocks_vote: false,
+            effect: Effect::BlocksTakeover,
         }
     }
 }
@@ -53,6 +63,8 @@ pub(crate) enum CheckScope {
     Host,
     /// Also whether the leader can be fenced. Runs less often, as each agent logs in to its device.
     HostAndFence,
+    /// Whether this standby can be fenced. Only a leader checks that.
+    StandbyFence(LogEntry),
     /// The settings that put data at risk. A leader checks these too.
     Risks,
     /// Those that only a system tool can tell.
@@ -68,7 +80,7 @@ impl CheckScope {
         Duration::from_secs(match self {
             Self::Stop => 2,
             Self::Vote | Self::Host => 10,
-            Self::HostAndFence => 60,
+            Self::HostAndFence | Self::StandbyFence(_) => 60,
             Self::Risks => 20,
             Self::ToolRisks | Self::DiskRisks if has_findings => 30,
             Self::ToolRisks | Self::DiskRisks => 300,
@@ -157,7 +169,13 @@ impl SelfCheck {
 
     /// Why the last test write failed, if it did. `None` while there is no result.
     pub(super) fn write_fault(&self) -> Option<Option<&Reason>> {
-        Some(self.host.found.as_ref()?.iter().find(|reason| reason.blocks_vote))
+        Some(
+            self.host
+                .found
+                .as_ref()?
+                .iter()
+                .find(|reason| reason.effect == Effect::BlocksVote),
+        )
     }
 
     /// The findings that put data at risk, each time that they have changed.
@@ -176,6 +194,10 @@ impl SelfCheck {
         }
         let texts: Vec<&str> = (self.risks.iter())
             .flat_map(|periodic| periodic.found.iter().flatten())
+            .chain(
+                (self.fence.found.iter().flatten())
+                    .filter(|reason| self.leader.is_some() && reason.effect == Effect::WeakensFence),
+            )
             .map(|reason| reason.text.as_str())
             .chain(hangs.then_some(RISKS_UNKNOWN))
             .collect();
@@ -228,7 +250,12 @@ impl SelfCheck {
         if !self.host.running.is_busy() || self.host.began != began {
             self.idle_at = now;
         }
-        let texts = |found: &[Reason]| found.iter().map(|reason| reason.text.clone()).collect();
+        let texts = |found: &[Reason]| {
+            let blockers = found
+                .iter()
+                .filter(|reason| reason.effect != Effect::WeakensFence);
+            blockers.map(|reason| reason.text.clone()).collect()
+        };
         if now.since(self.idle_at) >= HANGS_AFTER {
             return Some(vec!["a disk or a filesystem does not respond".to_owned()]);
         }

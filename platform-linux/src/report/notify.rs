@@ -11,7 +11,7 @@ use std::time::Duration;
 use ostrakon_core::platform::event::Event;
 
 use super::Description;
-use crate::host::{HostEvent, Notice};
+use crate::host::{HostEvent, Notice, Part};
 
 /// How many times `READY=1` is retried while the manager's queue is full.
 const READY_TRIES: u32 = 500;
@@ -49,7 +49,13 @@ impl Notify {
         }
         let text = match event {
             // Every user can read the status, and a fence agent may print a password.
-            Host(Notice::Fence(_) | Notice::NotFenceable(_) | Notice::Fitness(_))
+            Host(
+                Notice::Fence(_)
+                | Notice::NotFenceable(_)
+                | Notice::Fitness(_)
+                | Notice::FenceSelfTest(_)
+                | Notice::Impaired(Part::Setup, Some(_)),
+            )
             | Mount(Event::FenceFailed { .. }) => "(see the log)",
             _ => &description.text,
         };

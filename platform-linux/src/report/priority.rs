@@ -46,9 +46,10 @@ const WARNINGS: [&str; 22] = [
 ];
 
 /// The leader changes, or a fault has ended.
-const NOTICES: [&str; 10] = [
+const NOTICES: [&str; 11] = [
     "disconnected",
     "eligible",
+    "fence_self_test",
     "fenceable",
     "fit",
     "handing_over",

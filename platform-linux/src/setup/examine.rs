@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | options, service, fences, device | yes | yes | those that a takeover needs |
 //! | port, watchdog, files | acquires them | dry run | already held |
-//! | power status from fence agents | this host, repeatedly | all hosts | the leader |
+//! | power status from fence agents | this host, repeatedly | all hosts | the leader, which queries each standby |
 //! | advice | from settings only | all | missing tools |
 //!
 //! Every running voter also repeats the checks in `risks`.
@@ -123,7 +123,7 @@ impl Setup {
     }
 
     /// A standby's self-check: what would keep this host from taking over now. Findings about fencing
-    /// `leader` have [`Topic::FenceStatus`]. This blocks, and must not run on the leader.
+    /// `leader` have [`Topic::FenceStatus`], and include warnings. This blocks, and must not run on the leader.
     pub(crate) fn obstacles(&self, leader: Option<&LogEntry>) -> Vec<Finding> {
         let options = &self.options;
         let mut findings = Findings::default();
@@ -156,8 +156,25 @@ impl Setup {
         }
         findings
             .iter()
-            .filter(|finding| finding.level.blocks_failover())
+            .filter(|finding| finding.level.blocks_failover() || is_fence_problem(finding))
             .cloned()
             .collect()
     }
+
+    /// What the fence agents report about a standby, if anything is wrong. This blocks.
+    pub(crate) fn fence_problems(&self, standby: &LogEntry) -> Vec<Finding> {
+        let mut findings = Findings::default();
+        if let Some(config) = self.fence_config(ANY_VOLUME, entropy::rid()) {
+            power::query_standby(&config, standby, &mut findings);
+        }
+        findings
+            .iter()
+            .filter(|finding| is_fence_problem(finding))
+            .cloned()
+            .collect()
+    }
+}
+
+fn is_fence_problem(finding: &Finding) -> bool {
+    finding.topic == Topic::FenceStatus && finding.level != Level::Good
 }

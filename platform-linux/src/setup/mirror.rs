@@ -265,7 +265,12 @@ pub(super) fn examine_for_check(
         }
         None => findings.about(Topic::Copy).warn(
             "no leader responds, so this host cannot tell whether the replicas are in sync",
-            super::recovery::leaderless_advice(volume, options.replica.as_deref()).unwrap_or_default(),
+            match crate::placement::roster::answering_leader(volume) {
+                Some(addr) => format!("A leader is alive at {addr}. Run `ostrakon status` on its host"),
+                None => {
+                    super::recovery::leaderless_advice(volume, options.replica.as_deref()).unwrap_or_default()
+                }
+            },
         ),
     }
 }

@@ -15,7 +15,7 @@ mod fence;
 mod finding;
 mod gateway;
 mod mirror;
-mod network;
+pub(crate) mod network;
 mod options;
 mod own_unit;
 mod port;

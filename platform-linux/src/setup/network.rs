@@ -1,7 +1,7 @@
 //! Preflight checks of the network: this host's link, the `--must-reach` addresses, and the connection to
 //! the leader. The last one also verifies that both hosts use the same disk, and not a clone.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use super::{Cause, Findings, Options, Topic};
@@ -50,6 +50,24 @@ fn link_of(ip: IpAddr) -> Option<Link> {
     let mut links = Link::all().ok()?;
     links.retain(|link| addresses.iter().any(|address| address.interface == link.index));
     links.into_iter().max_by_key(|link| link.has_carrier)
+}
+
+/// Whether this host has no route to `addr`, or no link on that route. Sends nothing.
+pub(crate) fn is_cut_off_from(addr: SocketAddr) -> bool {
+    let any: IpAddr = if addr.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect(addr).and(socket.local_addr()));
+    match source {
+        Ok(source) => {
+            source.ip() != addr.ip()
+                && !addr.ip().is_loopback()
+                && link_of(source.ip()).is_some_and(|link| !link.has_carrier)
+        }
+        Err(error) => error.kind() == std::io::ErrorKind::NetworkUnreachable,
+    }
 }
 
 pub(super) fn examine(options: &Options, findings: &mut Findings) {

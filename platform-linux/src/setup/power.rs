@@ -15,6 +15,9 @@ const CORRECT_MAP: &str =
 const CHECK_DEVICE: &str = "Check that the fence device responds, and its address, password and plug in the fence \
     map (--fence-map), on all hosts";
 
+const ASK_OTHER_HOST: &str = "Run `ostrakon check` on another host, which would fence this one. A host often cannot \
+    reach a BMC that shares its network port, and does not need to";
+
 const TRUST_CERTIFICATE: &str = "Make this host trust the fence device's certificate, or add ssl_insecure=1 to the \
     fence map: see docs/fences.md#ipmi-and-redfish";
 
@@ -41,7 +44,7 @@ pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut 
             &format!("On all hosts, {line}"),
         );
     }
-    evaluate(&mut about, &own.statuses, Known::Running, needs_agent);
+    evaluate(&mut about, &own.statuses, Known::ThisHost, needs_agent);
     // A map that cannot be read was refused when it was opened.
     let all = chain
         .status_of_all(config.volume, config.time_max)
@@ -68,20 +71,34 @@ pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut 
     }
 }
 
-/// Checks that the agents report the running leader as on, if a takeover would need them.
+/// Checks that the agents report the running leader as on.
 pub(super) fn query_leader(
     options: &Options,
     config: &FenceConfig,
     leader: &LogEntry,
     findings: &mut Findings,
 ) {
-    if is_in_map(options, config, leader, findings) {
-        let check = config.chain().check_host(config.volume, leader, config.time_max);
+    // With a lease, this host takes over without an agent.
+    let needs_agent = options.lease().is_none() && leader.quiet_ms == 0;
+    if !needs_agent || is_in_map(options, config, leader, findings) {
+        query_peer(config, leader, needs_agent, findings);
+    }
+}
+
+/// Checks that the agents report a standby as on. Their failure blocks nothing until that host leads.
+pub(super) fn query_standby(config: &FenceConfig, standby: &LogEntry, findings: &mut Findings) {
+    query_peer(config, standby, false, findings);
+}
+
+fn query_peer(config: &FenceConfig, peer: &LogEntry, needs_agent: bool, findings: &mut Findings) {
+    // A host never powers itself off.
+    if peer.addr.ip() != config.own.addr.ip() {
+        let check = config.chain().check_host(config.volume, peer, config.time_max);
         evaluate(
             &mut findings.about(Topic::FenceStatus),
             &check.statuses,
             Known::Running,
-            true,
+            needs_agent,
         );
     }
 }
@@ -111,6 +128,8 @@ pub(super) fn is_in_map(
 /// What is known about a host's state, independently of the agents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Known {
+    /// It is running, and never fences itself.
+    ThisHost,
     Running,
     Nothing,
 }
@@ -133,7 +152,7 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
                 "{agent} cannot report the power status of {host}, so only a drill can test it"
             )),
             // This agent would falsely confirm a fence, even if the others work.
-            Power::Off if known == Known::Running => {
+            Power::Off if known != Known::Nothing => {
                 about.no_failover(
                     format!("{agent} reports that {host} is off, but it is running"),
                     CORRECT_MAP,
@@ -142,6 +161,13 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
             Power::Off => about.warn(
                 format!("{agent} reports that {host} is off"),
                 "If that host is running, correct its plug in the fence map, on all hosts",
+            ),
+            Power::Failed(why) if known == Known::ThisHost => about.warn(
+                format!(
+                    "cannot get the power status of {host}, which is this host, so whether other hosts can \
+                     fence it is unknown: {why}"
+                ),
+                ASK_OTHER_HOST,
             ),
             Power::Failed(why) => add_problem(
                 about,

@@ -51,7 +51,7 @@ pub(crate) fn live_standalone_leader(volume: &Volume) -> Option<SocketAddr> {
 }
 
 /// This host's replicas besides `volume`. Without `replica`, they are looked up in the runtime directory.
-fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Volume> {
+pub(crate) fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Volume> {
     let paths = (replica.map(|path| vec![path.to_owned()]))
         .or_else(|| RuntimeDir::default_dir().replicas_of(volume.device().path()));
     let identity_and_seat = |volume: &Volume| {

@@ -272,3 +272,21 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 }
+
+#[cfg(feature = "store")]
+impl<M: crate::server::Memory, S: Service> crate::server::Server<M, S> {
+    /// Whether a farewell waits for other clients.
+    pub(crate) fn holds_farewell(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.farewells.waiting)
+    }
+
+    /// Passes each mounted client to `visit`, and whether it is connected and has said farewell.
+    pub(crate) fn visit_members(&mut self, mut visit: impl FnMut(&crate::format::ClientRecord, bool)) {
+        let Some(parts) = self.parts() else { return };
+        for client in parts.clients.iter().filter(|client| client.is_mounted()) {
+            if let Some(record) = &client.record {
+                visit(record, client.conn != NONE && client.farewell != RequestId(0));
+            }
+        }
+    }
+}

@@ -3,6 +3,7 @@
 //! Each query joins as a non-voting client and reads what the leader publishes: the *roster* (the voters
 //! and their health) and, if there is a service, the *bulletin* (its status on each host).
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::platform::time::Duration;
@@ -32,26 +33,10 @@ pub(super) struct Cluster {
     pub(super) name: String,
     pub(super) device: PathBuf,
     pub(super) file: ServiceFile,
-    /// Whether the voters run a service. If not, the leader publishes only the roster.
-    pub(super) has_service: bool,
+    /// What the configuration, the volume or an earlier reply says about a service.
+    subject: Cell<Subject>,
     /// Set by the signal handlers, to interrupt a wait.
     orders: Orders,
-}
-
-/// Without a configuration file, asks the volume and its leader. `true` if they cannot rule a service out.
-fn may_have_service(device: &Path) -> bool {
-    let Ok(volume) = Volume::open(device, Access::Read) else {
-        return true;
-    };
-    if volume.state().geometry.has_seats() {
-        return false;
-    }
-    let seen = volume
-        .view()
-        .live_server()
-        .and_then(|_| AdminClient::of(device).query().ok().flatten());
-    seen.and_then(|seen| seen.roster)
-        .is_none_or(|roster| roster.has_service())
 }
 
 impl Cluster {
@@ -62,7 +47,11 @@ impl Cluster {
             Configured::resolve(argument).map_err(|why| Exit::Usage.because(why))?;
         let has_service = (file.as_ref().and_then(ServiceFile::has_service))
             .or(unit.as_ref().map(UnitFile::has_service))
-            .unwrap_or_else(|| may_have_service(&device));
+            .or_else(|| {
+                // A service needs a fence.
+                let volume = Volume::open(&device, Access::Read).ok()?;
+                volume.state().geometry.has_seats().then_some(false)
+            });
         let orders = Orders::default();
         let listens = node::handle_signals(orders.clone(), false, None, None);
         listens
@@ -71,20 +60,46 @@ impl Cluster {
             name: argument.display().to_string(),
             device,
             file: file.unwrap_or_default(),
-            has_service,
+            subject: Cell::new(match has_service {
+                Some(true) => Subject::Service,
+                Some(false) => Subject::Voters,
+                None => Subject::Undetermined,
+            }),
             orders,
         })
     }
 
+    /// Whether a command must treat the cluster as one with a service: `true` unless that is ruled out.
+    pub(super) fn has_service(&self) -> bool {
+        self.assume_subject() == Subject::Service
+    }
+
+    /// Settles the subject for good, so `status` must not call this.
+    fn assume_subject(&self) -> Subject {
+        if self.subject.get() == Subject::Undetermined {
+            let reply = AdminClient::of(&self.device).query().ok().flatten();
+            self.subject.set(match reply.and_then(|reply| reply.roster) {
+                Some(roster) if roster.lacks_service() => Subject::Voters,
+                _ => Subject::Service,
+            });
+        }
+        self.subject.get()
+    }
+
     pub(super) fn client(&self) -> AdminClient<'_> {
+        self.client_for(self.assume_subject())
+    }
+
+    /// A client that assumes nothing about a service, and gives up on a slow leader.
+    pub(super) fn status_client(&self) -> AdminClient<'_> {
+        self.client_for(self.subject.get()).with_prompt_reply()
+    }
+
+    fn client_for(&self, subject: Subject) -> AdminClient<'_> {
         AdminClient {
             orders: self.orders.clone(),
             wait: LEADER_TIMEOUT,
-            subject: if self.has_service {
-                Subject::Service
-            } else {
-                Subject::Voters
-            },
+            subject,
             ..AdminClient::of(&self.device)
         }
     }
@@ -134,7 +149,7 @@ impl Cluster {
 
     /// Opens the volume for a command that changes the cluster. Controlling a service requires write access.
     pub(super) fn open_for_control(&self) -> Result<Volume, Exit> {
-        self.open(if self.has_service {
+        self.open(if self.has_service() {
             Access::ReadWrite
         } else {
             Access::Read
@@ -142,7 +157,12 @@ impl Cluster {
     }
 
     pub(super) fn health(&self) -> Result<Health<'_>, Exit> {
-        self.health_through(&self.client())
+        let health = self.health_through(&self.status_client())?;
+        // A service whose hosts have all gone is down. It has not ceased to exist.
+        if health.subject == Subject::Service {
+            self.subject.set(Subject::Service);
+        }
+        Ok(health)
     }
 
     pub(super) fn health_through(&self, client: &AdminClient<'_>) -> Result<Health<'_>, Exit> {

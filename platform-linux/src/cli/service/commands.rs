@@ -91,7 +91,7 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     | Command::Maintenance { common, .. }
     | Command::Cleanup { common }) = command;
     let cluster = Cluster::of(&common.service)?;
-    if !cluster.has_service && !matches!(command, Command::Move { .. }) {
+    if !cluster.has_service() && !matches!(command, Command::Move { .. }) {
         return Err(Exit::Usage.because(format_args!(
             "{} runs no service, and this command applies only to services. To transfer leadership, use \
              `ostrakon move`",
@@ -147,7 +147,7 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
     let printed = show::print_line(&health.text());
     outcome.map(|()| printed).map_err(|(exit, why)| {
         // A service command that was accepted but timed out stays in effect, so do not report "down".
-        let is_down = !(health.has_responded() || cluster.has_service && exit == Exit::Failed);
+        let is_down = !(health.has_responded() || cluster.has_service() && exit == Exit::Failed);
         if is_down { Exit::Down } else { exit }.because(printable(why))
     })
 }

@@ -143,9 +143,11 @@ fn repeat(options: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit
 
 fn query(cluster: &Cluster, options: StatusOptions) -> Result<Option<Status>, Exit> {
     let mut health = cluster.health()?;
-    let is_decided = |view: &ClusterView<'_>| !view.hosts.iter().any(|host| host.is_checking());
+    let is_decided = |view: &ClusterView<'_>| {
+        view.is_leader_stopping() || !view.hosts.iter().any(|host| host.is_checking())
+    };
     if options.requires_successor && !is_decided(&health.view()) {
-        let waited = cluster.client().await_view(SELF_CHECK_TIME, is_decided);
+        let waited = cluster.status_client().await_view(SELF_CHECK_TIME, is_decided);
         waited.map_err(|why| Exit::Failed.because(why))?;
         health = cluster.health()?;
     }

@@ -114,7 +114,7 @@ fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: boo
     } else if is_live && status["clients_max"] == 0 {
         Err("firmware electors have no network, and cannot be queried".to_owned())
     } else {
-        Health::check(&name, &file, volume, &AdminClient::of(device))
+        Health::check(&name, &file, volume, &AdminClient::of(device).with_prompt_reply())
             .map_err(|why| format!("the leader cannot be queried: {}", printable(why)))
     };
     let (verdict, text, leader) = match health {

@@ -14,6 +14,7 @@ pub(crate) struct VoterExtension<'a> {
 
 impl LoopExtension<NodeService> for VoterExtension<'_> {
     fn hear(&mut self, event: &HostEvent) -> bool {
+        self.health.fence_devices.handle_event(event);
         let is_own =
             self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
         self.health.has_response |= is_own;
@@ -29,7 +30,9 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
                 self.health.self_check.forget();
             }
         }
+        self.health.poll_fence_devices(now, mount, self.member.as_deref());
         let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);
+        self.health.departures.poll(now, mount, &self.health.own, acts);
         let report = self
             .member
             .as_mut()

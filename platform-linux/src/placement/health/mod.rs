@@ -14,12 +14,14 @@
 //! | the mirror | replica, witness |
 //! | `gateway` | etcd gateway |
 //! | the other voters, with `ports` | port |
-//! | `self_check` | setup |
+//! | `self_check`, `fence_devices` | setup |
 
 mod application;
 mod client_fences;
 mod cloned_disk;
+mod departures;
 mod extension;
+mod fence_devices;
 mod fenced_hosts;
 mod gateway;
 mod growth;
@@ -44,6 +46,8 @@ pub(crate) use self::growth::Grower;
 
 use self::application::ApplicationWatch;
 use self::cloned_disk::ClonedDisk;
+use self::departures::DepartureWatch;
+use self::fence_devices::FenceDevices;
 use self::handback::Handback;
 use self::handover::{HandoverTimer, Successor};
 use self::ports::{PortProbes, ProbeListener};
@@ -86,6 +90,8 @@ pub(crate) struct HealthMonitor {
     probes: PortProbes,
     /// Which voter cannot reach this host, and the remedy.
     port_fault: Option<String>,
+    departures: DepartureWatch,
+    fence_devices: FenceDevices,
     handback: Handback,
     handover: HandoverTimer,
     /// A leader's request to itself, until the exchange is free.
@@ -126,6 +132,8 @@ impl HealthMonitor {
         orders: &Orders,
     ) -> Self {
         Self {
+            departures: DepartureWatch::default(),
+            fence_devices: FenceDevices::new(check.clone(), orders),
             self_check: SelfCheck::new(check, orders),
             network,
             application: ApplicationWatch::default(),
@@ -367,6 +375,7 @@ impl HealthMonitor {
             None => return None,
         }
         let mut found = self.setup_risks.clone();
+        found.extend(self.fence_devices.risks());
         found.extend(self.gateway.report().and_then(|report| report.risk.clone()));
         found.extend(
             self.roster

@@ -26,6 +26,9 @@ const ANSWER_TIME: Duration = Duration::from_millis(1_500);
 /// The time for all voters to report to a newly elected leader.
 pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
+/// How long `status` waits for the rest of a reply. A monitor needs a verdict within ten seconds.
+const PROMPT_REPLY_TIME: Duration = Duration::from_secs(4);
+
 const LEAVE_TIME: Duration = Duration::from_secs(1);
 
 /// Why the leader did not admit this client.
@@ -37,6 +40,8 @@ pub(crate) enum NoReplyReason {
     TableFull,
     /// The peer at its address has not proved that it knows the volume's key.
     Unproven,
+    /// The leader admits nobody, because all nodes are leaving.
+    Stopping,
 }
 
 impl NoReplyReason {
@@ -53,6 +58,8 @@ pub(crate) struct AdminClient<'a> {
     pub(crate) orders: Orders,
     /// How long to wait for a leader.
     pub(crate) wait: Duration,
+    /// How long a leader that has admitted this client may take to complete its reply.
+    pub(crate) reply_time: Duration,
     /// Why the last session got no reply.
     pub(crate) no_reply: Cell<NoReplyReason>,
 }
@@ -64,6 +71,7 @@ impl<'a> AdminClient<'a> {
             subject: Subject::Voters,
             orders: Orders::default(),
             wait: ANSWER_TIME,
+            reply_time: SLOW_LEADER_TIME,
             no_reply: Cell::default(),
         }
     }
@@ -72,6 +80,14 @@ impl<'a> AdminClient<'a> {
     pub(crate) fn with_long_timeout(self) -> Self {
         Self {
             wait: SLOW_LEADER_TIME,
+            ..self
+        }
+    }
+
+    /// For `status`, which reports a slow leader instead of waiting for it.
+    pub(crate) fn with_prompt_reply(self) -> Self {
+        Self {
+            reply_time: PROMPT_REPLY_TIME,
             ..self
         }
     }
@@ -161,12 +177,16 @@ impl<'a> AdminClient<'a> {
             result: None,
             shares_disk: None,
         };
+        session.poller.reply_time = self.reply_time;
         post(&mut session.poller);
         let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
         self.no_reply.take();
         let ended = host.run_unprivileged(&mut session, |event| match event {
             HostEvent::Mount(Event::Fault(Fault::Refused(Status::Full))) => {
                 self.no_reply.set(NoReplyReason::TableFull);
+            }
+            HostEvent::Mount(Event::Fault(Fault::Refused(Status::Stopping))) => {
+                self.no_reply.set(NoReplyReason::Stopping);
             }
             HostEvent::Mount(Event::Fault(Fault::Unproven(_))) => self.no_reply.set(NoReplyReason::Unproven),
             _ => {}

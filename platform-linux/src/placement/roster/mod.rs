@@ -4,12 +4,14 @@
 //! - `server`: the leader's side.
 //! - `admin`, `switchover`: an operator command's connection to the leader, and a planned leader change.
 //! - `access`: compares which clients the etcd gateways admit.
+//! - `departures`: marks the voters that are stopping.
 //! - `growth`: the commands and responses of an online growth.
 //! - `port`: the ports of a standby that its peers test.
 //! - `rival`: detects a running leader that this host's disk does not show.
 
 mod access;
 mod admin;
+mod departures;
 mod growth;
 mod port;
 mod rival;
@@ -24,9 +26,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) use access::{AccessGap, ClientAccess, NameKind, TlsAccess, name_covers};
 pub use access::{Fingerprint, Issuer};
 pub(crate) use admin::{ARRIVAL_TIME, AdminClient, NoReplyReason};
+pub(super) use departures::Departures;
 pub(crate) use growth::{GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep};
 pub(crate) use port::Port;
-pub(crate) use rival::{is_listening, rival, search_rival, sends_challenge, serves_other_volume};
+pub(crate) use rival::{
+    answering_leader, is_listening, rival, search_rival, sends_challenge, serves_other_volume,
+};
 pub(super) use server::{COMMANDS, RosterServer};
 pub use switchover::hand_over;
 pub(crate) use switchover::{HANDBACK_TIME, MoveError, Switchover, UncleanStop};
@@ -140,6 +145,13 @@ pub(crate) struct Voter {
     /// Why this leader's service could not stop cleanly, so that a switchover would end in a fence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stop_obstacle: Option<String>,
+    /// What this voter waits for, if it is stopping. The leader sets this, and repeats it as the last risk.
+    /// This field and the next are relayed since 0.9.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stopping: Option<String>,
+    /// This voter's `fence-param`, if it has fence agents, and so queries its standbys' devices when it leads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) plug: Option<String>,
 }
 
 /// A message to the leader.
@@ -159,6 +171,8 @@ pub(crate) struct Roster {
     pub(crate) voters: BTreeMap<MountId, Voter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<GrowthCommand>,
+    /// `false` before release 0.9.1, whose leader drops a stopping voter as if it were disconnected.
+    pub(crate) lists_stopping: bool,
 }
 
 impl Voter {
@@ -194,6 +208,8 @@ impl Voter {
             checks_as_leader: true,
             write_failure: None,
             stop_obstacle: None,
+            stopping: None,
+            plug: None,
         }
     }
 
@@ -291,6 +307,11 @@ impl Roster {
 
     pub(crate) fn has_service(&self) -> bool {
         self.voters.values().any(|voter| voter.role == Role::Service)
+    }
+
+    /// Whether the leader has reported, and no voter runs a service.
+    pub(crate) fn lacks_service(&self) -> bool {
+        self.leading().is_some() && !self.has_service()
     }
 
     /// The name of a voter's host, or its address if that name is not unique.

@@ -4,6 +4,7 @@
 //! Each election changes the volume key. A host with a clone from an earlier term therefore cannot
 //! authenticate to the real leader, and would consider it dead.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -55,6 +56,19 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
         _ => None,
     });
     holders.collect()
+}
+
+/// A leader that answers at a seat's address, although this witness or replica may not show it. A witness
+/// that the hosts cannot write to stays readable, and so becomes stale unnoticed.
+pub(crate) fn answering_leader(volume: &Volume) -> Option<SocketAddr> {
+    let view = volume.witness_view()?;
+    let replication_addrs = view.status_records.iter().flatten().map(|record| record.addr);
+    // By default, a voter replicates on the port above its server's.
+    let below = |addr: SocketAddr| Some(SocketAddr::new(addr.ip(), addr.port().checked_sub(1)?));
+    let mut addrs: BTreeSet<SocketAddr> = replication_addrs.filter_map(below).collect();
+    addrs.extend(possible_leaders(volume));
+    (addrs.into_iter().filter(|addr| !addr.ip().is_unspecified()))
+        .find(|&addr| sends_challenge(addr) && !serves_other_volume(volume.state().volume, addr))
 }
 
 /// Whether the leader at `addr` proves that it has the key of another volume. A leader reveals nothing to

@@ -2,12 +2,12 @@
 //! requests. It collects the voters' reports, drops voters that stop polling, and relays the operator's
 //! switchover and growth commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ostrakon_core::format::wire::Command;
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::{Message, Roster};
+use super::{Departures, Message, Roster, Voter};
 use crate::placement::chunks::{Arrival, Commands, GetRequest, HOSTS_MAX, Inbox, Published};
 use crate::placement::{ClusterView, MountId};
 
@@ -17,7 +17,7 @@ pub(in crate::placement) const COMMANDS: Commands = Commands {
     get: Command(0xf110),
 };
 
-/// A voter that has not polled for this long is dropped.
+/// A voter that has not polled for this long is dropped, unless it is stopping.
 const ABSENT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -31,6 +31,9 @@ pub(in crate::placement) struct RosterServer {
     resigned_for: Option<MountId>,
     /// The client that sent the current growth command, which is withdrawn when that client leaves.
     growth_client: Option<MountId>,
+    departures: Departures,
+    /// The clients that have fetched the roster.
+    pollers: BTreeSet<MountId>,
 }
 
 impl RosterServer {
@@ -40,6 +43,7 @@ impl RosterServer {
             ..Self::default()
         };
         server.roster.leader = leader;
+        server.roster.lists_stopping = true;
         server.publish();
         server
     }
@@ -57,6 +61,20 @@ impl RosterServer {
         }
         let voter = self.roster.voters.get(&target)?;
         (self.resigned_for.replace(target) != Some(target)).then(|| self.roster.name_of(voter))
+    }
+
+    /// `own` is the leader's report, once it can no longer send that as a request.
+    pub(in crate::placement) fn set_departures(
+        &mut self,
+        now: Instant,
+        departures: Departures,
+        own: Option<Voter>,
+    ) {
+        self.departures = departures;
+        match own {
+            Some(own) => self.handle_message(now, self.roster.leader, Message::Voter(Box::new(own))),
+            None => self.publish(),
+        }
     }
 
     /// Receives a chunk of a message. `None` if either is invalid.
@@ -93,12 +111,23 @@ impl RosterServer {
             *at = now;
             *version = self.published.confirmed_by(&request).or(*version);
         }
+        if self.pollers.insert(from) && !self.departures.stopping.is_empty() {
+            self.publish();
+        }
+        for id in self.departures.stopping.keys() {
+            self.last_polls.entry(*id).and_modify(|(at, _)| *at = now);
+        }
         self.retain_voters(|_, at| now.since(at) < ABSENT_TIME);
         self.published.answer(&request)
     }
 
     pub(in crate::placement) fn client_gone(&mut self, client: MountId) {
         self.inbox.0.remove(&client);
+        self.pollers.remove(&client);
+        self.departures.staying.retain(|&id| id != client);
+        if self.departures.stopping.remove(&client).is_some() {
+            self.publish();
+        }
         if self.growth_client == Some(client) {
             self.roster.growth = None;
             self.publish();
@@ -119,7 +148,8 @@ impl RosterServer {
 
     /// Drops a switchover target that cannot take over, and publishes the roster if it has changed.
     fn publish(&mut self) {
-        let view = ClusterView::new(0, Some(&self.roster), None);
+        let mut roster = self.departures.applied_to(&self.roster, &self.pollers);
+        let view = ClusterView::new(0, Some(&roster), None);
         let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
         let target = target.filter(|&host| {
             !view
@@ -131,7 +161,8 @@ impl RosterServer {
             Some(host) if !view.has_service() => Some(host.id),
             _ => None,
         };
-        self.published.set(&self.roster);
+        roster.target = self.roster.target;
+        self.published.set(&roster);
     }
 }
 
@@ -139,7 +170,7 @@ impl RosterServer {
 mod tests {
     use super::*;
     use crate::host::Part;
-    use crate::placement::roster::{Role, Voter};
+    use crate::placement::roster::Role;
 
     const NOW: Instant = Instant(1);
 
@@ -178,6 +209,34 @@ mod tests {
         voter.impaired.insert(Part::Disk, String::new());
         roster_server.handle_message(NOW, 2, Message::Voter(Box::new(voter)));
         assert_eq!(roster_server.roster.target, None);
+    }
+
+    #[test]
+    fn stopping_voters_stay_listed_with_what_they_wait_for() {
+        let mut roster_server = roster_server();
+        let own = roster_server.roster.voters[&1].clone();
+        let departures = Departures {
+            stopping: [1, 2, 3]
+                .map(|id| (id, ([10, 0, 0, id as u8], 340).into()))
+                .into(),
+            staying: vec![7, 9],
+            is_leader_active: false,
+        };
+        roster_server.set_departures(NOW, departures, Some(own));
+        confirm(&mut roster_server, NOW + ABSENT_TIME, 9);
+        let mut roster: Roster = serde_json::from_slice(&roster_server.published.text).unwrap();
+        assert_eq!(roster.voters.len(), 3);
+        assert_eq!(roster.voters[&2].node, "b");
+        for voter in roster.voters.values_mut() {
+            // Without that field, this is what release 0.9.0 reads.
+            let text = voter.stopping.take().unwrap();
+            assert!(
+                text.contains("waits for client 0000000000000007 to leave"),
+                "{text}"
+            );
+            assert_eq!(voter.risks, [text]);
+        }
+        assert!(ClusterView::new(1, Some(&roster), None).successors().is_empty());
     }
 
     #[test]

@@ -61,8 +61,12 @@ impl<'a> ClusterView<'a> {
 
     /// What the verdict cannot cover, because a host runs an older release, or only clients can judge its certificate.
     pub(crate) fn unchecked(&self) -> Option<&'static str> {
-        let is_older =
-            |host: HostView<'_>| -> bool { host.voter.is_none_or(|voter| voter.release.is_none()) };
+        let is_older = |host: HostView<'_>| -> bool {
+            // A host that is missing from a roster may be starting or stopping.
+            let is_unlisted = self.roster.is_none() || host.voter.is_none() && host.profile.is_none();
+            is_unlisted
+                || host.stopping().is_none() && host.voter.is_some_and(|voter| voter.release.is_none())
+        };
         if is_older(self.leader()?) {
             Some("ports, the leader's gateway, and risky or differing settings, until the leader is upgraded")
         } else if self.followers().any(is_older) {
@@ -122,6 +126,7 @@ impl<'a> ClusterView<'a> {
         let leader = self.leader()?.voter?;
         match (&voter.release, voter.grows) {
             (Some(release), _) => Some(release),
+            (None, _) if voter.stopping.is_some() => None,
             (None, true) if host.leads || leader.release.is_some() => Some("0.6.0"),
             (None, true) => Some("0.6.0 or later"),
             (None, false) => (host.leads || leader.grows).then_some("0.5.0 or earlier"),

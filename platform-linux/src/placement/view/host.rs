@@ -27,6 +27,8 @@ pub(crate) enum Blocker<'a> {
     NoService,
     /// The leader has no service report from it.
     Unreported,
+    /// It is stopping. The text says what it waits for.
+    Stopping(&'a str),
     Ineligible(&'a Obstacle),
     /// A component or the host's setup is broken.
     Faulty(&'a str),
@@ -81,7 +83,13 @@ impl<'a> HostView<'a> {
 
     /// The findings that put data at risk, but block no takeover.
     pub(crate) fn risks(self) -> &'a [String] {
-        self.voter.map_or(&[], |voter| &voter.risks)
+        let Some(voter) = self.voter else { return &[] };
+        (voter.risks.strip_suffix(voter.stopping.as_slice())).unwrap_or(&voter.risks)
+    }
+
+    /// What the host waits for, if it is stopping.
+    pub(crate) fn stopping(self) -> Option<&'a str> {
+        self.voter?.stopping.as_deref()
     }
 
     /// `false` for an older release, which may have one.
@@ -103,7 +111,7 @@ impl<'a> HostView<'a> {
     /// Whether the host's self-check under this leader is still running.
     pub(crate) fn is_checking(self) -> bool {
         self.voter.is_some_and(|voter| voter.self_check_pending)
-            || self.profile.is_some_and(|profile| profile.self_check_pending)
+            || self.stopping().is_none() && self.profile.is_some_and(|profile| profile.self_check_pending)
     }
 
     /// The most severe blocker among the host's own reports.
@@ -156,7 +164,7 @@ impl fmt::Display for Blocker<'_> {
                 "on standby. To make it eligible again, run `ostrakon standby SERVICE --off` there",
             ),
             Self::Ineligible(obstacle) => obstacle.fmt(f),
-            Self::Faulty(why) | Self::NeedsConsent(why) => f.write_str(why),
+            Self::Stopping(why) | Self::Faulty(why) | Self::NeedsConsent(why) => f.write_str(why),
             Self::Unreachable { addr, from } => write!(
                 f,
                 "{from} cannot connect to {addr}. Open that TCP port in the firewalls on and between the hosts"

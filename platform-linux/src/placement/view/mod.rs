@@ -77,6 +77,15 @@ impl<'a> ClusterView<'a> {
         self.hosts.iter().copied().find(|host| host.leads)
     }
 
+    pub(crate) fn is_leader_stopping(&self) -> bool {
+        self.leader().is_some_and(|leader| leader.stopping().is_some())
+    }
+
+    /// Whether the leader has a roster, but is in none of its own reports.
+    pub(crate) fn lacks_leader_report(&self) -> bool {
+        self.roster.is_some() && self.leader().is_none()
+    }
+
     fn followers(&self) -> impl Iterator<Item = HostView<'a>> {
         self.hosts.iter().copied().filter(|host| !host.leads)
     }
@@ -98,14 +107,17 @@ impl<'a> ClusterView<'a> {
         self.bulletin().is_some_and(Bulletin::works)
     }
 
-    /// Whether the voters have etcd gateways, and all have failed. An older release may have one that works.
+    /// Whether the voters have etcd gateways, and all have failed or stopped. An older release may have one that works.
     pub(crate) fn has_lost_all_gateways(&self) -> bool {
         let has_failed = |host: &HostView<'_>| -> bool {
             let serves_plain_url: Option<bool> = host
                 .voter
                 .filter(|voter| voter.has_invalid_certificate())
                 .and_then(|voter| Some(voter.access.as_ref()?.tls.as_ref()?.has_plain_url));
-            host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true)
+            // A voter stops its gateway first.
+            let has_stopped = host.stopping().is_some() && !host.has_no_gateway();
+            has_stopped
+                || host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true)
         };
         self.hosts.iter().any(has_failed)
             && self
@@ -185,7 +197,8 @@ impl<'a> ClusterView<'a> {
         let too_old = (has_large_store && host.voter.is_some_and(|voter| !voter.grows)).then_some(
             Blocker::Faulty("its release cannot serve store format 4: install 0.6.0 or later there"),
         );
-        self.role_blocker(host)
+        (host.stopping().map(Blocker::Stopping))
+            .or(self.role_blocker(host))
             .or(unreported)
             .or(too_old)
             .or_else(|| self.version_blocker(host))

@@ -448,6 +448,18 @@ fn describe_notice(notice: &Notice) -> Description {
             format!("other hosts would be unable to fence this host: {why}"),
         ),
         Notice::Fenceable => new_description("fenceable", json!({}), "other hosts can fence this host again"),
+        Notice::FenceSelfTest(failure) => new_description(
+            "fence_self_test",
+            json!({ "error": failure }),
+            failure.as_ref().map_or(
+                "this host can query its own fence device again".to_owned(),
+                |why| {
+                    format!(
+                        "this host cannot query its own fence device, so only other hosts can test it: {why}"
+                    )
+                },
+            ),
+        ),
         Notice::FenceForgotten(what) => {
             new_description("fence_forgotten", json!({ "message": what }), what.clone())
         }

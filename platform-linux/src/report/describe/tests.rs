@@ -260,6 +260,7 @@ fn platform_notices_have_event_names() {
         (Notice::NotInMap("add the line".to_owned()), "not_in_map"),
         (Notice::NotFenceable("it is off".to_owned()), "not_fenceable"),
         (Notice::Fenceable, "fenceable"),
+        (Notice::FenceSelfTest(None), "fence_self_test"),
         (Notice::Unregistered("a new path".to_owned()), "unregistered"),
         (Notice::FenceForgotten("a key".to_owned()), "fence_forgotten"),
         (Notice::Fence(report), "fence_report"),

@@ -174,3 +174,34 @@ fn leaving_node_waits_until_its_victim_is_powered_on() {
     second.wait_exit();
     assert!(path.with_file_name("on").exists());
 }
+
+/// No host reaches its own fence device, as with a BMC that shares the host's network port.
+#[test]
+fn peers_decide_whether_a_host_can_be_fenced() {
+    let fixture = Fixture::formatted("1");
+    let body =
+        r#"awk -F= '{ is[$1] = $2 } END { exit is["plug"] == is["caller"] || is["plug"] == "wrong" }'"#;
+    let (path, _) = script(&fixture, body);
+    // Only a program with such a name is asked for a status.
+    let named = path.with_file_name("fence_test");
+    fs::rename(path, &named).unwrap();
+    let map = write_map(&fixture, "* username=fence\n");
+    let start = |plug: &str| {
+        let agent = format!("agent:{},caller={plug}", named.display());
+        let map = map.to_str().unwrap();
+        voter(
+            &fixture,
+            plug,
+            &["--fence", &agent, "--fence-map", map, "--fence-param", plug],
+        )
+    };
+    let status = || fixture.json(&["status", "IMAGE", "--json"]);
+    let advises = |words: &str| status()["leader"]["advice"].to_string().contains(words);
+    let _leader = start("one");
+    until("an unknown result", || advises("can be fenced is unknown"));
+    let mut standby = start("two");
+    standby.wait("fence_self_test");
+    until("a healthy verdict", || status()["verdict"] == "healthy");
+    let _unfenceable = start("wrong");
+    until("the leader's query", || advises("fencing the standby at"));
+}

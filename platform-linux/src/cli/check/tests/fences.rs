@@ -28,7 +28,7 @@ fn queries_fence_status_of_each_mapped_host() {
         ("blocks fence_status: no entry for this host", "map ''"),
         ("blocks fence_status: no other host", "sed -i /^192/d map"),
         (
-            "blocks fence_status: cannot get the power status of 127",
+            "warning fence_status: whether other hosts can fence it is unknown",
             "sed -i s/0a/1a/ map",
         ),
         (

@@ -143,7 +143,7 @@ impl Drill {
             .filter(|name| *name != home)
             .collect::<Vec<_>>()
             .join(", ");
-        print_progress(if !cluster.has_service {
+        print_progress(if !cluster.has_service() {
             format!("Leadership has moved to {tested}, and {home} leads again")
         } else if !is_checked {
             format!(
@@ -187,7 +187,7 @@ impl Drill {
                 begun,
                 elected,
                 ready,
-            }) if self.cluster.has_service => {
+            }) if self.cluster.has_service() => {
                 let stop = seconds(begun, elected);
                 let start = seconds(elected, ready);
                 format!(

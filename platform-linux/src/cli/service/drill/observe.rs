@@ -57,7 +57,7 @@ impl Drill {
         let mut started_ms: Option<u64> = None;
         let mut activity: Option<Activity> = None;
         // A leader that dies sends no update, so ask again after the wait.
-        for time in (self.cluster.has_service.then_some(OBSERVE_TIME).into_iter()).chain([Duration::ZERO]) {
+        for time in (self.cluster.has_service().then_some(OBSERVE_TIME).into_iter()).chain([Duration::ZERO]) {
             let (reply, failure) =
                 self.cluster
                     .client()

@@ -8,16 +8,33 @@ use crate::placement::{Activity, ClusterView, Subject};
 
 impl Health<'_> {
     pub(in crate::cli) fn document(&self) -> Value {
-        let view = self.view();
-        if self.subject != Subject::Voters {
-            return service_document(
+        let of_service = || {
+            service_document(
                 self.verdict(),
                 &self.service_summary(),
                 &self.advice(),
-                &view,
+                &self.view(),
                 self.store_format,
-            );
+            )
+        };
+        match self.subject {
+            Subject::Voters => self.cluster_document(),
+            Subject::Service | Subject::Bulletin => of_service(),
+            // The reader may expect the fields of either document.
+            Subject::Undetermined => {
+                let mut both = self.cluster_document();
+                for (name, value) in of_service().as_object().into_iter().flatten() {
+                    if both.get(name).is_none() {
+                        both[name] = value.clone();
+                    }
+                }
+                both
+            }
         }
+    }
+
+    fn cluster_document(&self) -> Value {
+        let view = self.view();
         let hosts = view.hosts.iter().filter_map(|&host| {
             let voter = host.voter?;
             Some(json!({
@@ -40,6 +57,7 @@ impl Health<'_> {
             "leader_answers": self.has_responded(),
             "node": view.leader().map(|leader| leader.node()),
             "hosts": hosts.into_iter().collect::<Vec<_>>(),
+            "stopping": stopping(&view),
             "not_heard": self.absent,
             "successors": view.successors(),
             "copies": view.replicas(),
@@ -50,6 +68,14 @@ impl Health<'_> {
             "differing_settings": view.disagreements().into_keys().collect::<Vec<_>>(),
         })
     }
+}
+
+/// What each stopping host waits for, by its name.
+fn stopping(view: &ClusterView<'_>) -> Value {
+    let hosts = view.hosts.iter();
+    hosts
+        .filter_map(|&host| Some((view.name_of(host), host.stopping()?)))
+        .collect()
 }
 
 pub(in crate::cli::service) fn service_document(
@@ -81,6 +107,7 @@ pub(in crate::cli::service) fn service_document(
         "since_ms": running.map(|host| host.since_ms),
         "maintenance": view.bulletin().map(|bulletin| bulletin.directives.maintenance),
         "hosts": hosts.into_iter().collect::<Vec<_>>(),
+        "stopping": stopping(view),
         "successors": view.successors(),
         "differing_settings": view.disagreements().into_keys().collect::<Vec<_>>(),
         "store_format": store_format,

@@ -1,5 +1,6 @@
 //! The health check behind `ostrakon status`: queries the leader, and compares its view with the volume.
 //!
+//! - `leader`: finds the leader, and asks it.
 //! - `summary`: one sentence on the service or the leader.
 //! - `report`: the verdict, the host table and the recommended actions.
 //! - `application`: what both say about a durable application.
@@ -7,43 +8,36 @@
 
 mod application;
 mod json;
+mod leader;
 mod report;
 mod summary;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
 
 use self::application::StoredApplication;
+use self::leader::LeaderStatus;
 use super::file::ServiceFile;
 use crate::cli::status::corruption;
 use crate::offline::seats::{SeatOwner, Seats};
-use crate::offline::{Region, StoreHead, Table, Volume};
-use crate::placement::roster::{
-    ARRIVAL_TIME, AdminClient, NoReplyReason, sends_challenge, serves_other_volume,
-};
+use crate::offline::{StoreHead, Table, Volume};
+use crate::placement::roster::{AdminClient, Roster, sends_challenge, serves_other_volume};
 use crate::placement::{CloneRecord, ClusterView, HostView, LeaderReply, MountId, Subject};
-use crate::setup::recovery::{leaderless_advice, live_standalone_leader, split_brain_advice};
+use crate::setup::recovery::{leaderless_advice, split_brain_advice};
 
-enum LeaderStatus {
-    /// The superblock names no live leader.
-    None,
-    Answers(SocketAddr, Box<LeaderReply>),
-    /// It does not respond to this host, but is alive: it wrote to the device during the check.
-    Unreachable(SocketAddr),
-    /// It cannot admit this command, because the client table is full.
-    TableFull(SocketAddr),
-    /// It neither responds nor writes.
-    Unresponsive(SocketAddr),
-}
+/// Within this time, a new leader is in the superblock, and its predecessor has noticed that.
+const HANDOVER_TIME: Duration = Duration::from_secs(1);
 
 /// The result of one check.
 pub(in crate::cli) struct Health<'a> {
     name: &'a str,
     file: &'a ServiceFile,
-    subject: Subject,
+    /// `Undetermined` if neither the configuration nor a leader says whether there is a service.
+    pub(super) subject: Subject,
     volume: Volume,
     leader: LeaderStatus,
     pub(super) has_store: bool,
@@ -73,6 +67,21 @@ fn known_voters(volume: &Volume) -> Vec<(SocketAddr, Option<MountId>)> {
         .collect()
 }
 
+/// The absent voters that answer as leaders, while the leader that has replied is still in office.
+fn rivals(volume: &mut Volume, reply: &LeaderReply, absent: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+    let id = volume.state().volume;
+    let answers =
+        |addr: &SocketAddr| *addr != reply.addr && sends_challenge(*addr) && !serves_other_volume(id, *addr);
+    let mut found: BTreeSet<SocketAddr> = absent.iter().copied().filter(answers).collect();
+    if !found.is_empty() {
+        // During a failover, this may be the predecessor or the successor.
+        std::thread::sleep(HANDOVER_TIME);
+        let is_in_office = volume.reread().is_ok() && volume.view().live_server() == Some(reply.server);
+        found.retain(|&addr| is_in_office && sends_challenge(addr));
+    }
+    found
+}
+
 impl<'a> Health<'a> {
     pub(in crate::cli) fn check(
         name: &'a str,
@@ -89,56 +98,38 @@ impl<'a> Health<'a> {
                     .iter()
                     .any(|host| host.addr() == Some(addr) || Some(host.id) == id)
             };
+            // A roster that lacks even its leader says nothing about the others.
+            let is_complete = view.roster.and_then(Roster::leading).is_some();
             let absent = known
                 .iter()
-                .filter(|&&(addr, id)| view.roster.is_some() && !is_connected(addr, id));
+                .filter(|&&(addr, id)| is_complete && !is_connected(addr, id));
             absent.map(|&(addr, _)| addr).collect()
         };
+        let is_replicated = volume.mirror().is_some();
         let is_settled = |view: &ClusterView<'_>| {
             let leader = view.leader().and_then(|host| host.voter);
-            absent_from(view).is_empty()
-                && !view.hosts.iter().copied().any(HostView::is_checking)
-                && leader.is_none_or(|voter| voter.store.is_some() == has_store)
-                && view.replicas().is_some() == volume.mirror().is_some()
+            // A stopping leader waits for this client to leave.
+            view.is_leader_stopping()
+                || absent_from(view).is_empty()
+                    && !view.hosts.iter().copied().any(HostView::is_checking)
+                    && leader.is_none_or(|voter| voter.store.is_some() == has_store)
+                    && view.replicas().is_some() == is_replicated
         };
-        let last_write = |volume: &Volume| {
-            let server = volume.view().live_server()?;
-            Some((server, Region::read(volume).voters().get(&server.rid)?.write_nr))
-        };
-        let leader_addr = |volume: &Volume| volume.view().live_server().and(volume.state().server_addr);
-        let before = last_write(&volume);
-        // For a service, query even without a leader, to wait out an election in progress.
-        let reply = if leader_addr(&volume).is_some() || client.subject == Subject::Service {
-            client.await_view(ARRIVAL_TIME, is_settled)?
-        } else {
-            None
-        };
-        let asked = if reply.is_some() {
-            leader_addr(&volume)
-        } else {
-            None
-        };
-        volume.reread().map_err(|error| error.to_string())?;
-        let absent = reply
-            .as_ref()
-            .map(|reply| absent_from(&reply.view()))
-            .unwrap_or_default();
-        let leader = match (leader_addr(&volume).or(asked), reply) {
-            (None, _) => LeaderStatus::None,
-            (Some(addr), Some(reply)) => LeaderStatus::Answers(addr, Box::new(reply)),
-            (Some(addr), _) if client.no_reply.get() == NoReplyReason::TableFull => {
-                LeaderStatus::TableFull(addr)
+        let leader = LeaderStatus::query(&mut volume, client, is_settled)?;
+        let mut subject = client.subject;
+        let mut absent = BTreeSet::new();
+        let mut other_leaders = BTreeSet::new();
+        if let LeaderStatus::Answers(_, reply) = &leader {
+            absent = absent_from(&reply.view());
+            other_leaders = rivals(&mut volume, reply, &absent);
+            if subject == Subject::Undetermined && reply.view().has_service() {
+                subject = Subject::Service;
+            } else if subject == Subject::Undetermined
+                && reply.roster.as_ref().is_some_and(Roster::lacks_service)
+            {
+                subject = Subject::Voters;
             }
-            (Some(addr), _) if last_write(&volume) > before => LeaderStatus::Unreachable(addr),
-            (Some(addr), _) => LeaderStatus::Unresponsive(addr),
-        };
-        let leader = match leader {
-            LeaderStatus::None | LeaderStatus::Unresponsive(_) => live_standalone_leader(&volume)
-                .map_or(leader, |addr| {
-                    LeaderStatus::Unreachable(leader_addr(&volume).unwrap_or(addr))
-                }),
-            _ => leader,
-        };
+        }
         let is_in_sync = |reply: &LeaderReply| {
             reply
                 .view()
@@ -153,13 +144,9 @@ impl<'a> Health<'a> {
                 LeaderStatus::Answers(_, reply) if is_in_sync(reply) => corruption::advice(&volume),
                 _ => split_brain_advice(&volume).or_else(|| corruption::advice(&volume)),
             },
-            other_leaders: absent
-                .iter()
-                .copied()
-                .filter(|&addr| sends_challenge(addr) && !serves_other_volume(volume.state().volume, addr))
-                .collect(),
+            other_leaders,
             application: StoredApplication::read(&volume),
-            subject: client.subject,
+            subject,
             name,
             file,
             volume,

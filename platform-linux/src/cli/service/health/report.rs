@@ -44,8 +44,10 @@ impl Health<'_> {
     pub(in crate::cli) fn verdict(&self) -> Verdict {
         let view = self.view();
         let is_unknown = match &self.leader {
-            LeaderStatus::Unreachable(_) | LeaderStatus::TableFull(_) => true,
-            LeaderStatus::Answers(_, reply) => reply.lacks_admin && self.file.name().is_none(),
+            LeaderStatus::Unreachable(_) | LeaderStatus::CutOff(_) | LeaderStatus::TableFull(_) => true,
+            LeaderStatus::Answers(_, reply) => {
+                reply.lacks_admin && self.file.name().is_none() || view.lacks_leader_report()
+            }
             _ => false,
         };
         if is_unknown {
@@ -149,8 +151,11 @@ impl Health<'_> {
     /// The name and address of each expected host that is not connected to the leader. Only one of the
     /// two is known.
     fn missing_hosts(&self, view: &ClusterView<'_>) -> Vec<[String; 2]> {
-        let is_missing =
-            |node: &&str| view.snapshot.is_some() && view.hosts.iter().all(|host| host.node() != *node);
+        let is_missing = |node: &&str| {
+            view.snapshot.is_some()
+                && view.leader().is_some()
+                && view.hosts.iter().all(|host| host.node() != *node)
+        };
         let names = self.file.values("preferred-nodes").filter(is_missing);
         let mut hosts: Vec<_> = names.map(|node| [node.into(), NO_VALUE.into()]).collect();
         // Otherwise the same hosts would be listed twice.
@@ -167,8 +172,9 @@ impl Health<'_> {
         }
         let mut rows = vec![HEADINGS.map(str::to_owned)];
         rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
+        let state = format!("not connected{}", absence_doubt(&view));
         for [node, addr] in self.missing_hosts(&view) {
-            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not connected"].map(printable));
+            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, &state].map(printable));
         }
         let line = |row: &[String; 5]| {
             let columns =
@@ -189,15 +195,21 @@ impl Health<'_> {
             let lines = self.host_advice(&view, host).into_iter();
             advice.extend(lines.map(|line| format!("{}: {line}", view.name_of(host))));
         }
-        if self.works() && view.has_service() && !view.service_works() {
+        if self.works()
+            && view.has_service()
+            && !view.service_works()
+            && view.leader().is_some()
+            && !view.is_leader_stopping()
+        {
             advice.push(
                 "the leader responds, but the service is not healthy. See the log of each host".to_owned(),
             );
         }
         advice.extend(self.quarantine_advice());
         let missing = self.missing_hosts(&view);
+        let doubt = absence_doubt(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
-            format!("{host}: not connected to the leader. Check its power, network and disk, and that an up-to-date ostrakon runs there")
+            format!("{host}: not connected to the leader{doubt}. Check its power, network and disk, and that ostrakon runs there")
         }));
         advice.extend(self.other_leaders.iter().map(|addr| {
             format!(
@@ -251,6 +263,11 @@ impl Health<'_> {
 
     fn host_advice(&self, view: &ClusterView<'_>, host: HostView<'_>) -> Vec<String> {
         let mut lines: Vec<_> = host.faults().map(|(_, why)| why.to_owned()).collect();
+        if let Some(stopping) = host.stopping() {
+            lines.push(stopping.to_owned());
+            lines.extend(host.risks().iter().cloned());
+            return lines;
+        }
         let only_votes = matches!(
             view.host_blocker(host),
             Some(Blocker::NoSeat | Blocker::NoService)
@@ -304,7 +321,11 @@ impl Health<'_> {
             && self.file.has_service() == Some(true);
         let warnings = [
             (
-                host.voter.is_none(),
+                host.voter.is_none() && view.roster.is_some() && host.profile.is_some(),
+                "it has not reported the state of its disk and network. If this persists, see its log",
+            ),
+            (
+                host.voter.is_none() && (view.roster.is_none() || host.profile.is_none()),
                 "its disk and network are not monitored. Monitoring needs ostrakon 0.4.0 or later, there \
                  and on the leader",
             ),
@@ -348,6 +369,14 @@ impl Health<'_> {
     }
 }
 
+/// A leader before 0.9.1 cannot tell a stopping voter from a disconnected one.
+fn absence_doubt(view: &ClusterView<'_>) -> &'static str {
+    match view.roster {
+        Some(roster) if !roster.lists_stopping => ", or stopping",
+        _ => "",
+    }
+}
+
 fn failover_advice(failover: PendingFailover) -> String {
     match failover {
         PendingFailover::FenceFails(victim, _) => format!(
@@ -370,12 +399,15 @@ fn intact_start(message: &str) -> &str {
 }
 
 fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
-    let (role, state) = if host.leads {
+    let (role, state) = if host.leads && host.stopping().is_some() {
+        ("leader", "stopping")
+    } else if host.leads {
         ("leader", if host.report.is_some() { "" } else { "leads" })
     } else {
         match view.why_not(host) {
             Some(Blocker::NoSeat | Blocker::NoService) if host.can_vote() => ("voter", "only votes"),
             Some(Blocker::NoSeat | Blocker::NoService) => ("voter", "cannot vote"),
+            Some(Blocker::Stopping(_)) => ("voter", "stopping"),
             Some(Blocker::Checking | Blocker::Unreported) => ("standby", "checking"),
             Some(Blocker::NoQuorum { .. }) => ("standby", "cannot take over: no quorum"),
             Some(Blocker::Maintenance) => ("standby", "cannot take over: in maintenance"),
@@ -389,7 +421,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
         .into_iter()
         .collect();
     if let Some(report) = host.report {
-        if host.leads || report.activity != Activity::Idle {
+        if host.stopping().is_none() && (host.leads || report.activity != Activity::Idle) {
             state.push(report.activity.to_string());
         }
         state.extend(report.pid.map(|pid| format!("process {pid}")));

@@ -30,7 +30,7 @@ fn successors(view: &ClusterView<'_>) -> String {
 
 impl Health<'_> {
     pub(super) fn is_about_service(&self) -> bool {
-        self.subject != Subject::Voters || self.view().has_service()
+        self.subject == Subject::Service || self.view().has_service()
     }
 
     pub(super) fn leader_summary(&self) -> String {
@@ -38,6 +38,7 @@ impl Health<'_> {
         printable(match (&self.leader, view.leader()) {
             (LeaderStatus::Answers(_, reply), Some(leader)) => {
                 let mut text = format!("{} leads in term {}", view.name_of(leader), reply.server.term);
+                text.extend(leader.stopping().map(|_| " and is stopping"));
                 text.extend(self.store_fault().map(|fault| format!(", but {fault}")));
                 text.extend(view.replicas().map(|replicas| {
                     if replicas.count == 2 {
@@ -54,8 +55,20 @@ impl Health<'_> {
                 LeaderReply::LACKS_ADMIN
             ),
             (LeaderStatus::Answers(addr, reply), None) => format!(
-                "the leader at {addr} responds, in term {}. It does not report who could take over",
-                reply.server.term
+                "the leader at {addr} responds, in term {}. It does not report who could take over{}",
+                reply.server.term,
+                if reply.roster.is_some() {
+                    ", and may be starting or stopping"
+                } else {
+                    ""
+                }
+            ),
+            (LeaderStatus::Stopping(addr), _) => {
+                format!("the leader at {addr} is stopping, and all other nodes are leaving too")
+            }
+            (LeaderStatus::CutOff(addr), _) => format!(
+                "this host has no link or no route to the leader at {addr}, so it cannot tell whether that \
+                 serves. Check from another host"
             ),
             (LeaderStatus::TableFull(addr), _) => {
                 format!(
@@ -122,7 +135,7 @@ impl Health<'_> {
             (_, LeaderStatus::Unreachable(addr)) => {
                 format!(
                     "the leader at {addr} is alive, but does not respond to this host. Retry, and check the \
-                     network"
+                     network, and that leader's disk"
                 )
             }
             _ => "there is no leader".to_owned(),
@@ -137,7 +150,7 @@ impl Health<'_> {
             .and_then(|bulletin| Some((bulletin, bulletin.leading()?)))
         else {
             return match &self.leader {
-                LeaderStatus::Answers(addr, reply) if !reply.lacks_admin => {
+                LeaderStatus::Answers(addr, reply) if !reply.lacks_admin && !view.lacks_leader_report() => {
                     format!(
                         "stopped, because the leader at {addr} runs no service. It hands over once a host \
                          that is configured for the service can lead, unless the data is mounted outside \
@@ -153,6 +166,9 @@ impl Health<'_> {
         let mut text = match (&host.activity, &host.obstacle) {
             (Activity::Idle, _) if bulletin.directives.maintenance || manual_mount.is_some() => {
                 "stopped".to_owned()
+            }
+            (Activity::Idle, _) if view.is_leader_stopping() => {
+                format!("stopped, because the leader {} is stopping", host.node)
             }
             (Activity::Idle, Some(_)) if target.is_none() => {
                 "stopped, because no host is eligible to run it".to_owned()

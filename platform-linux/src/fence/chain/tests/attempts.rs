@@ -88,6 +88,7 @@ fn obsolete_fence_starts_no_agent_and_fails() {
             let rack = Rack::new(map).agent("bmc", "", "").agent("pdu", "", "");
             let report = report_under(&mut rack.request(), status);
             assert_eq!(report.outcome(), FenceOutcome::Failed);
+            assert!(report.was_skipped(), "{report:?}");
             assert!(
                 matches!(&report.failures[..], [why] if why.contains("was not run")),
                 "{report:?}"
@@ -203,13 +204,17 @@ fn self_test_clears_and_returns() {
     rack.write("away", "");
     let trial = Trial::with_interval(rack.config.clone(), Arc::new(|| {}), Duration::from_millis(20));
     let next = || find("a change", || trial.next_change());
-    assert!(matches!(next(), Fenceability::Failing(_)));
+    assert!(matches!(next(), Fenceability::Unanswered(Some(_))));
     rack.remove("away");
-    assert_eq!(next(), Fenceability::Restored);
+    assert_eq!(next(), Fenceability::Unanswered(None));
     rack.write("away", "");
-    assert!(matches!(next(), Fenceability::Failing(_)));
+    assert!(matches!(next(), Fenceability::Unanswered(Some(_))));
     rack.write("map", "10.0.0.2 plug=2");
     assert!(matches!(next(), Fenceability::NotInMap(_)));
+    assert_eq!(next(), Fenceability::Unanswered(None));
+    rack.remove("away");
+    rack.write("map", "10.0.0.1 plug=1");
+    assert_eq!(next(), Fenceability::Restored);
 }
 
 #[test]
@@ -226,7 +231,7 @@ fn self_test_reads_a_changing_map_once() {
     pipe.write_all(b"10.0.0.1 plug=1").unwrap();
     drop(pipe);
     let change = find("a change", || trial.next_change());
-    assert!(matches!(change, Fenceability::Failing(_)), "{change:?}");
+    assert!(matches!(change, Fenceability::Unanswered(Some(_))), "{change:?}");
 }
 
 #[test]

@@ -105,3 +105,21 @@ fn detects_cloned_witness() -> Result<()> {
     await_output(&hosts, 0, 0, "status WITNESS", "no other host can take over")?;
     has_town(&hosts, 0, "Athens")
 }
+
+#[test]
+fn status_finds_a_leader_that_a_stale_witness_does_not_show() -> Result<()> {
+    let (mut hosts, leader) = paired()?;
+    hosts.stop(1 - leader)?;
+    hosts.stop(leader)?;
+    hosts.can_stall = true;
+    for host in 0..2 {
+        hosts.stall_writes(host, Device::Witness)?;
+        hosts.start(host)?;
+    }
+    await_output(&hosts, 0, 0, "kv put WITNESS town Delphi", "")?;
+    let status = hosts.status(0)?;
+    let is_offered = status["leader"].to_string().contains("promote");
+    hosts.with_logs(ensure(status["verdict"] != "down" && !is_offered, || {
+        status.to_string()
+    }))
+}

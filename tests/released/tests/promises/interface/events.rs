@@ -164,6 +164,7 @@ fn of_host() -> Vec<Notice> {
         Notice::NotInMap(words()),
         Notice::NotFenceable(words()),
         Notice::Fenceable,
+        Notice::FenceSelfTest(Some(words())),
         Notice::Unregistered(words()),
         Notice::FenceForgotten(words()),
         Notice::CannotListen(words()),
