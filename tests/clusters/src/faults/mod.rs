@@ -7,6 +7,7 @@
 //! 3. After the fault, the cluster recovers fully, and no acknowledged key is lost.
 //! 4. If the verdict is healthy, during the fault or after it, killing the leader leaves a client served.
 //! 5. A command advised by `status`, `check` or an error restores health, and the advice disappears.
+//! 6. `status` is true and prompt at every moment: see `pair/sampler.rs`.
 //!
 //! - `table`: the rows, their faults and their times.
 //! - `pair`: two hosts in network namespaces, and a gateway.
@@ -32,6 +33,9 @@ const REPORT_TIME: Duration = Duration::from_secs(30);
 
 /// The deadline for full recovery after a fault ends.
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
+
+/// The deadline for a call of `status`, and how long it may report success after the service has ended.
+const STATUS_TIME: Duration = Duration::from_secs(10);
 
 /// Only catches hangs. The documented time limits are checked afterwards.
 const WAIT_TIME: Duration = Duration::from_secs(180);
@@ -75,7 +79,7 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
     let next = || waiting.lock().expect("the lock is not poisoned").next();
     let work = || {
         while let Some(row) = next() {
-            let result = try_row(binary, row).and_then(|times| {
+            let result = run_row(binary, row, STATUS_TIME).and_then(|times| {
                 let limit = row.serve_time();
                 ensure(times.served <= limit, || {
                     format!("{times:.1?}, expected service within {limit:?}")
@@ -114,15 +118,23 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
 
 /// Checks all guarantees except their deadlines, which a busy machine may miss.
 pub fn try_row(binary: &Path, row: Row) -> Result<Times> {
+    run_row(binary, row, WAIT_TIME)
+}
+
+fn run_row(binary: &Path, row: Row, status_time: Duration) -> Result<Times> {
     let pair = Pair::start(binary, row)?;
-    let times = play(&pair, row);
+    let times = play(&pair, row, status_time);
     times
         .during(format_args!("{row}"))
         .map_err(|failure| pair.keep_logs(failure))
 }
 
-fn play(pair: &Pair, row: Row) -> Result<Times> {
+fn play(pair: &Pair, row: Row, status_time: Duration) -> Result<Times> {
     within(WAIT_TIME, "a leader with a successor", || pair.is_recovered())?;
+    pair.sample_during(status_time, || play_fault(pair, row))
+}
+
+fn play_fault(pair: &Pair, row: Row) -> Result<Times> {
     if row.fault == Fault::LinkGoneAfterGateway {
         pair.set_link(pair::GATEWAY, false)?;
         // Both hosts notice that, and tell each other.
@@ -156,7 +168,7 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
     })
 }
 
-/// The last two promises, while the fault lasts.
+/// The fourth and fifth promise, while the fault lasts.
 fn act_on_status(pair: &Pair, row: Row) -> Result<()> {
     let host = row.server().unwrap_or(pair::STANDBY);
     if row.hands_over() {

@@ -18,6 +18,8 @@ pub enum Program {
     Run,
     /// `ostrakon etcd`, with a witness. A host's disk is its replica.
     Replicas,
+    /// `ostrakon mount NAME`, with a fence agent and a store, but no service.
+    Mount,
 }
 
 /// The host that has the fault.
@@ -94,6 +96,10 @@ pub enum Fault {
     CertificateOfClientsRejected,
     /// The witness is on the replicas' filesystem, behind a bind mount of its own.
     WitnessBesideReplica,
+    /// The voter is stopped, and its program needs 20 s to exit.
+    ServiceStopsSlowly,
+    /// All voters are stopped, and wait for a plain client. With a service, the quorum is 2.
+    LastQuorumStops,
 }
 
 /// One row.
@@ -191,6 +197,8 @@ impl Row {
             (Victim::Leader, LinkHangsWithThirdVoter),
             (Victim::Leader, ProcessGoneWithThirdVoter),
             (Victim::Standby, ServiceExits),
+            (Victim::Leader, ServiceStopsSlowly),
+            (Victim::Both, LastQuorumStops),
             (Victim::Standby, DiskGoneOfThreeHosts),
             (Victim::Standby, DiskWritesHangOfThreeHosts),
         ];
@@ -209,6 +217,9 @@ impl Row {
             (Program::Etcd, Victim::Standby, CertificateOfOtherKey),
             (Program::Etcd, Victim::Standby, CertificateOfClientsRejected),
             (Program::Replicas, Victim::Leader, WitnessBesideReplica),
+            (Program::Etcd, Victim::Both, LastQuorumStops),
+            (Program::Mount, Victim::Both, LastQuorumStops),
+            (Program::Mount, Victim::Leader, ProcessGone),
         ];
         rows.extend(of_store.map(|(program, victim, fault)| Self {
             program,
@@ -222,6 +233,7 @@ impl Row {
     pub(super) const fn voters(self) -> usize {
         match self.fault {
             Fault::DiskGoneOfThreeHosts | Fault::DiskWritesHangOfThreeHosts => 3,
+            Fault::LastQuorumStops if matches!(self.program, Program::Run) => 3,
             _ if self.has_plain_voter() => 3,
             _ => 2,
         }
@@ -289,7 +301,7 @@ impl Row {
     pub(super) fn server(self) -> Option<usize> {
         use Fault::*;
         match (self.victim, self.fault) {
-            (_, SwitchRestartWithThirdVoter) => None,
+            (_, SwitchRestartWithThirdVoter | LastQuorumStops) => None,
             // Each host first yields to the other, and then either may claim the witness.
             (Victim::Both, _) if self.program == Program::Replicas => None,
             (Victim::Standby | Victim::Both, _) | (_, RoomShort | RoomGone | HookGone) => Some(LEADER),
@@ -303,10 +315,11 @@ impl Row {
     /// The times of the table in docs/faults.md.
     pub(super) fn serve_time(self) -> Duration {
         use Fault::*;
-        let has_fence = self.program == Program::Run;
+        let has_fence = matches!(self.program, Program::Run | Program::Mount);
         Duration::from_secs(match self.fault {
             PortDroppedBeforeMove | SwitchRestartWithThirdVoter | LinkHangsWithThirdVoter => 15,
             ProcessGoneWithThirdVoter => 10,
+            ServiceStopsSlowly | LastQuorumStops => 5,
             ServiceExits
             | OtherVolumeAtAddress
             | WitnessBesideReplica
@@ -362,14 +375,14 @@ impl Row {
             GatewayGone | GatewayHangs => {
                 return Some(Symptom::Degraded(victim, "gateway", "the etcd gateway"));
             }
-            SwitchRestartWithThirdVoter | ServiceExits => return None,
+            SwitchRestartWithThirdVoter | ServiceExits | ServiceStopsSlowly | LastQuorumStops => return None,
             LinkHangsWithThirdVoter | ProcessGoneWithThirdVoter | OtherVolumeAtAddress => {
                 return Some(Symptom::NoSuccessor);
             }
             CertificateExpired => return Some(Symptom::Degraded(victim, "gateway", "expired at")),
             CertificateOfOtherHost => return Some(Symptom::Degraded(victim, "setup", "is not valid for")),
             CertificateOfOtherCa => return Some(Symptom::Degraded(victim, "setup", "another CA")),
-            CertificateOfOtherKey => return Some(Symptom::Degraded(victim, "setup", "does not belong")),
+            CertificateOfOtherKey => return Some(Symptom::Degraded(victim, "setup", "does not match")),
             CertificateOfClientsRejected => {
                 return Some(Symptom::Degraded(victim, "setup", "trusted-ca-file"));
             }
@@ -423,7 +436,7 @@ impl Row {
             DiskWritesHang | DiskWritesHangOfThreeHosts => pair.set_stall(host, on.then_some("writes")),
             ProcessGone | ProcessGoneWithThirdVoter | OtherVolumeAtAddress => pair.set_power(host, !on),
             // These were over before the clock started.
-            SwitchRestartWithThirdVoter | ServiceExits => Ok(()),
+            SwitchRestartWithThirdVoter | ServiceExits | ServiceStopsSlowly | LastQuorumStops => Ok(()),
             CertificateExpired
             | CertificateOfOtherHost
             | CertificateOfOtherCa

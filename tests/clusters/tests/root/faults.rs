@@ -24,6 +24,7 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
         (Program::Run, Victim::Standby, Fault::DiskWritesHangOfThreeHosts),
         (Program::Run, Victim::Standby, Fault::Maintenance),
         (Program::Replicas, Victim::Standby, Fault::GatewayGone),
+        (Program::Mount, Victim::Both, Fault::LastQuorumStops),
     ];
     match ostrakon_harness::processes::run("nft", &["--version"]) {
         Ok(_) => rows.push((Program::Run, Victim::Standby, Fault::PortRejected)),

@@ -3,15 +3,18 @@
 mod certificates;
 mod inject;
 mod prepare;
+mod sampler;
+mod site;
+mod stops;
 mod verdict;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Read;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::process::{Command, Output};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -19,7 +22,6 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
-use ostrakon_harness::fixture::namespace;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::{http, processes};
@@ -47,8 +49,6 @@ while pids=$(ip netns pids "$host") || exit 1; [ "$pids" ]; do
 done
 "#;
 
-const SERVICE: &str = r#"[ -e "$0.broken" ] && sleep 1.5 && exit 1; while echo >>"$0"; do sleep 0.25; done"#;
-
 /// A host counts as serving steadily once it has responded for this long.
 const STEADY_TIME: Duration = Duration::from_secs(6);
 
@@ -66,6 +66,8 @@ struct Site {
     devices: [String; 3],
     replicas: [String; 3],
     is_on: [AtomicBool; 3],
+    /// The process ID of each voter, or 0.
+    pids: [AtomicU32; 3],
     has_exited: AtomicBool,
 }
 
@@ -88,145 +90,6 @@ fn unique() -> u64 {
 fn is_healthy(status: &Output) -> bool {
     let verdict = status.stdout.split(|&byte| byte == b'\n').next();
     verdict.is_some_and(|line| line.ends_with(b": healthy"))
-}
-
-impl Site {
-    fn file(&self, name: &str, host: usize) -> PathBuf {
-        self.dir.join(format!("{name}.{host}"))
-    }
-
-    /// `ostrakon` on a host.
-    fn program(&self, host: usize) -> Command {
-        let mut command = Command::new(&self.binary);
-        command
-            .env("OSTRAKON_RUNTIME_DIR", self.file("run", host))
-            .env("OSTRAKON_STATE_DIR", self.file("state", host));
-        if self.row.program == Program::Replicas {
-            let script = r#"mount --bind "$0/shared" "$0/shared" && exec "$@""#;
-            command = namespace::within(
-                &[
-                    "unshare",
-                    "--mount",
-                    "sh",
-                    "-c",
-                    script,
-                    &self.dir.to_string_lossy(),
-                ],
-                &command,
-            );
-        }
-        self.lan.within(host, &command)
-    }
-
-    /// `ostrakon VERB DEVICE` on a host.
-    fn command(&self, host: usize, verb: &str) -> Command {
-        let mut command = self.program(host);
-        command.args(verb.split(' ')).arg(&self.devices[host]);
-        command
-    }
-
-    /// The same with the arguments of that host's voter.
-    fn voter(&self, host: usize, verb: &str) -> Command {
-        let mut command = self.command(host, verb);
-        let is_replicated = self.row.program == Program::Replicas;
-        command.args((verb != "check").then_some("--json"));
-        command.args(is_replicated.then(|| format!("--copy={}", self.replicas[host])));
-        command.args(["--server-addr", &self.lan.addr(host).to_string()]);
-        command.arg("--metrics-file").arg(self.file("metrics", host));
-        match self.row.fault {
-            Fault::LinkHangs | Fault::LinkGoneAfterGateway => {
-                command.args(["--must-reach", &self.lan.addr(GATEWAY).ip().to_string()])
-            }
-            Fault::DiskHangs | Fault::DiskWritesHang | Fault::DiskSlow if is_replicated => {
-                command.arg("--copy-stall-file").arg(self.file("stall", host))
-            }
-            Fault::HookGone => command.arg("--on-connected").arg(self.file("hook", host)),
-            Fault::WitnessHangs
-            | Fault::DiskHangs
-            | Fault::DiskWritesHang
-            | Fault::DiskSlow
-            | Fault::DiskWritesHangOfThreeHosts => {
-                command.arg("--io-stall-file").arg(self.file("stall", host))
-            }
-            Fault::SecondNetworkFlaps => command.arg("--address=10.78.0.100/24@eth1"),
-            Fault::SwitchRestartWithThirdVoter if verb != "mount" => {
-                command.arg("--address=10.78.0.100/24@eth0")
-            }
-            _ if self.row.has_tls() => command
-                .arg(format!(
-                    "--listen-client-urls=https://{}:2380",
-                    self.lan.addr(host).ip()
-                ))
-                .args(
-                    [("cert", "cert"), ("key", "key"), ("trusted-ca", "ca")]
-                        .map(|(option, name)| format!("--{option}-file={}", self.file(name, host).display())),
-                ),
-            _ => &mut command,
-        };
-        match self.row.program {
-            Program::Etcd | Program::Replicas => command.args([
-                format!("--seat={}", host + 1),
-                format!("--listen-client-urls=http://0.0.0.0:{CLIENT_PORT}"),
-                "--allow-plain-http".to_owned(),
-            ]),
-            Program::Run => command.args([
-                format!("--fence=script:{}", self.dir.join("switch").display()),
-                format!("--fence-param={}", self.lan.namespace(host)),
-            ]),
-        };
-        if self.row.program == Program::Run && verb != "mount" {
-            command
-                .args([
-                    &format!("--node=h{host}"),
-                    "--disk=none",
-                    "--",
-                    "sh",
-                    "-c",
-                    SERVICE,
-                ])
-                .arg(self.file("work", host));
-        }
-        command
-    }
-
-    fn start(&self, host: usize) -> std::io::Result<Child> {
-        let verb = match self.row.program {
-            Program::Run if host == GATEWAY && self.row.has_plain_voter() => "mount",
-            Program::Run => "run",
-            Program::Etcd | Program::Replicas => "etcd",
-        };
-        let mut command = self.voter(host, verb);
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.file("log", host))?;
-        command.stdout(log.try_clone()?).stderr(log).spawn()
-    }
-
-    /// Restarts each voter 5 s after it exits, as the packaged units do.
-    fn manage(&self) {
-        let mut voters: [(Option<Child>, Instant); 3] = [(); 3].map(|()| (None, Instant::now()));
-        while !self.has_exited.load(Ordering::Relaxed) {
-            for (host, (voter, due)) in voters.iter_mut().enumerate() {
-                if voter
-                    .take_if(|voter| !matches!(voter.try_wait(), Ok(None)))
-                    .is_some()
-                {
-                    *due = Instant::now() + Duration::from_secs(5);
-                }
-                if voter.is_none() && Instant::now() >= *due && self.is_on[host].load(Ordering::Relaxed) {
-                    *voter = self.start(host).ok();
-                }
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
-        for (host, (voter, _)) in voters.into_iter().enumerate() {
-            if let Some(mut voter) = voter {
-                let _ = (voter.kill(), voter.wait());
-            }
-            let _ = self.lan.kill(host);
-        }
-    }
 }
 
 impl Pair {
@@ -252,6 +115,11 @@ impl Pair {
         if !is_replicated {
             processes::output(format.args((row.program == Program::Etcd).then_some("--no-fence")))?;
         }
+        fs::write(
+            dir.join("cluster.toml"),
+            format!("device = \"{}\"\n", image.display()),
+        )
+        .during("writing the configuration")?;
         let mut replicas = [0, 1, 2].map(|host| format!("{}/replica.{host}", dir.display()));
         let mut devices = [(); 3].map(|()| image.display().to_string());
         let mut loops = Vec::new();
@@ -291,6 +159,7 @@ impl Pair {
             devices,
             replicas,
             is_on: Default::default(),
+            pids: Default::default(),
             has_exited: AtomicBool::new(false),
         });
         let managed = Arc::clone(&site);
@@ -428,6 +297,10 @@ impl Pair {
                 self.confirmed.lock().expect("the lock is not poisoned").push(key);
                 Ok(())
             }
+            (Program::Mount, _) => {
+                let limit = format!("--timeout-ms={}", REQUEST_TIME.as_millis());
+                processes::output(self.site.command(host, "kv put").args([&key, "", &limit])).map(drop)
+            }
             (Program::Run, _) => {
                 let written = fs::metadata(self.site.file("work", host)).and_then(|file| file.modified());
                 let age = written
@@ -452,7 +325,9 @@ impl Pair {
         loop {
             let served = match host {
                 Some(host) => self.serves(host),
-                None => self.serves(LEADER).or_else(|_| self.serves(STANDBY)),
+                None => (STANDBY..self.site.row.voters()).fold(self.serves(LEADER), |served, host| {
+                    served.or_else(|_| self.serves(host))
+                }),
             };
             match served {
                 Ok(()) => {
@@ -549,7 +424,7 @@ impl Pair {
 
     /// Reads all keys through each gateway.
     pub(super) fn has_every_key(&self) -> Result<()> {
-        if self.site.row.program == Program::Run {
+        if matches!(self.site.row.program, Program::Run | Program::Mount) {
             return Ok(());
         }
         let confirmed = self.confirmed.lock().expect("the lock is not poisoned").clone();

@@ -21,6 +21,8 @@ impl Pair {
             Fault::SwitchRestartWithThirdVoter => self.restart_switch(),
             Fault::ServiceExits => self.drill_broken_service(),
             Fault::OtherVolumeAtAddress => self.meet_other_volume(),
+            Fault::ServiceStopsSlowly => self.stop_slow_service(),
+            Fault::LastQuorumStops => self.stop_last_quorum(),
             _ => Ok(()),
         }
     }
