@@ -394,9 +394,11 @@ impl System {
             self.pool.next_deadline(),
             self.net.next_deadline(),
             self.tasks.next_deadline(now),
-            self.waits
-                .next_deadline()
-                .filter(|_| !self.fence_log.is_waiting()),
+            if self.fence_log.is_waiting() {
+                None
+            } else {
+                self.waits.next_deadline()
+            },
             self.rejoins_at(),
             self.lease_until,
             Some(self.kill_deadline).filter(|&at| at > now),

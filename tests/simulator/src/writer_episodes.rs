@@ -117,9 +117,12 @@ impl World {
                 _ => {}
             }
         }
-        let early: Vec<usize> = (0..self.options.voters)
-            .filter(|_| !self.dice.one_in(4))
-            .collect();
+        let mut early = Vec::new();
+        for host in 0..self.options.voters {
+            if !self.dice.one_in(4) {
+                early.push(host);
+            }
+        }
         self.heal_between(&early);
         let time = self.dice.below(self.recovery_time() / 2);
         self.work_for(time);
