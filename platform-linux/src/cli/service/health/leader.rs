@@ -87,7 +87,10 @@ impl LeaderStatus {
             (None, _) => Self::None,
             (Some(addr), NoReplyReason::TableFull) => return Ok(Self::TableFull(addr)),
             (Some(addr), NoReplyReason::Stopping) => return Ok(Self::Stopping(addr)),
-            (Some(addr), _) if last_write(volume) > before => return Ok(Self::Unreachable(addr)),
+            // Write numbers of two leaders cannot be compared.
+            (Some(addr), _) if volume.view().live_server() == named && last_write(volume) > before => {
+                return Ok(Self::Unreachable(addr));
+            }
             (Some(addr), _) if is_cut_off_from(addr) => Self::CutOff(addr),
             (Some(addr), NoReplyReason::Unexplained)
                 if sends_challenge(addr) || serves_behind_firewall(volume, addr) =>
