@@ -93,7 +93,7 @@ pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 pub const OSTRAKON_VERSION_MINOR: u32 = 9;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
-pub const OSTRAKON_VERSION_PATCH: u32 = 0;
+pub const OSTRAKON_VERSION_PATCH: u32 = 1;
 
 /// Block size in bytes: the unit of all disk I/O.
 pub const OSTRAKON_BLOCK_BYTES: usize = 4096;
