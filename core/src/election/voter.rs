@@ -401,10 +401,9 @@ impl Voter {
     /// fence may be at fault.
     pub(super) fn note_leader(&mut self, now: Instant) {
         let holdoff = &mut self.holdoff;
-        let has_led = |server: Ballot| server.term >= self.published.void_term;
-        if holdoff.is_for_fence && self.seen.server().is_some_and(has_led) {
+        if holdoff.is_for_fence && self.seen.silent_up_to().term >= self.published.void_term {
             holdoff.is_for_fence = false;
-            holdoff.until = holdoff.until.min(now);
+            holdoff.until = now;
             holdoff.turns_until = now;
         }
     }
@@ -531,19 +530,18 @@ impl Holdoff {
     }
 
     pub(super) const fn note_candidacy(&mut self, now: Instant) {
+        self.is_for_fence = false;
         self.candidate_at = now;
     }
 
     /// Each of the others gets a turn of this length.
     pub(super) fn let_others_try(&mut self, now: Instant, others: usize, turn: Duration) {
-        self.is_for_fence = false;
         self.turns_until = now + turn.times(others as u64);
     }
 
     /// Begins a pause after this voter failed to serve. The pause doubles with each failure in a
     /// row, because the cause is likely to remain.
     pub(super) fn begin(&mut self, now: Instant) {
-        self.is_for_fence = false;
         let long_ago = now.since(self.until) >= HOLDOFF_MAX;
         self.in_a_row = if long_ago {
             1
