@@ -2,6 +2,8 @@
 //!
 //! They are the *label* (layout and limits), the epoch records and the checkpoint records.
 
+use std::cell::RefCell;
+
 use ostrakon_core::format::BlockError;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::tools::Codec;
@@ -46,14 +48,15 @@ impl StoreHead {
         if state.geometry.reserved_blocks < HeadBlock::COUNT {
             return None;
         }
-        let is_torn_checkpoint = |at, bytes: &[u8]| {
-            let whole = super::unfinished::torn_checkpoint(bytes);
-            whole.is_some_and(|whole| {
-                matches!(
-                    HeadBlock::decode(&whole, at, state, checksum),
-                    Ok(HeadBlock::Root(_))
-                )
-            })
+        let torn = RefCell::new(Vec::new());
+        let torn_checkpoint = |at, bytes: &[u8]| match HeadBlock::decode(
+            &super::unfinished::torn_checkpoint(bytes)?,
+            at,
+            state,
+            checksum,
+        ) {
+            Ok(HeadBlock::Root(record)) => Some(record),
+            _ => None,
         };
         // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
         let decode = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
@@ -63,7 +66,11 @@ impl StoreHead {
             {
                 Ok(Ok(None))
             }
-            Err(BlockError::Checksum { .. }) if is_torn_checkpoint(at, bytes) => Ok(Ok(None)),
+            Err(error @ BlockError::Checksum { .. }) => {
+                let record = torn_checkpoint(at, bytes).ok_or(error)?;
+                torn.borrow_mut().push((at, record, error));
+                Ok(Ok(None))
+            }
             Err(error @ (BlockError::Magic { .. } | BlockError::Volume { .. })) => Ok(Err(error.into())),
             decoded => decoded.map(|block| Ok(Some(block))),
         };
@@ -97,7 +104,35 @@ impl StoreHead {
             head.blocks
                 .extend(numbered(from, volume.read_with_retries(from, far.len(), decode)));
         }
+        head.report_durable(&torn.into_inner(), far.first().map(|at| BlockNo(first.0 + at)));
         Some(head)
+    }
+
+    /// Marks each checkpoint record as damaged that looks torn, although a later write shows that it was durable:
+    /// the next checkpoint of its generation (S4), or its second copy, which lies at or after `second_copies`.
+    fn report_durable(
+        &mut self,
+        torn: &[(BlockNo, RootSummary, BlockError)],
+        second_copies: Option<BlockNo>,
+    ) {
+        let mut records: Vec<_> = torn.iter().map(|&(at, record, _)| (at, record)).collect();
+        for &(at, block) in &self.blocks {
+            if let Ok(Some(HeadBlock::Root(record))) = block {
+                records.push((at, record));
+            }
+        }
+        let is_second = |at: BlockNo| second_copies.is_some_and(|from| at >= from);
+        for &(at, record, error) in torn {
+            let is_later = |&(other_at, other): &(BlockNo, RootSummary)| {
+                other.generation == record.generation
+                    && (other.seq, is_second(other_at)) > (record.seq, is_second(at))
+            };
+            if records.iter().any(is_later)
+                && let Some((_, block)) = self.blocks.iter_mut().find(|(place, _)| *place == at)
+            {
+                *block = Err(error.into());
+            }
+        }
     }
 
     pub(super) fn valid(&self) -> impl Iterator<Item = HeadBlock> {

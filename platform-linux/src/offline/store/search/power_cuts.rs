@@ -84,6 +84,11 @@ impl Disk {
                 "byte {byte} of block {at}"
             );
         }
+        // This looks like a torn write over foreign data, but the first copy is durable before the second.
+        if codec.layout().version() >= 3 {
+            let flaws = self.flaws_after(records[0], |block| block[1536..1540].fill(b'X'));
+            assert!(!flaws.is_empty(), "block {}", records[0]);
+        }
         // A lost write is found once a later one has followed.
         let last = log
             .clone()

@@ -299,6 +299,21 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
 }
 
 #[test]
+fn same_damage_to_both_copies_of_a_checkpoint_record_is_no_torn_write() {
+    let file = upgraded();
+    let volume = Volume::open(file.path(), Access::Read).unwrap();
+    let mut bytes = fs::read(file.path()).unwrap();
+    let head = StoreHead::read(&volume).unwrap();
+    let newest = Ok(head.newest_root().map(ostrakon_core::store::HeadBlock::Root));
+    for (at, _) in head.blocks.iter().filter(|(_, block)| *block == newest) {
+        bytes[at.0 as usize * BLOCK_BYTES + 1536..][..4].fill(b'X');
+    }
+    let damaged = image(&bytes);
+    let volume = Volume::open(damaged.path(), Access::Read).unwrap();
+    assert!(StoreHead::read(&volume).unwrap().damaged().count() > 0);
+}
+
+#[test]
 fn offline_scan_rejects_closed_store_with_unreplayed_log() {
     let file = stored("0.2.0/store-killed");
     let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
