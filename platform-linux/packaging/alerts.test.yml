@@ -321,3 +321,13 @@ tests:
         eval_time: 130s
         exp_samples:
           - {labels: '{alertname="OstrakonNoLeader"}', value: 1}
+  - name: a leader that steps down, and is gone after one more scrape
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x12 0 stale}
+      - {series: 'ostrakon_leads{volume="v",instance="b"}', values: 0x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 100s
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoLeader"}', value: 1}

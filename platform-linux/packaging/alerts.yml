@@ -32,7 +32,7 @@ groups:
       - alert: OstrakonNoLeader
         expr: >
           max by (volume) (ostrakon_leads) == 0
-          unless min by (volume) (idelta(ostrakon_leads[3m])) < 0
+          unless min by (volume) (idelta(ostrakon_leads[3m]) and ostrakon_leads) < 0
         for: 10s
         labels: {severity: critical}
         annotations:

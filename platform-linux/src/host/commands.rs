@@ -1,7 +1,7 @@
 //! Commands (*orders*) from other threads, such as the signal handler, to a node's event loop: unmount,
 //! or forward a signal. They stay in effect when the node remounts after an eviction.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// A command to the event loop, in order of increasing urgency.
@@ -23,6 +23,8 @@ type Wake = Arc<dyn Fn() + Send + Sync>;
 #[derive(Clone, Default)]
 pub struct Orders {
     current: Arc<AtomicU8>,
+    /// The node has begun to leave by itself.
+    is_unrequested: Arc<AtomicBool>,
     signals: Arc<Mutex<Vec<i32>>>,
     wake: Arc<Mutex<Option<Wake>>>,
 }
@@ -32,6 +34,18 @@ impl Orders {
     pub fn give(&self, order: Order) {
         self.current.fetch_max(order as u8, Ordering::SeqCst);
         self.wake_up();
+    }
+
+    /// Unmounts although nobody has asked for it, as after the program's failure.
+    pub(super) fn leave_unrequested(&self) {
+        self.is_unrequested
+            .fetch_or(self.standing() == Order::Stay, Ordering::SeqCst);
+        self.give(Order::Unmount);
+    }
+
+    /// Whether a signal or the embedding program has begun the stop.
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        self.standing() != Order::Stay && !self.is_unrequested.load(Ordering::SeqCst)
     }
 
     /// The command in effect.
@@ -97,6 +111,17 @@ mod tests {
         }
         assert_eq!(orders.take_signals(), [1, 10]);
         assert!(orders.take_signals().is_empty());
+    }
+
+    #[test]
+    fn only_the_first_cause_of_a_stop_counts() {
+        let [failed, signalled] = [(); 2].map(|()| Orders::default());
+        signalled.give(Order::Unmount);
+        for orders in [&failed, &signalled] {
+            orders.leave_unrequested();
+            orders.give(Order::Unmount);
+        }
+        assert!(!failed.is_stop_requested() && signalled.is_stop_requested());
     }
 
     #[test]

@@ -312,7 +312,7 @@ impl System {
             .extend(output.notices.into_iter().map(HostEvent::Notice));
         match output.request {
             Some(MountRequest::Resign) => self.resigns = true,
-            Some(MountRequest::Leave) => self.orders.give(Order::Unmount),
+            Some(MountRequest::Leave) => self.orders.leave_unrequested(),
             None => {}
         }
         output.remains

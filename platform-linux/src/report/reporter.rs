@@ -134,7 +134,7 @@ impl Reporter {
 impl Drop for Reporter {
     fn drop(&mut self) {
         if let Some(metrics) = &mut self.metrics
-            && self.orders.standing() != Order::Stay
+            && self.orders.is_stop_requested()
         {
             metrics.mark_stopped();
         }

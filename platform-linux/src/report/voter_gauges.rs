@@ -69,9 +69,10 @@ impl VoterGauges {
             ]);
         }
         if let Some(copies) = &self.replicas {
+            // The alert rules take 0 for no resync.
             let resynced = copies
                 .swept_percent
-                .unwrap_or(if copies.count == 2 { 100 } else { 0 });
+                .map_or(if copies.count == 2 { 100 } else { 0 }, |percent| percent.max(1));
             gauges.extend([
                 (
                     "copies",

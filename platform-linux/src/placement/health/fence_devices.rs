@@ -95,7 +95,10 @@ impl FenceDevices {
                 && view.standbys().any(|host| host.id == own && has_service(host));
             return;
         }
-        self.lacks_peer = view.standbys().next().is_none();
+        // An older standby publishes no plug, and under a lease it queries no fence device.
+        self.lacks_peer = view
+            .standbys()
+            .all(|host| host.voter.is_none_or(|voter| voter.plug.is_none()));
         self.standbys
             .retain(|&id, _| view.standbys().any(|host| host.id == id));
         for entry in view.standbys().filter_map(entry_of) {
@@ -144,13 +147,14 @@ impl FenceDevices {
                 )),
                 Outcome::Good | Outcome::FailedOnce => None,
             });
-        let unknown = self.own_failure.iter().filter(|_| self.lacks_peer).map(|why| {
-            format!(
+        let unknown = match &self.own_failure {
+            Some(why) if self.lacks_peer => Some(format!(
                 "whether this host can be fenced is unknown, because no other host queries its fence device, \
                  and its own query fails: {}. Run `ostrakon check` on another host",
                 truncate_reason(why)
-            )
-        });
+            )),
+            _ => None,
+        };
         failures.chain(unknown)
     }
 }

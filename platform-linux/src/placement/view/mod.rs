@@ -228,7 +228,8 @@ impl<'a> ClusterView<'a> {
             // The old leader votes in a switchover. So may firmware, which no roster lists.
             let blocks_move =
                 votes < quorum.saturating_sub(1) && self.followers().any(|follower| !follower.can_vote());
-            (votes < quorum).then_some(Blocker::NoQuorum {
+            // A roster that lacks even its leader says nothing about the others.
+            (votes < quorum && !self.lacks_leader_report()).then_some(Blocker::NoQuorum {
                 votes,
                 quorum,
                 blocks_move,

@@ -199,6 +199,8 @@ impl<'a> Health<'a> {
     pub(super) fn works(&self) -> bool {
         match self.subject {
             Subject::Voters => self.reply().is_some() && self.store_fault().is_none(),
+            // A stopping leader of 0.9.0 responds without its own report, and nothing indicates a service.
+            Subject::Undetermined if self.view().lacks_leader_report() => true,
             _ => self.view().service_works(),
         }
     }
