@@ -219,7 +219,7 @@ fn missing_file_error_names_the_path() {
     assert!(
         ServiceFile::missing("no-such".as_ref())
             .unwrap()
-            .starts_with("/etc/ostrakon/no-such.toml: ")
+            .starts_with("no-such: no such device or image file. Nor is it a name: /etc/ostrakon/no-such.toml: ")
     );
     assert_eq!(ServiceFile::missing("/dev/no-such".as_ref()), None);
     assert!(

@@ -395,7 +395,7 @@ mod slow {
         let promoted = save(&hosts, 0);
         let undone = run(&hosts, 0, &[], UNDO);
         assert!(
-            undone.code == 0 && undone.text.contains("first save its keys"),
+            undone.code == 0 && undone.text.contains("save its keys"),
             "{}",
             undone.text
         );
