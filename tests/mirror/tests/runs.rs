@@ -25,11 +25,11 @@ const RULES: [(Rule, Episode, u64); 21] = [
     (Rule::OwnHistory, Episode::Promotion, 1),
     (Rule::Ancestry, Episode::CarelessOperator, 0),
     (Rule::ForkPosition, Episode::CarelessOperator, 18),
-    (Rule::BranchLease, Episode::CarelessOperator, 5),
-    (Rule::LateWrites, Episode::CarelessOperator, 25),
-    (Rule::TermLeap, Episode::CarelessOperator, 43),
-    (Rule::KeepLeader, Episode::CarelessOperator, 22),
-    (Rule::ExportFirst, Episode::CarelessOperator, 1),
+    (Rule::BranchLease, Episode::CarelessOperator, 711),
+    (Rule::LateWrites, Episode::CarelessOperator, 27),
+    (Rule::TermLeap, Episode::CarelessOperator, 362),
+    (Rule::KeepLeader, Episode::CarelessOperator, 30),
+    (Rule::ExportFirst, Episode::CarelessOperator, 2),
 ];
 
 const SEEDS_MAX: u64 = 400;
