@@ -166,11 +166,7 @@ impl HealthMonitor {
         }
         if self.has_response {
             let snapshot = member.and_then(|member| member.snapshot.as_ref());
-            let view = ClusterView::new(
-                0,
-                self.roster.as_ref(),
-                snapshot.filter(|_| self.roster.is_some()),
-            );
+            let view = ClusterView::new(0, self.roster.as_ref(), self.roster.as_ref().and(snapshot));
             self.fence_devices.follow(now, &view, mount.rid().value());
         }
         self.fence_devices.poll(now);

@@ -216,11 +216,9 @@ fn missing_file_error_names_the_path() {
             .unwrap_err()
             .starts_with("NO.TOML: No such file")
     );
-    assert!(
-        ServiceFile::missing("no-such".as_ref())
-            .unwrap()
-            .starts_with("no-such: no such device or image file. Nor is it a name: /etc/ostrakon/no-such.toml: ")
-    );
+    assert!(ServiceFile::missing("no-such".as_ref()).unwrap().starts_with(
+        "no-such: no such device or image file. Nor is it a name: /etc/ostrakon/no-such.toml: "
+    ));
     assert_eq!(ServiceFile::missing("/dev/no-such".as_ref()), None);
     assert!(
         file(PG)

@@ -173,7 +173,10 @@ impl Pair {
     fn takeovers_since(&self, start_time: SystemTime) -> Vec<Duration> {
         let takeover = |line: &str| {
             let event: Value = serde_json::from_str(line).ok()?;
-            let at_ms = event["at_ms"].as_u64().filter(|_| event["event"] == "serving")?;
+            if event["event"] != "serving" {
+                return None;
+            }
+            let at_ms = event["at_ms"].as_u64()?;
             (UNIX_EPOCH + Duration::from_millis(at_ms))
                 .duration_since(start_time)
                 .ok()
