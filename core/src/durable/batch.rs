@@ -32,7 +32,7 @@ fn copy_state<'a>(image: &Image<'_>, memory: &'a mut [u8]) -> Buffer<'a> {
 
 impl Batch<'_> {
     /// Whether [`adopt`](Self::adopt) frees what ended clients held, so that their last writes must land first. An
-    /// import drops the replaced state's clients, and a build with a smaller table has no room for them.
+    /// import drops the replaced state's clients, and a build with a smaller table has no space for them.
     pub(super) fn frees_on_adoption(&self, origin: Origin) -> bool {
         let Origin::Copy { label, is_imported } = origin else {
             return false;

@@ -28,7 +28,7 @@ impl FenceReport {
     }
 }
 
-/// Who decides whether an attempt goes on.
+/// Who decides whether an attempt continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Supervisor {
     /// The event loop, through [`Attempt::update`].

@@ -16,7 +16,7 @@ use crate::sys::inspect;
 const RECORDS_MAX: usize = FENCED_CLIENTS_MAX as usize;
 
 impl MountLock {
-    /// Frees a fenced client's lock although its process goes on, because it issues no more writes.
+    /// Frees a fenced client's lock although its process continues, because it issues no more writes.
     pub(crate) fn close_client(self) {
         // Without the note, this removes the lock file, so the client stays quarantined.
         self.set_note(Note::Closed, true);

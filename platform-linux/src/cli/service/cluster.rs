@@ -74,7 +74,7 @@ impl Cluster {
         self.assume_subject() == Subject::Service
     }
 
-    /// Settles the subject for good, so `status` must not call this.
+    /// Settles the subject permanently, so `status` must not call this.
     fn assume_subject(&self) -> Subject {
         if self.subject.get() == Subject::Undetermined {
             let reply = AdminClient::of(&self.device).query().ok().flatten();
