@@ -1,4 +1,4 @@
-//! Has the platform save the writes that a promotion gave up, before a resync overwrites them (C21).
+//! Has the platform save the writes that a promotion or corruption has lost, before a resync overwrites them (C21).
 //!
 //! When an operator promotes one replica, the other may hold acknowledged writes that exist nowhere else.
 //! Its host accepts no resync until its keys are in a file.

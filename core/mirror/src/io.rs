@@ -98,6 +98,18 @@ pub struct ExportName {
     pub id: u64,
 }
 
+/// The result of an [`Output::Verify`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Verification {
+    /// Each page is the one that the store links to.
+    Intact,
+    /// This page is not, or this checkpoint record is lost.
+    Corrupt(BlockNo),
+    /// The store could not be read.
+    Failed,
+}
+
 /// A request to the platform.
 #[derive(Debug)]
 pub enum Output {
@@ -108,6 +120,12 @@ pub enum Output {
     /// Durably export the replica's keys, and then call [`Mirror::handle_exported`](crate::Mirror). The
     /// store's blocks do not change meanwhile.
     Export(ExportName),
+    /// Check the pages of the replica's store, and then call [`Mirror::handle_verified`](crate::Mirror). The
+    /// store keeps running.
+    Verify {
+        /// The pages of earlier checkpoints are skipped.
+        first_checkpoint: u64,
+    },
     /// Connect to the peer, unless an attempt is in progress.
     Connect(SocketAddr),
     /// Close the link.

@@ -59,7 +59,7 @@ mod verdict;
 mod version;
 mod witness;
 
-pub use io::{Device, ExportName, Output, Settings};
+pub use io::{Device, ExportName, Output, Settings, Verification};
 pub use message::Message;
 pub use mirror::Mirror;
 pub use report::{Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble};

@@ -12,6 +12,7 @@ use crate::blocks::other;
 use crate::export::Export;
 use crate::history::{Peer, Relation};
 use crate::io::{ExportName, Io};
+use crate::leader::Verifier;
 use crate::legacy;
 use crate::link::Link;
 use crate::replica::Replica;
@@ -33,6 +34,7 @@ pub(crate) struct Node {
     pub(crate) link: Link,
     pub(crate) resync_failures: ResyncFailures,
     pub(crate) export: Export,
+    pub(crate) verifier: Verifier,
     /// Since when [`is_given_up`](Self::is_given_up) has held. No request completes meanwhile.
     pub(crate) given_up_at: Option<Instant>,
     /// This process has served from its replica since that was last out of date.

@@ -120,13 +120,13 @@ pub struct Copies {
     pub obstacle: Option<String>,
     /// Why a replica cannot be promoted while it is being resynced, and the remedy.
     pub resync_risk: Option<String>,
-    /// The files in which this host has saved writes that a promotion gave up, the newest first.
+    /// The files in which this host has saved writes that a promotion or corruption has lost, the newest first.
     pub exports: Vec<String>,
 }
 
 impl Copies {
-    /// What a replica does before the resync that follows a promotion.
-    pub(crate) const EXPORTING: &str = "exports its abandoned keys before the resync";
+    /// What a replica does before a resync that would overwrite lost writes.
+    pub(crate) const EXPORTING: &str = "the older replica is being exported before its resync";
 
     /// Cause and remedy after the replicas have diverged.
     pub(crate) const SPLIT_BRAIN: &str = "split brain: the replicas have diverged, so failover and resync are stopped. \
@@ -140,7 +140,8 @@ impl Copies {
     pub(crate) fn describe_exports(&self) -> impl Iterator<Item = String> {
         (self.exports.iter()).map(|path| {
             format!(
-                "The keys that a promotion gave up are saved in {path}. Delete it when you no longer need it"
+                "The keys that the store may have lost to a promotion or to corruption are saved in {path}. Delete it \
+                 when you no longer need it"
             )
         })
     }

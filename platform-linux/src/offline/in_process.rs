@@ -95,6 +95,11 @@ pub fn salvage(volume: &Path) -> Result<Vec<u8>, Failure> {
     writer.finish(found.lost_blocks().count()).map_err(reported)
 }
 
+/// What a voter does for [`Output::Verify`](ostrakon_mirror::Output::Verify).
+pub fn verify_replica(replica: &Path, first_checkpoint: u64) -> ostrakon_mirror::Verification {
+    mirror::verify_replica(replica, first_checkpoint)
+}
+
 /// `ostrakon upgrade --copy`, which upgrades a replica's store format. Returns whether there was anything
 /// to do.
 pub fn upgrade_replica(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<bool, Failure> {

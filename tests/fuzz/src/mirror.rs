@@ -19,7 +19,7 @@ use ostrakon_mirror::blocks::{
 };
 use ostrakon_mirror::history::{BranchId, History, Position};
 use ostrakon_mirror::rules::{Head, PairId, Rank, Rules, Slot, Standing, WitnessId};
-use ostrakon_mirror::{Device, Message, Mirror, Output, Settings, Tunnel};
+use ostrakon_mirror::{Device, Message, Mirror, Output, Settings, Tunnel, Verification};
 
 use crate::mutate::{checksum, damage, repair};
 use crate::volume::CLIENTS;
@@ -300,6 +300,7 @@ impl Devices {
                     Output::Disconnect => mirror.handle_linked(now),
                     Output::Reopen => panic!("the mirror cannot use a copy that only it has written"),
                     Output::Export(_) => mirror.handle_exported(now, true),
+                    Output::Verify { .. } => mirror.handle_verified(Verification::Intact),
                     Output::Connect(_) | Output::Send(_) | Output::Answer(..) => {}
                 }
             }

@@ -1,4 +1,4 @@
-//! Corrupts a replica before an offline tool runs, and checks that no key is lost in silence.
+//! Corrupts a replica before an offline tool runs, or before it resyncs its peer, and checks that no key is lost in silence.
 //!
 //! The reference is the replica's export from before the damage. `losses` checks that the other replica is
 //! exported before its resync.
@@ -6,12 +6,16 @@
 use std::fs;
 use std::path::Path;
 
+use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_linux::offline::in_process::{self, Promoted};
 use ostrakon_mirror::rules::Standing;
+use ostrakon_mirror::{Redundancy, Verification};
 
+use crate::faults::Fault;
 use crate::losses::group_commit;
-use crate::world::{World, trace};
+use crate::run::RECOVERY_TIME;
+use crate::world::{MS, SECOND, World, trace};
 
 /// What an export holds.
 #[derive(Clone, PartialEq, Eq)]
@@ -104,6 +108,63 @@ impl World {
             before,
             looks_like_crash: last_commit.is_some(),
         })
+    }
+
+    /// A standalone replica has corrupt, zeroed or stale pages when its peer returns. The resync may leave the peer
+    /// corrupt only after an export, and must not export it otherwise.
+    pub(crate) fn resync_from_corrupt(&mut self, host: usize) {
+        self.run_for(2 * SECOND);
+        self.disable(1 - host);
+        self.expect_failover();
+        let time = self.dice.scattered(20 * MS, 3 * SECOND);
+        self.run_for(time);
+        self.stop_all();
+        let is_page = |at: &u64| {
+            matches!(
+                Origin::of(self.hosts[host].replica.block(*at)),
+                Some(Origin::Page(_))
+            )
+        };
+        let mut pages: Vec<u64> = self.store_blocks().filter(is_page).collect();
+        self.dice.shuffle(&mut pages);
+        pages.truncate(pages.len().div_ceil(self.dice.between(1, 12) as usize));
+        trace!(self, "FAULT: host {host} has corrupt blocks {pages:?}");
+        for at in pages {
+            let stale = *self.hosts[1 - host].replica.block(at);
+            match self.dice.below(3) {
+                0 => self.flip_bit(host, at),
+                1 => self.hosts[host].replica.write(at, &[0; BLOCK_BYTES], true),
+                _ => self.hosts[host].replica.write(at, &stale, true),
+            }
+        }
+        self.has_corruption = true;
+        self.losses.has_corrupt_source = true;
+        let exports = self.stats.exports;
+        self.enable(host);
+        self.enable(1 - host);
+        for _ in 0..self.dice.below(3) {
+            let time = self.dice.scattered(100 * MS, 4 * SECOND);
+            self.run_for(time);
+            let crash = Fault::CrashSoon {
+                host: self.dice.below(2) as usize,
+                loses_power: self.dice.one_in(2),
+            };
+            self.inject_transient(crash);
+        }
+        self.expect("in-sync replicas", RECOVERY_TIME, |world| {
+            (0..2).all(|host| {
+                world
+                    .report(host)
+                    .is_some_and(|report| report.replicas == Redundancy::Two)
+            })
+        });
+        self.stop_all();
+        let is_exported = self.stats.exports > exports;
+        if !is_exported && !self.keys(1 - host).is_some_and(|keys| keys.is_intact) {
+            self.report_violation("a resync corrupts its target without an export".to_owned());
+        } else if is_exported && self.verify_replica(1 - host, 0) == Verification::Intact {
+            self.report_violation("a resync that loses nothing exports its target".to_owned());
+        }
     }
 
     fn is_consistent(&self, host: usize) -> bool {

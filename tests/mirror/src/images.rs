@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::Block;
-use ostrakon_linux::offline::in_process::{Failure, WriteLimit};
+use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
+use ostrakon_mirror::Verification;
 use ostrakon_mirror::blocks::{UNDO_HEADER, witness_blocks};
 use tempfile::TempDir;
 
@@ -117,6 +118,19 @@ impl World {
             self.witness = load(&images.witness);
         }
         outcome
+    }
+
+    /// The real scan, on a snapshot of a running host's replica. An unreadable block reads as zeros.
+    pub(crate) fn verify_replica(&self, host: usize, first_checkpoint: u64) -> Verification {
+        let directory =
+            TempDir::new_in(ostrakon_harness::scratch::dir()).expect("the scratch directory is writable");
+        let path = directory.path().join("replica");
+        let mut replica = self.hosts[host].replica.clone();
+        for &at in &self.hosts[host].replica.bad {
+            replica.write(at, &BLANK, true);
+        }
+        save(&replica, self.store_blocks().end, &path);
+        in_process::verify_replica(&path, first_checkpoint)
     }
 
     /// Interrupts one command in three.

@@ -94,6 +94,8 @@ pub(crate) struct Losses {
     pairings: BTreeMap<PairId, Contents>,
     /// A restored disk may cost one group commit.
     pub(crate) has_restored_disk: bool,
+    /// A replica was corrupted while its peer was down.
+    pub(crate) has_corrupt_source: bool,
 }
 
 impl Losses {
@@ -186,7 +188,7 @@ impl World {
             machine.replica.contents.exported = machine.replica.contents.writes.clone();
             self.stats.exports += 1;
         }
-        if self.stats.promotions == 0 {
+        if self.stats.promotions == 0 && !self.losses.has_corrupt_source {
             self.report_violation(format!("host {host} exports its replica without any promotion"));
         }
         self.queue_input(host, Input::Exported(is_written));

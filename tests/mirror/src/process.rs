@@ -14,7 +14,7 @@ use ostrakon_core::{
 };
 use ostrakon_mirror::blocks::{holder, place};
 use ostrakon_mirror::rules::{Rule, Rules};
-use ostrakon_mirror::{Device, Mirror, Output, Settings};
+use ostrakon_mirror::{Device, Mirror, Output, Settings, Verification};
 use ostrakon_simulator::machine::Slots;
 use ostrakon_simulator::store::StoreProfile;
 use ostrakon_simulator::store::ends::Ends;
@@ -24,12 +24,13 @@ use crate::volume::{CLIENTS, CODEC};
 use crate::world::{MS, SimEvent, Time, World, trace};
 
 /// What release 0.7.0 lacks.
-const NEWER_RULES: [Rule; 5] = [
+const NEWER_RULES: [Rule; 6] = [
     Rule::Ancestry,
     Rule::TermLeap,
     Rule::ConfirmStart,
     Rule::KeepLeader,
     Rule::ExportFirst,
+    Rule::VerifySource,
 ];
 
 /// The duration of one event loop iteration.
@@ -41,6 +42,7 @@ pub(crate) enum Input {
     Transfer(Device, u64, IoId, Result<Option<Vec<u8>>, DiskError>),
     Completion(IoId, Result<Option<Vec<u8>>, DiskError>),
     Exported(bool),
+    Verified(Verification),
     Opened(Device),
     Vanished(Device),
     Packets(EndpointId, Vec<Packet>),
@@ -191,7 +193,8 @@ impl Process {
                 mirror.handle_vanished(now, device);
             }
             (Input::Exported(is_written), Some(mirror)) => mirror.handle_exported(now, is_written),
-            (Input::Opened(_) | Input::Vanished(_) | Input::Exported(_), None) => {}
+            (Input::Verified(verification), Some(mirror)) => mirror.handle_verified(verification),
+            (Input::Opened(_) | Input::Vanished(_) | Input::Exported(_) | Input::Verified(_), None) => {}
             (Input::Packets(end, packets), _) => {
                 for packet in packets {
                     self.receive(world, end, packet);
@@ -342,6 +345,19 @@ impl Process {
                     world.schedule(
                         100 * MS,
                         SimEvent::OpenReplica(host, world.hosts[host].incarnation),
+                    );
+                }
+                Output::Verify { first_checkpoint } => {
+                    let verification = world.verify_replica(host, first_checkpoint);
+                    trace!(
+                        world,
+                        "host {host} verifies from checkpoint {first_checkpoint}: {verification:?}"
+                    );
+                    let time = world.dice.scattered(MS, 100 * MS);
+                    let incarnation = world.hosts[host].incarnation;
+                    world.schedule(
+                        time,
+                        SimEvent::Input(host, incarnation, Input::Verified(verification)),
                     );
                 }
                 Output::Export(name) => {

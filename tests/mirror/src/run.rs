@@ -68,6 +68,8 @@ pub enum Episode {
     /// An operator promotes, damages, restores and swaps at random, and then follows the advice of `status`. Hosts
     /// boot before their network, and clocks stop.
     CarelessOperator,
+    /// Pages of a standalone replica are corrupted before its peer returns. The run ends with that resync.
+    CorruptSource,
 }
 
 /// The parameters of a run.
@@ -161,9 +163,9 @@ impl AddAssign for Stats {
 /// The first incorrect response or violated guarantee.
 pub fn run(config: &RunConfig) -> Result<Stats, String> {
     use Episode::{
-        CarelessOperator, Corruption, FaultBurst, Growth, InterruptedResync, LostHost, LostReplica,
-        LostWitness, LostWrite, Maintenance, MixedReleases, NetworkFailure, PermanentLoss, Promotion,
-        RollingRestart, SplitBrain,
+        CarelessOperator, CorruptSource, Corruption, FaultBurst, Growth, InterruptedResync, LostHost,
+        LostReplica, LostWitness, LostWrite, Maintenance, MixedReleases, NetworkFailure, PermanentLoss,
+        Promotion, RollingRestart, SplitBrain,
     };
     let mut world = World::new(config);
     world.expect_healthy();
@@ -196,6 +198,7 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             MixedReleases,
             CarelessOperator,
             CarelessOperator,
+            CorruptSource,
         ]);
         let episode = config
             .grows()
@@ -222,6 +225,10 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             MixedReleases => world.mix_releases(host),
             CarelessOperator => {
                 world.operate_carelessly();
+                return world.violation.map_or(Ok(world.stats), Err);
+            }
+            CorruptSource => {
+                world.resync_from_corrupt(host);
                 return world.violation.map_or(Ok(world.stats), Err);
             }
             PermanentLoss => {

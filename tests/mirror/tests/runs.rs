@@ -8,7 +8,7 @@ use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 
 /// Each rule with an episode and a seed that fail without it. The search starts at that seed and
 /// wraps around, so an outdated seed only costs time.
-const RULES: [(Rule, Episode, u64); 21] = [
+const RULES: [(Rule, Episode, u64); 22] = [
     (Rule::NamedWitness, Episode::PermanentLoss, 1),
     (Rule::Consent, Episode::LostWitness, 0),
     (Rule::ConsentDurable, Episode::FaultBurst, 673),
@@ -30,6 +30,7 @@ const RULES: [(Rule, Episode, u64); 21] = [
     (Rule::TermLeap, Episode::CarelessOperator, 362),
     (Rule::KeepLeader, Episode::CarelessOperator, 30),
     (Rule::ExportFirst, Episode::CarelessOperator, 2),
+    (Rule::VerifySource, Episode::CorruptSource, 0),
 ];
 
 const SEEDS_MAX: u64 = 400;

@@ -252,24 +252,32 @@ impl History {
         if self.is_corrupt() {
             return;
         }
-        let abandoned = |id: BranchId| Ancestor {
-            id,
-            kind: BranchKind::Abandoned,
-            end: CORRUPT,
-        };
         // The peer of a standalone replica is still in their last pairing.
         let last_pairing = self
             .ancestors
-            .iter_mut()
+            .iter()
             .rfind(|ancestor| ancestor.kind == BranchKind::Paired);
         if let Some(pairing) = last_pairing
             && self.rank.is_alone
         {
-            pairing.end = 0;
-            let id = pairing.id;
-            self.add(abandoned(id));
+            self.note_loss_of(pairing.id);
         }
-        self.add(abandoned(self.tip));
+        self.note_loss_of(self.tip);
+    }
+
+    /// Records that corruption has taken data which a replica in `branch` may still have (C21).
+    pub(crate) fn note_loss_of(&mut self, branch: BranchId) {
+        // Release 0.9.0 exports an abandoned branch only if the history lacks a record of it.
+        for ancestor in &mut self.ancestors {
+            if ancestor.id == branch && ancestor.kind != BranchKind::Abandoned {
+                ancestor.end = 0;
+            }
+        }
+        self.add(Ancestor {
+            id: branch,
+            kind: BranchKind::Abandoned,
+            end: CORRUPT,
+        });
     }
 
     /// Whether [`note_corruption`](Self::note_corruption) was called in the newest branch.
@@ -304,7 +312,7 @@ impl History {
         })
     }
 
-    /// Whether a promotion in this history lost data of `other`, which a resync would destroy (C21).
+    /// Whether a promotion or corruption in this history lost data of `other`, which a resync would destroy (C21).
     pub(crate) fn discards(&self, other: &Self) -> bool {
         let contains_all = |ancestor: &Ancestor| {
             ancestor.id == other.tip

@@ -9,21 +9,26 @@
 //! - `sync`: what is compared, and when (C11).
 //! - `task`: one request or comparison, including block repair (C9).
 //! - `tasks`: serializes overlapping tasks (C7).
+//! - `verification`: checks the store before a pairing drops the peer's older data (C21).
 
 mod branch;
 mod standalone;
 mod sync;
 mod task;
 mod tasks;
+mod verification;
 
 use alloc::vec::Vec;
 
 use ostrakon_core::{Ballot, BlockNo, DiskRequest, Duration, Instant};
 
+pub(crate) use self::verification::Verifier;
+
 use self::branch::WitnessWait;
 use self::sync::Synchronizer;
 use self::task::{Context, Peer, TaskKind};
 use self::tasks::Tasks;
+use self::verification::NextStep;
 use crate::io::Io;
 use crate::message::{Body, Command, Reply, SessionRequest, Ticket};
 use crate::node::Node;
@@ -446,28 +451,34 @@ impl Leader {
             }
             SessionStage::Resyncing(_) if node.is_peer_shutting_down() => self.close(now, &mut node.io),
             SessionStage::Resyncing(invitation) => {
-                let has_resynced = session
-                    .sync
-                    .as_ref()
-                    .is_some_and(|sync| sync.has_resynced(&self.tasks));
-                // A request that began before the session has bypassed the peer, so it must finish while
-                // the replica is still standalone (C3).
-                if has_resynced && self.tasks.are_all_forwarded() {
-                    // With an older release, the pair is ordered by rank again (C18).
-                    let history = match node.replica.history() {
-                        Some(history) if node.link.peer_supports_history() => {
-                            Some(history.paired(invitation))
-                        }
-                        _ => None,
-                    };
-                    // Keep the previous witness if none is reachable: it may return.
-                    node.replica.write_header_and_history(
-                        &mut node.io,
-                        invitation.paired(witness.or(header.witness)),
-                        history,
-                        Occasion::Other,
-                    );
-                    session.stage = SessionStage::Pairing(invitation);
+                let next_step = match &session.sync {
+                    // A request that began before the session has bypassed the peer, so it must finish while
+                    // the replica is still standalone (C3).
+                    Some(sync) if sync.has_resynced(&self.tasks) && self.tasks.are_all_forwarded() => {
+                        verification::after_resync(node, session.id, header, sync.shares_history)
+                    }
+                    _ => NextStep::Wait,
+                };
+                match next_step {
+                    NextStep::Wait => {}
+                    NextStep::Close => self.close(now, &mut node.io),
+                    NextStep::Pair => {
+                        // With an older release, the pair is ordered by rank again (C18).
+                        let history = match node.replica.history() {
+                            Some(history) if node.link.peer_supports_history() => {
+                                Some(history.paired(invitation))
+                            }
+                            _ => None,
+                        };
+                        // Keep the previous witness if none is reachable: it may return.
+                        node.replica.write_header_and_history(
+                            &mut node.io,
+                            invitation.paired(witness.or(header.witness)),
+                            history,
+                            Occasion::Other,
+                        );
+                        session.stage = SessionStage::Pairing(invitation);
+                    }
                 }
             }
             // C8: the paired header is durable here. If the peer paired first, a crash could leave it

@@ -22,8 +22,8 @@ use ostrakon_core::{
 use self::shutdown::Shutdown;
 use crate::export::Export;
 use crate::follower::Follower;
-use crate::io::{Device, Io, Output, Settings};
-use crate::leader::Leader;
+use crate::io::{Device, Io, Output, Settings, Verification};
+use crate::leader::{Leader, Verifier};
 use crate::link::Link;
 use crate::message::{Body, Command, Extension, Message, Operation, Reply, SessionRequest, Status, Ticket};
 use crate::node::Node;
@@ -36,9 +36,6 @@ use crate::witness::{Activity, ProbeInput, Witness};
 
 /// The longest time between two polls. No timeout in the mirror needs a finer resolution.
 const TICK: Duration = Duration::from_millis(50);
-
-/// The limit on corrupt blocks that are kept for the report.
-const CORRUPT_MAX: usize = 256;
 
 #[derive(Debug)]
 enum Role {
@@ -84,6 +81,7 @@ impl Mirror {
                 link: Link::new(now),
                 resync_failures: ResyncFailures::default(),
                 export: Export::default(),
+                verifier: Verifier::Idle,
                 given_up_at: None,
                 has_served: false,
                 is_shutting_down: false,
@@ -134,6 +132,13 @@ impl Mirror {
     /// Handles the end of an [`Output::Export`]. After a failure, the mirror asks again.
     pub fn handle_exported(&mut self, now: Instant, is_written: bool) {
         self.node.export.handle_end(now, is_written);
+    }
+
+    /// Handles the end of an [`Output::Verify`].
+    pub const fn handle_verified(&mut self, verification: Verification) {
+        if let Verifier::Running(session) = self.node.verifier {
+            self.node.verifier = Verifier::Ended(session, verification);
+        }
     }
 
     /// A device has been opened. The platform must not complete earlier transfers for it. It opens the
@@ -266,9 +271,7 @@ impl Mirror {
             && block != Failure::NO_FREE_PAGE
         {
             leader.repair_rejected(now, &mut self.node.io, block);
-            if self.node.replica.corrupt.len() < CORRUPT_MAX {
-                self.node.replica.corrupt.insert(block.0);
-            }
+            self.node.replica.note_corrupt(block);
         }
     }
 

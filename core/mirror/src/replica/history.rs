@@ -11,7 +11,7 @@ use ostrakon_core::{DiskError, Instant};
 
 use super::Replica;
 use super::reads::{ReadPolicy, Reader};
-use crate::history::{History, LogTracker};
+use crate::history::{BranchId, History, LogTracker};
 use crate::io::{ExportName, Io};
 use crate::message::Blocks;
 use crate::report::ReplicaTrouble;
@@ -52,6 +52,13 @@ impl Replica {
         let next = (io.rules().hold(Rule::Ancestry))
             .then(|| History::standalone(before, &header, at, io.random_id(), header.epoch));
         self.write_header_and_history(io, header.with(Standing::Alone), next, reason);
+    }
+
+    /// Adds [`History::note_loss_of`] to the label that is about to be written.
+    pub(crate) fn note_loss_of(&mut self, branch: BranchId) {
+        if let Some(next) = &mut self.pending_histories.own {
+            next.note_loss_of(branch);
+        }
     }
 
     /// Like `write_header`, and also replaces the history.

@@ -46,6 +46,9 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// The replica is no longer slow after this time without a slow transfer.
 const SLOW_COOLDOWN: Duration = Duration::from_secs(10);
 
+/// The limit on corrupt blocks that are kept for the report.
+const CORRUPT_MAX: usize = 256;
+
 /// The result of an I/O. Only a read carries blocks or an error.
 pub(crate) type Completion = (Ticket, Result<Blocks, DiskError>);
 
@@ -147,6 +150,12 @@ impl Replica {
             if generation > self.newest_generation && io.settings.is_intact(at, block) {
                 self.newest_generation = generation;
             }
+        }
+    }
+
+    pub(crate) fn note_corrupt(&mut self, block: BlockNo) {
+        if self.corrupt.len() < CORRUPT_MAX {
+            self.corrupt.insert(block.0);
         }
     }
 

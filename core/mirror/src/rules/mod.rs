@@ -262,6 +262,8 @@ rules! {
     KeepLeader,
     /// C21: what a promotion gave up is exported before a resync overwrites it.
     ExportFirst,
+    /// C21: so is a replica whose resync comes from a store with a corrupt page.
+    VerifySource,
 }
 
 /// The set of enabled rules. Only tests disable any.

@@ -20,7 +20,7 @@ use crate::offline::Volume;
 use crate::offline::archive::set_bytes;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
-use crate::offline::mirror::{ERASE_REPLICA, SAVE_PEER};
+use crate::offline::mirror::ERASE_REPLICA;
 use crate::offline::store::online::{self, Verified};
 use crate::offline::store::rewrite::{Reported, Voters};
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
@@ -114,9 +114,9 @@ fn replica_advice(volume: &Volume) -> String {
         )
     };
     format!(
-        "If the other host's voter is down, first {SAVE_PEER}. Keep both hosts running: the scrub repairs the \
-         blocks within a day.{resync} If they stay corrupt, stop the other host's voter and then this host's, and run `ostrakon mirror promote \
-         --accept-loss` on this host. That discards any unrecoverable data listed above"
+        "Keep both hosts running: the scrub repairs the blocks within a day.{resync} If they stay corrupt, stop the \
+         other host's voter and then this host's, and run `ostrakon mirror promote --accept-loss` on this host. That \
+         discards any unrecoverable data listed above"
     )
 }
 

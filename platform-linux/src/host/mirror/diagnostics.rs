@@ -12,7 +12,7 @@ use ostrakon_mirror::{
 use super::device::DeviceDriver;
 use super::export::ExportDriver;
 use crate::host::{Copies, Part};
-use crate::offline::mirror::{ERASE_REPLICA, SAVE_PEER};
+use crate::offline::mirror::ERASE_REPLICA;
 use crate::untrusted::shell_word;
 
 /// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
@@ -139,7 +139,7 @@ impl Diagnostics {
 fn describe_corruption(block: u64, driver: &DeviceDriver) -> String {
     format!(
         "block {block} of the store is corrupt, and was not repaired from the other replica. If the other host's voter is \
-         down, {SAVE_PEER}, and start it before any repair. Otherwise run `ostrakon kv verify {}`",
+         down, start it before any repair. Otherwise run `ostrakon kv verify {}`",
         shell_word(&driver.path)
     )
 }
@@ -155,9 +155,9 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &Expor
     let path = driver.path.display();
     match (fault, &driver.error) {
         (ReplicaTrouble::Unsaved, _) => format!(
-            "the resync waits, because the writes that a promotion gave up cannot be saved to {}. Make \
+            "the resync waits, because the keys that only this replica may have cannot be saved to {}. Make \
              sure that the replica is readable, and that this directory is writable and has free space: this \
-             voter keeps retrying. To discard those writes instead, stop it, run {ERASE_REPLICA}, and start \
+             voter keeps retrying. To discard those keys instead, stop it, run {ERASE_REPLICA}, and start \
              it",
             export.error.as_deref().unwrap_or("a file")
         ),

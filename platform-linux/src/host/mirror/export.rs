@@ -1,33 +1,39 @@
-//! Executes the mirror's request to save an abandoned replica's keys (C21).
+//! Executes the mirror's requests to save a replica's keys, and to verify the source of a resync (C21).
 //!
-//! That reads the whole store, so it has its own thread. The thread also lists the saved files for as
+//! Either may read the whole store, so they have their own thread. The thread also lists the saved files for as
 //! long as the operator keeps any.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use ostrakon_core::platform::time::Instant;
-use ostrakon_mirror::{ExportName, Mirror};
+use ostrakon_mirror::{ExportName, Mirror, Verification};
 
 use super::Wake;
 use crate::disk::UndoFile;
-use crate::offline::mirror::Exports;
+use crate::offline::mirror::{Exports, verify_replica};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The list must fit into a voter's report to the leader.
 const LISTED_MAX: usize = 4;
 
+pub(super) enum ExportRequest {
+    Write(ExportName),
+    Verify { first_checkpoint: u64 },
+}
+
 enum ExportEvent {
+    Verified(Verification),
     Listed(Vec<String>),
     /// An error names the file.
     Ended(Result<(), String>),
 }
 
 pub(super) struct ExportDriver {
-    requests: Sender<ExportName>,
+    requests: Sender<ExportRequest>,
     events: Receiver<ExportEvent>,
     pub(super) files: Vec<String>,
     pub(super) error: Option<String>,
@@ -35,7 +41,8 @@ pub(super) struct ExportDriver {
 }
 
 /// The thread. It runs until the driver is dropped.
-fn serve(exports: &Exports, requests: &Receiver<ExportName>, emit: &dyn Fn(ExportEvent)) {
+fn serve(replica: &Path, undo: &UndoFile, requests: &Receiver<ExportRequest>, emit: &dyn Fn(ExportEvent)) {
+    let exports = Exports::of(replica, undo);
     let mut listed = Vec::new();
     loop {
         let paths = exports.list().into_iter().take(LISTED_MAX);
@@ -49,7 +56,10 @@ fn serve(exports: &Exports, requests: &Receiver<ExportName>, emit: &dyn Fn(Expor
         } else {
             LIST_INTERVAL
         }) {
-            Ok(name) => {
+            Ok(ExportRequest::Verify { first_checkpoint }) => {
+                emit(ExportEvent::Verified(verify_replica(replica, first_checkpoint)));
+            }
+            Ok(ExportRequest::Write(name)) => {
                 let explain = |error| format!("{}: {error}", exports.path(name).display());
                 emit(ExportEvent::Ended(exports.write(name).map_err(explain)));
             }
@@ -66,7 +76,7 @@ impl ExportDriver {
         let emit = move |event| sender.send(event).map_or((), |()| wake());
         std::thread::Builder::new()
             .name("ostrakon-export".to_owned())
-            .spawn(move || serve(&Exports::of(&replica, &undo), &queue, &emit))?;
+            .spawn(move || serve(&replica, &undo, &queue, &emit))?;
         Ok(Self {
             requests,
             events,
@@ -76,10 +86,10 @@ impl ExportDriver {
         })
     }
 
-    pub(super) fn submit(&mut self, name: ExportName) {
-        self.is_running = true;
+    pub(super) fn submit(&mut self, request: ExportRequest) {
+        self.is_running |= matches!(request, ExportRequest::Write(_));
         // The thread lives as long as this value.
-        let _ = self.requests.send(name);
+        let _ = self.requests.send(request);
     }
 
     /// Returns whether `files` or `error` may have changed.
@@ -88,6 +98,7 @@ impl ExportDriver {
         while let Ok(event) = self.events.try_recv() {
             has_changed = true;
             match event {
+                ExportEvent::Verified(verification) => mirror.handle_verified(verification),
                 ExportEvent::Listed(files) => self.files = files,
                 ExportEvent::Ended(result) => {
                     mirror.handle_exported(now, result.is_ok());

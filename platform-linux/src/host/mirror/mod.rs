@@ -37,7 +37,7 @@ pub(super) use finder::SuperblockFinder;
 
 use self::device::DeviceDriver;
 use self::diagnostics::{Diagnostics, MirrorHealth};
-use self::export::ExportDriver;
+use self::export::{ExportDriver, ExportRequest};
 use self::link::Link;
 use self::undo::UndoDriver;
 use crate::disk::{Access, DeviceFile, UndoFile};
@@ -220,8 +220,11 @@ impl MirrorDriver {
                 }
                 Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
                 Output::Reopen => self.replica.close(),
+                Output::Verify { first_checkpoint } => {
+                    self.export.submit(ExportRequest::Verify { first_checkpoint });
+                }
                 Output::Export(name) => {
-                    self.export.submit(name);
+                    self.export.submit(ExportRequest::Write(name));
                     self.diagnostics.invalidate();
                 }
                 Output::Connect(to) => self.link.connect(now, to),

@@ -1,5 +1,5 @@
-//! Exports a replica's keys to a file, before a resync overwrites writes that a forced promotion of the other
-//! replica has abandoned (C21). The operator can recover those writes from the file.
+//! Exports a replica's keys to a file, before a resync overwrites writes that the other replica has lost to a
+//! forced promotion or to corruption (C21). The operator can recover those writes from the file.
 //!
 //! The files lie beside the replica's undo file. Each is complete once it has its final name, and nothing
 //! here deletes a complete one.
@@ -9,18 +9,41 @@ use std::io::{self, BufWriter};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use ostrakon_mirror::ExportName;
+use ostrakon_core::BlockNo;
+use ostrakon_mirror::{ExportName, Verification};
 
 use super::{MirrorError, Result};
 use crate::disk::{Access, UndoFile};
 use crate::offline::Volume;
 use crate::offline::archive::{Users, Writer};
-use crate::offline::store::{Salvage, Source, StoreError};
+use crate::offline::store::{Salvage, Source, StoreError, online};
 use crate::stderr_log::log_error;
 use crate::sys::durable::sync_with_name;
 
 const COMPLETE: &str = ".jsonl";
 const UNFINISHED: &str = ".part";
+
+/// Executes [`Output::Verify`](ostrakon_mirror::Output::Verify), which decides whether the peer is exported.
+pub(crate) fn verify_replica(replica: &Path, first_checkpoint: u64) -> Verification {
+    let scan = || -> Result<Option<BlockNo>> {
+        let volume = Volume::open(replica, Access::Read)?;
+        Ok(online::find_corrupt_page(
+            &Source::open(&volume)?,
+            first_checkpoint,
+        )?)
+    };
+    // An online growth ends a scan.
+    match scan().or_else(|_| scan()) {
+        Ok(corrupt) => corrupt.map_or(Verification::Intact, Verification::Corrupt),
+        Err(error) => {
+            log_error(format_args!(
+                "cannot verify {}, so the other replica is exported before its resync: {error}",
+                replica.display()
+            ));
+            Verification::Failed
+        }
+    }
+}
 
 /// The exports of one replica.
 pub(crate) struct Exports {

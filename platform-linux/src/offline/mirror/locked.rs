@@ -20,7 +20,7 @@ use super::content::{open_exclusive, open_locked};
 use super::currency::{has_diverged, open_witness};
 use super::make::{new_id, not_a_replica};
 use super::rollback::roll_back;
-use super::{Content, MirrorError, Result, SAVE_PEER, codec, device_error, flush, read, write, write_labels};
+use super::{Content, MirrorError, Result, codec, device_error, flush, read, write, write_labels};
 use crate::disk::{AlignedBuffer, DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::Volume;
 use crate::offline::store::rewrite::Voters;
@@ -194,9 +194,9 @@ impl LockedReplica {
         };
         Err(MirrorError::Refused(format!(
             "block {} of {} is corrupt, and the other replica may have the only intact copy of {}. Nothing has \
-         changed. First {SAVE_PEER}. Then start both voters, and run `ostrakon kv export`, whose reads may repair \
-         the block. If it stays corrupt, or the other replica is lost, run `ostrakon mirror promote \
-         --accept-loss` here, which discards the corrupt data. Then repeat this command",
+             changed. Start both voters, and run `ostrakon kv export`, whose reads may repair the block. If it stays \
+             corrupt, or the other replica is lost, run `ostrakon mirror promote --accept-loss` here, which discards \
+             the corrupt data. Then repeat this command",
             flaw.block,
             self.volume.device().path().display(),
             flaw.kind

@@ -38,7 +38,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use content::{
     Content, ERASE_REPLICA, open_replica, require_capacity, require_locks, require_storage,
 };
-pub(crate) use export::Exports;
+pub(crate) use export::{Exports, verify_replica};
 pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use histories::{Heartbeat, Rivalry};
 pub(crate) use location::Location;
@@ -84,11 +84,6 @@ impl<E: Into<StoreError>> From<E> for MirrorError {
         Self::Store(error.into())
     }
 }
-
-/// The advice before a resync from a corrupt replica. The peer repairs only a block that is unchanged since they
-/// were in sync, and the resync overwrites its older version of any other.
-pub(crate) const SAVE_PEER: &str =
-    "save the other replica on its host with `ostrakon kv export REPLICA --salvage --output FILE`";
 
 /// The error for a plain-volume tool that is given a replica or a witness: it would change only that device.
 #[derive(Debug)]

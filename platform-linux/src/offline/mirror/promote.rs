@@ -18,7 +18,7 @@ use ostrakon_mirror::rules::{
 use super::locked::LockedReplica;
 use super::make::new_id;
 use super::rollback::saved_blocks;
-use super::{Heartbeat, MirrorError, Result, SAVE_PEER};
+use super::{Heartbeat, MirrorError, Result};
 use crate::clock;
 use crate::offline::exclusive::Write;
 use crate::offline::store::revisions::{REVISION_MAX, by_clock};
@@ -121,8 +121,7 @@ fn risk(locked: &LockedReplica, inspection: &Inspection) -> String {
     } else if inspection.lost_blocks().next().is_some() {
         format!(
             "{path} is corrupt, and a promotion discards the data that `ostrakon kv verify` lists, with any \
-             writes that only the other replica has. To try a repair instead, {SAVE_PEER}, and then start both \
-             voters. {PROCEED}"
+             writes that only the other replica has. To try a repair instead, start both voters. {PROCEED}"
         )
     } else {
         format!(

@@ -7,6 +7,7 @@
 
 use std::collections::HashSet;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::store::tools::{Codec, Link, Root, Sheet};
 
 use super::survey::{PASSES_MAX, Progress, child_ranges, find_checkpoint, has_valid_rows};
@@ -15,6 +16,9 @@ use crate::offline::change::ChangeError;
 
 /// The scan gives up if it must restart this often at the same key.
 const RESTARTS_MAX: usize = 100;
+
+/// Leaves are read in batches of at most this many blocks. One read for each would take longer than a resync.
+const BATCH_BLOCKS: u64 = 64;
 
 /// The result of a verification.
 pub(crate) enum Verified {
@@ -45,20 +49,44 @@ pub(crate) fn verify(source: &Source<'_>, progress: Progress<'_>) -> Result<Veri
         }
     }
     let mut scan: TreeScan<'_> = TreeScan {
-        source,
-        progress,
-        first_seq: newest_checkpoint(source)?.name.seq,
         settled: survey.leaves.iter().map(|&(_, link)| link).collect(),
-        suspects: HashSet::new(),
-        resume_at: Vec::new(),
         pages: survey.used_pages,
         flaws,
+        ..TreeScan::new(source, progress, 0)?
     };
     scan.run()?;
     Ok(Verified::Changing {
         pages: scan.pages.len(),
         flaws: scan.flaws,
     })
+}
+
+/// Finds a lost checkpoint record, or a corrupt page among those that `first_checkpoint` or a later one has written.
+/// No other page is read.
+pub(crate) fn find_corrupt_page(source: &Source<'_>, first_checkpoint: u64) -> Result<Option<BlockNo>> {
+    // The evidence of a lost checkpoint can also come from one that is being written, but not twice.
+    let found = find_checkpoint(source)?;
+    if let Some((_, Some(lost))) = found
+        && lost.content.is_none()
+        && find_checkpoint(source)? == found
+    {
+        return Ok(Some(source.volume_block(lost.at)));
+    }
+    let mut ignore_progress = |_, _| {};
+    let mut scan = TreeScan::new(source, &mut ignore_progress, first_checkpoint)?;
+    scan.unread_leaves = Some(Vec::new());
+    scan.run()?;
+    let mut leaves = scan.unread_leaves.take().unwrap_or_default();
+    leaves.sort_by_key(|link| link.place);
+    let batch_of = |link: &Link| -> u64 { source.codec.page_block(link.place) / BATCH_BLOCKS };
+    for batch in leaves.chunk_by(|left, right| batch_of(left) == batch_of(right)) {
+        scan.settled.extend(source.intact_pages(batch));
+    }
+    if !leaves.iter().all(|link| scan.settled.contains(link)) {
+        scan.resume_at.clear();
+        scan.run()?;
+    }
+    Ok(scan.flaws.first().map(|flaw| flaw.block))
 }
 
 fn newest_checkpoint(source: &Source<'_>) -> Result<Root> {
@@ -77,6 +105,10 @@ struct TreeScan<'a> {
     progress: Progress<'a>,
     /// The newest checkpoint when this scan began.
     first_seq: u64,
+    /// The pages of checkpoints before this one are skipped.
+    oldest_seq: u64,
+    /// While this is set, leaves are listed here instead of being read.
+    unread_leaves: Option<Vec<Link>>,
     /// The leaves that the survey has verified, and the pages that are known to be corrupt.
     settled: HashSet<Link>,
     /// The pages that were invalid in an earlier traversal.
@@ -88,7 +120,21 @@ struct TreeScan<'a> {
     flaws: Vec<Flaw>,
 }
 
-impl TreeScan<'_> {
+impl<'a> TreeScan<'a> {
+    fn new(source: &'a Source<'a>, progress: Progress<'a>, oldest_seq: u64) -> Result<Self> {
+        Ok(Self {
+            source,
+            progress,
+            first_seq: newest_checkpoint(source)?.name.seq,
+            oldest_seq,
+            unread_leaves: None,
+            settled: HashSet::new(),
+            suspects: HashSet::new(),
+            resume_at: Vec::new(),
+            pages: HashSet::new(),
+            flaws: Vec::new(),
+        })
+    }
     fn run(&mut self) -> Result<()> {
         let mut restarts: usize = 0;
         while restarts < RESTARTS_MAX {
@@ -112,7 +158,12 @@ impl TreeScan<'_> {
     ) -> Result<Traversal> {
         let is_new = Codec::seq_of(link, self.first_seq + 1) <= checkpoint.name.seq;
         let is_done = below.is_some_and(|below| below <= &self.resume_at[..]);
-        if is_done || self.settled.contains(&link) || level == Some(0) && is_new {
+        // A page is never older than its children.
+        let is_old = Codec::seq_of(link, self.oldest_seq) > checkpoint.name.seq;
+        if is_done || is_old || self.settled.contains(&link) || level == Some(0) && is_new {
+            return Ok(Traversal::Complete);
+        } else if let (Some(0), Some(unread)) = (level, &mut self.unread_leaves) {
+            unread.push(link);
             return Ok(Traversal::Complete);
         }
         self.pages.insert(link.place);

@@ -178,6 +178,31 @@ impl<'a> Source<'a> {
             .filter(|&(_, found)| found == link)
             .map(|(page, _)| page))
     }
+
+    /// Those of `links` whose pages one read finds intact on the disk. They must be sorted, and close together.
+    pub(super) fn intact_pages(&self, links: &[Link]) -> Vec<Link> {
+        let block_of = |link: &Link| -> u64 { self.codec.page_block(link.place) };
+        let Some((first, last)) = links.first().map(block_of).zip(links.last().map(block_of)) else {
+            return Vec::new();
+        };
+        let mut buffer = AlignedBuffer::blocks((last - first + 1) as usize);
+        if (self
+            .volume
+            .device()
+            .read_at(self.volume_block(first), buffer.bytes_mut()))
+        .is_err()
+        {
+            return Vec::new();
+        }
+        let blocks: &[Block] = buffer.bytes().as_chunks().0;
+        let is_intact = |link: &Link| -> bool {
+            let page = self
+                .codec
+                .read_page(&blocks[(block_of(link) - first) as usize], link.place);
+            page.is_some_and(|(_, found)| found == *link)
+        };
+        links.iter().copied().filter(is_intact).collect()
+    }
 }
 
 /// The blocks of a store on the device.

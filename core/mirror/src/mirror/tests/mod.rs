@@ -294,6 +294,7 @@ fn scenario(rule: Rule) -> Option<Scenario> {
         Rule::ConfirmStart => promotion::standalone_replica_waits_for_evidence,
         Rule::KeepLeader => promotion::diverged_host_does_not_depose_the_leader,
         Rule::ExportFirst => promotion::abandoned_replica_waits_for_its_export,
+        Rule::VerifySource => promotion::peer_of_corrupt_source_is_exported_once,
         Rule::MarkFirst => resync::a_write_waits_for_its_mark,
         Rule::BothBitmaps => resync::an_unacknowledged_write_of_the_peer_is_reverted,
         Rule::SharedPoint => resync::a_restored_replica_is_compared_in_full,

@@ -10,7 +10,7 @@ use crate::blocks::{CopyLabel, LABELS, place, seat_history_block};
 use crate::history::{BRANCH_LEASE, BranchId, History};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Occasion, Rules};
-use crate::{Device, Obstacle, ReplicaTrouble};
+use crate::{Device, Obstacle, ReplicaTrouble, Verification};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -196,6 +196,20 @@ pub(super) fn abandoned_replica_waits_for_its_export(rules: Rules) -> bool {
     has_waited
         && matches!(rig.hosts[0].exports[..], [(_, saved)] if saved == version(2))
         && (rig.replica_states(), block(&rig), rig.report(0).replica) == ([Paired; 2], version(1), None)
+}
+
+pub(super) fn peer_of_corrupt_source_is_exported_once(rules: Rules) -> bool {
+    let results = [Verification::Corrupt(test_block()), Verification::Failed];
+    results.into_iter().all(|verification| {
+        let mut rig = paired(rules);
+        rig.hosts[0].verification = None;
+        rig.power_cycle(1);
+        rig.run_for(SECOND);
+        let has_waited = rig.replica_states() == [Alone, Behind] && rig.hosts[1].exports.is_empty();
+        rig.hosts[0].verification = Some(verification);
+        rig.run_for(SECOND);
+        has_waited && rig.replica_states() == [Paired; 2] && rig.hosts[1].exports.len() == 1
+    })
 }
 
 #[test]

@@ -16,7 +16,7 @@ use ostrakon_core::{
 
 use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, UNDO_HEADER, identify, slot_block};
 use crate::rules::{Head, Rules, Slot, Standing, WitnessId};
-use crate::{Device, ExportName, Message, Mirror, Output, Report, Settings};
+use crate::{Device, ExportName, Message, Mirror, Output, Report, Settings, Verification};
 
 pub(super) const WITNESS: WitnessId = WitnessId::MIN;
 
@@ -169,6 +169,8 @@ pub(super) struct Host {
     /// This host's messages are held back.
     pub(super) holds_messages: bool,
     pub(super) can_export: bool,
+    /// The result of each verification. `None` holds it back.
+    pub(super) verification: Option<Verification>,
     /// Each export, with the test block at that time.
     pub(super) exports: Vec<(ExportName, Block)>,
     transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
@@ -219,6 +221,7 @@ impl Rig {
                 holds_io: |_, _| false,
                 holds_messages: false,
                 can_export: true,
+                verification: Some(Verification::Intact),
                 exports: Vec::new(),
                 transfers: Vec::new(),
                 outbox: Vec::new(),
@@ -261,10 +264,13 @@ impl Rig {
                             .extend(host.can_export.then(|| (name, host.replica.block(test_block()))));
                         host.mirror.handle_exported(now, host.can_export);
                     }
-                    Output::Connect(_) => {}
+                    Output::Verify { .. } | Output::Connect(_) => {}
                     Output::Reopen if !host.undo.timeouts.is_empty() => {}
                     Output::Disconnect | Output::Reopen => panic!("host {index}: {output:?}"),
                 }
+            }
+            if let Some(verification) = host.verification {
+                host.mirror.handle_verified(verification);
             }
             let holds_io = host.holds_io;
             let due = host

@@ -330,6 +330,20 @@ fn filled() -> Result<Mirrored> {
     Ok(hosts)
 }
 
+fn assert_exported_once(hosts: &Mirrored, expected: &str) {
+    let files = fs::read_dir(hosts.cluster.dir())
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let exports: Vec<String> = files
+        .filter(|path| path.extension().is_some_and(|extension| extension == "jsonl"))
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect();
+    assert!(
+        matches!(&exports[..], [export] if keys(export) == keys(expected)),
+        "{exports:?}"
+    );
+}
+
 mod slow {
     use super::*;
 
@@ -410,17 +424,38 @@ mod slow {
         );
         (0..2).try_for_each(|host| hosts.boot(host))?;
         hosts.wait_until_in_sync()?;
-        let files = fs::read_dir(hosts.cluster.dir())
-            .unwrap()
-            .map(|entry| entry.unwrap().path());
-        let exports: Vec<String> = files
-            .filter(|path| path.extension().is_some_and(|extension| extension == "jsonl"))
-            .map(|path| fs::read_to_string(path).unwrap())
-            .collect();
-        assert!(
-            matches!(&exports[..], [export] if keys(export) == keys(&intact)),
-            "{exports:?}"
-        );
+        assert_exported_once(&hosts, &intact);
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn peer_is_exported_before_the_resync_of_a_corrupt_page_that_it_lacks() -> Result<()> {
+        let mut hosts = filled()?;
+        hosts.kill(1)?;
+        let intact = run(&hosts, 1, &[], SALVAGE).text;
+        retry("a standalone leader", || {
+            hosts.run(0, "kv put WITNESS key20 Salamis")
+        })?;
+        // A clean stop writes a checkpoint, which rewrites that key's leaf.
+        hosts.stop(0)?;
+        let mut images = save(&hosts, 0);
+        for block in images.replica.as_chunks_mut().0 {
+            let has_value = block.windows(7).any(|bytes| bytes == b"Salamis");
+            if has_value && matches!(Origin::of(block), Some(Origin::Page(_))) {
+                block.fill(0);
+            }
+        }
+        restore(&hosts, 0, &images);
+        assert_eq!(run(&hosts, 0, &[], VERIFY).code, 1);
+        (0..2).try_for_each(|host| hosts.start(host))?;
+        retry("the pairing", || {
+            let status = run(&hosts, 0, &[], "status WITNESS").text;
+            let is_reported =
+                ["replicas in sync", "is corrupt", ".abandoned-"].map(|text| status.contains(text));
+            ensure(is_reported == [true; 3], || status)
+        })?;
+        assert_exported_once(&hosts, &intact);
         Ok(())
     }
 }

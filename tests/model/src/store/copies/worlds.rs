@@ -95,7 +95,12 @@ fn without(rule: Rule) -> Option<(World, Violation)> {
         Rule::Ancestry | Rule::ForkPosition | Rule::BranchLease => {
             return Some((World::Operator(Operator { rules, steps: 6 }), Lost));
         }
-        Rule::LateWrites | Rule::TermLeap | Rule::ConfirmStart | Rule::KeepLeader | Rule::ExportFirst => {
+        Rule::LateWrites
+        | Rule::TermLeap
+        | Rule::ConfirmStart
+        | Rule::KeepLeader
+        | Rule::ExportFirst
+        | Rule::VerifySource => {
             return None;
         }
         Rule::HaltOnSplit => (HEADS.witness(Witness::Restored), LeadsAfterSplit),
