@@ -1,4 +1,4 @@
-//! `check` against a real systemd: it must fail exactly if the packaged unit, with a drop-in, does not start.
+//! The units' sandbox under a real systemd. `check` must fail exactly if the packaged unit, with a drop-in, does not start.
 
 use std::process::Output;
 
@@ -142,6 +142,38 @@ fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
         assert!(
             checked.status.success() == starts && report.contains(words),
             "{drop_in}\n{checked:?}"
+        );
+    }
+}
+
+/// Runs the unit `$0` with a command that writes the `nowayout` of a mock watchdog, and fails to write beside it.
+/// As in the kernel's sysfs, the watchdog's directory is a symbolic link.
+const SET_NOWAYOUT: &str = r#"
+mount -t tmpfs none /sys/class && mkdir /sys/class/watchdog /sys/class/device
+ln -s ../device /sys/class/watchdog/watchdog0
+sed '/^\(Exec\|Restart\|Type\|Condition\|Assert\)/d' "$0" >/run/units/keeper@.service
+mkdir -p /run/units/keeper@.service.d
+cat >/run/units/keeper@.service.d/test.conf <<END
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c 'echo 1 >/sys/class/watchdog/watchdog0/nowayout && ! touch /sys/class/other'
+END
+systemctl daemon-reload
+systemctl start keeper@a
+cat /sys/class/device/nowayout
+umount /sys/class
+"#;
+
+#[test]
+#[ignore = "needs root"]
+fn units_let_the_keeper_set_nowayout() {
+    let Some((_rig, systemd)) = booted() else { return };
+    for name in ["ostrakon@.service", "ostrakon-etcd@.service"] {
+        let unit = workspace().join("platform-linux/packaging").join(name);
+        let written = run(&systemd, SET_NOWAYOUT, [unit.to_str().unwrap(), ""]);
+        assert!(
+            written.status.success() && written.stdout == b"1\n",
+            "{name}: {written:?}"
         );
     }
 }
