@@ -71,7 +71,7 @@ Exit codes:
   4  there is no ostrakon volume, or it cannot be read
   5  unclean exit: the node was forced to stop, or could not deregister from the volume
   6  the service is not running, or is unhealthy
- 10  the command has completed, but has discarded the corrupt data that it lists";
+ 10  completed, but corrupt data was discarded, or an export may be out of date";
 
 /// Leader election, fencing and a key-value store for high-availability clusters.
 ///

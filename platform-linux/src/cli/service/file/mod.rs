@@ -68,15 +68,14 @@ impl ServiceFile {
         // The tie-breaker disk of a replicated volume is a valid device even while it is missing.
         let is_lost_witness = || RuntimeDir::default_dir().mirror_of(name.as_ref()).is_some();
         // NAME.conf is a systemd environment file, which a daemon does not read itself.
-        let missing = format!("{CONFIG_DIR}/{name}.toml: no such configuration file");
         let message = if entry_exists(&Path::new(CONFIG_DIR).join(format!("{name}.conf"))) {
             format!(
-                "{missing}. {name}.conf is used only by a systemd unit, through a line OSTRAKON_ARGS=... without \
-                 `export`"
+                "{CONFIG_DIR}/{name}.toml: no such configuration file. {name}.conf is used only by a systemd unit, \
+                 through a line OSTRAKON_ARGS=... without `export`"
             )
         } else {
             format!(
-                "{name}: no such device or image file. Nor is it a name: {missing}, and no {name}.conf either"
+                "{name}: no such device, image file or configuration ({CONFIG_DIR}/{name}.toml or {name}.conf)"
             )
         };
         (path_of(argument).is_none() && !is_lost_witness() && !entry_exists(name.as_ref())).then_some(message)

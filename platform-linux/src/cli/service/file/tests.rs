@@ -217,7 +217,7 @@ fn missing_file_error_names_the_path() {
             .starts_with("NO.TOML: No such file")
     );
     assert!(ServiceFile::missing("no-such".as_ref()).unwrap().starts_with(
-        "no-such: no such device or image file. Nor is it a name: /etc/ostrakon/no-such.toml: "
+        "no-such: no such device, image file or configuration (/etc/ostrakon/no-such.toml or no-such.conf)"
     ));
     assert_eq!(ServiceFile::missing("/dev/no-such".as_ref()), None);
     assert!(

@@ -288,6 +288,9 @@ impl Health<'_> {
                         "on standby. To make it eligible again, run `ostrakon standby NAME --off --node {}`",
                         shell_word(host.node())
                     ),
+                    _ if is_replaced(view, host) => {
+                        "another host has taken over its seat. Stop this voter".to_owned()
+                    }
                     _ => blocker.to_string(),
                 })
                 .filter(|why| !lines.contains(why)),
@@ -442,15 +445,10 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     if own.is_some_and(|own| own.message == Copies::EXPORTING) {
         state.push(Copies::EXPORTING.to_owned());
     }
-    // The leader's report does not say which of two standbys is its peer.
-    let has_replica = |standby: &HostView<'_>| standby.voter.is_some_and(|voter| voter.copies.is_some());
-    let is_replaced = !host.leads
-        && view.standbys().filter(has_replica).count() > 1
-        && own.is_some_and(|own| own.count < 2);
     // A standby may not know yet that its replica is out of date, so trust the leader's report.
     let replica = match (view.replicas(), own.and_then(|own| own.standing)) {
         (None, _) | (_, None) => NO_VALUE.to_owned(),
-        (Some(both), _) if both.count == 2 && is_replaced => "out of date".to_owned(),
+        _ if is_replaced(view, host) => "out of date".to_owned(),
         (Some(both), _) if both.count == 2 => "in sync".to_owned(),
         (Some(both), _) if both.message == Copies::SPLIT_BRAIN => "diverged".to_owned(),
         (_, Some(CopyStanding::Alone)) => "standalone".to_owned(),
@@ -461,4 +459,17 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     };
     let addr = host.addr().map_or(NO_VALUE.to_owned(), |addr| addr.to_string());
     [host.node(), &addr, role, &replica, &state.join("; ")].map(printable)
+}
+
+/// Whether the leader is in sync with another standby. Its report does not say which one that is.
+fn is_replaced(view: &ClusterView<'_>, host: HostView<'_>) -> bool {
+    let replica_count = |host: &HostView<'_>| Some(host.voter?.copies.as_ref()?.count);
+    !host.leads
+        && view.replicas().is_some_and(|both| both.count == 2)
+        && view
+            .standbys()
+            .filter_map(|standby| replica_count(&standby))
+            .count()
+            > 1
+        && replica_count(&host).is_some_and(|count| count < 2)
 }

@@ -80,7 +80,7 @@ fn lost_witness_is_reported_with_remedy() -> Result<()> {
             .arg(witness.file_name().unwrap())
             .current_dir(witness.parent().unwrap());
         let printed = String::from_utf8(command.output().unwrap().stderr).unwrap();
-        assert!(!printed.contains("no such configuration file"), "{printed}");
+        assert!(!printed.contains("image file or configuration"), "{printed}");
     }
     has_town(&hosts, leader, "Athens")
 }
