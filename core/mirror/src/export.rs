@@ -7,9 +7,18 @@
 
 use ostrakon_core::{Duration, Instant};
 
-use crate::io::{ExportName, Io, Output};
+use crate::io::{ExportName, Io, Output, Verification};
+use crate::message::Ticket;
 
 const RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// A leader's latest verification, which decides whether its peer is exported. It may outlive its session and role.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Verifier {
+    Idle,
+    Running(Ticket),
+    Ended(Ticket, Verification),
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Export {

@@ -9,10 +9,9 @@ use core::net::SocketAddr;
 use ostrakon_core::{Duration, Instant};
 
 use crate::blocks::other;
-use crate::export::Export;
+use crate::export::{Export, Verifier};
 use crate::history::{Peer, Relation};
 use crate::io::{ExportName, Io};
-use crate::leader::Verifier;
 use crate::legacy;
 use crate::link::Link;
 use crate::replica::Replica;

@@ -22,8 +22,6 @@ use alloc::vec::Vec;
 
 use ostrakon_core::{Ballot, BlockNo, DiskRequest, Duration, Instant};
 
-pub(crate) use self::verification::Verifier;
-
 use self::branch::WitnessWait;
 use self::sync::Synchronizer;
 use self::task::{Context, Peer, TaskKind};

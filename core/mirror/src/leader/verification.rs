@@ -4,19 +4,11 @@
 //! of its keys survives only in the peer's undo file, which the pairing drops. The leader then records the loss
 //! in its history and starts over, so that the peer exports its keys first.
 
+use crate::export::Verifier;
 use crate::io::{Output, Verification};
 use crate::message::Ticket;
 use crate::node::Node;
 use crate::rules::{Head, Occasion, Rule};
-
-/// The latest verification, with its session. It may outlive both that session and the role.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Verifier {
-    #[default]
-    Idle,
-    Running(Ticket),
-    Ended(Ticket, Verification),
-}
 
 /// What a session does once its resync is complete.
 pub(super) enum NextStep {

@@ -20,10 +20,10 @@ use ostrakon_core::{
 };
 
 use self::shutdown::Shutdown;
-use crate::export::Export;
+use crate::export::{Export, Verifier};
 use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings, Verification};
-use crate::leader::{Leader, Verifier};
+use crate::leader::Leader;
 use crate::link::Link;
 use crate::message::{Body, Command, Extension, Message, Operation, Reply, SessionRequest, Status, Ticket};
 use crate::node::Node;

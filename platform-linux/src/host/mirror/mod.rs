@@ -4,7 +4,7 @@
 //!
 //! - `device`: the replica or the witness device.
 //! - `undo`: the replica's undo file.
-//! - `export`: saves the writes that a promotion gave up.
+//! - `export`: saves the writes that a promotion or corruption has lost.
 //! - `link`: the TCP connection to the peer.
 //! - `diagnostics`: status messages for the operator.
 //! - `finder`: how a non-voting client reads the superblock.

@@ -5,7 +5,7 @@
 //!
 //! - `content`: identifies, locks and allocates a device.
 //! - `currency`: whether a replica has every acknowledged write.
-//! - `export`: saves the writes that a promotion gave up.
+//! - `export`: saves the writes that a promotion or corruption has lost.
 //! - `growth`: updates the devices during online growth.
 //! - `histories`: reads what each replica contains.
 //! - `location`: checks the underlying filesystem.
