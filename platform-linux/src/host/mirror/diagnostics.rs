@@ -34,7 +34,7 @@ pub(super) struct Diagnostics {
     started_at: Instant,
     /// Since when the replica and the witness have had trouble.
     faulty_since: [Option<Instant>; 2],
-    /// The witness was missing at the start or has been reported, and in-sync replicas have not used it
+    /// The witness was missing or hung at the start, or has been reported, and in-sync replicas have not used it
     /// since. A failover could fail until then, so each problem is reported at once.
     is_witness_unverified: bool,
     has_witness_worked: bool,
@@ -44,11 +44,11 @@ pub(super) struct Diagnostics {
 }
 
 impl Diagnostics {
-    pub(super) const fn new(now: Instant) -> Self {
+    pub(super) const fn new(now: Instant, was_witness_unreadable: bool) -> Self {
         Self {
             started_at: now,
             faulty_since: [None; 2],
-            is_witness_unverified: false,
+            is_witness_unverified: was_witness_unreadable,
             has_witness_worked: false,
             last: None,
             is_stopping: false,

@@ -68,6 +68,8 @@ pub(crate) struct MirrorOptions {
     pub(crate) settings: Settings,
     pub(crate) replica: PathBuf,
     pub(crate) witness: PathBuf,
+    /// The voter has started from its replica instead.
+    pub(crate) was_witness_unreadable: bool,
     /// The first blocks of the replica or the witness.
     pub(crate) first_blocks: Vec<u8>,
     /// For tests: see [`DeviceFile::set_stall`]. The first is for the replica, the second for the witness.
@@ -101,6 +103,7 @@ impl MirrorDriver {
             settings,
             replica,
             witness,
+            was_witness_unreadable,
             first_blocks,
             stall_files,
             io_delay,
@@ -137,7 +140,7 @@ impl MirrorDriver {
             replica: driver(Device::Copy, replica)?,
             witness: driver(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
-            diagnostics: Diagnostics::new(now),
+            diagnostics: Diagnostics::new(now, was_witness_unreadable),
             health_channel,
             has_completions: false,
         })
