@@ -172,7 +172,7 @@ impl Health<'_> {
         }
         let mut rows = vec![HEADINGS.map(str::to_owned)];
         rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
-        let state = format!("not connected{}", absence_doubt(&view));
+        let state = format!("not connected{}", stopping_suffix(&view));
         for [node, addr] in self.missing_hosts(&view) {
             rows.push([&*node, &addr, NO_VALUE, NO_VALUE, &state].map(printable));
         }
@@ -207,7 +207,7 @@ impl Health<'_> {
         }
         advice.extend(self.quarantine_advice());
         let missing = self.missing_hosts(&view);
-        let doubt = absence_doubt(&view);
+        let doubt = stopping_suffix(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader{doubt}. Check its power, network and disk, and that ostrakon runs there")
         }));
@@ -373,7 +373,7 @@ impl Health<'_> {
 }
 
 /// A leader before 0.9.1 cannot tell a stopping voter from a disconnected one.
-fn absence_doubt(view: &ClusterView<'_>) -> &'static str {
+fn stopping_suffix(view: &ClusterView<'_>) -> &'static str {
     match view.roster {
         Some(roster) if !roster.lists_stopping => ", or stopping",
         _ => "",
