@@ -68,6 +68,13 @@ impl Follower {
         matches!(self.stage, Stage::Paired(..))
     }
 
+    /// Whether the resync must end, because it requires the undo file, and that has failed (C21).
+    pub(crate) fn lacks_undo(&self, replica: &Replica) -> bool {
+        !matches!(self.session_request, SessionRequest::RequestConsent { .. })
+            && replica.settled_header().is_some()
+            && replica.waits_for_undo()
+    }
+
     fn reply(&self, io: &mut Io, reply: Reply) {
         io.send(Body::Reply(self.session, reply));
     }

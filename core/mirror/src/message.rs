@@ -29,9 +29,10 @@ pub struct Message(pub(crate) Body);
 impl Message {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok().or_else(|| {
-            // An older release's status lacks the last one or two fields. A zero stands for each of them.
+            // An older release's status or request lacks the last one or two fields. A zero stands for each.
             let padded: Self = postcard::from_bytes(&[bytes, &[0; 2]].concat()).ok()?;
             let missing = match padded.0 {
+                Body::Command(_, Command::Open(_, UndoPolicy::Optional)) => 1,
                 Body::Status(status, HistoryUpdate::Unsupported) => {
                     1 + usize::from(status.extension.is_none())
                 }
@@ -77,6 +78,7 @@ impl Body {
                 Command::Open(
                     SessionRequest::Invite(Invitation { epoch, .. })
                     | SessionRequest::InviteIncremental(Invitation { epoch, .. }),
+                    _,
                 ),
             ) => checked_counter(*epoch).is_some(),
             Self::ShadowWrite(_) | Self::ShadowAck(_) | Self::Command(..) | Self::Reply(..) => true,
@@ -166,10 +168,20 @@ pub(crate) enum SessionRequest {
     InviteIncremental(Invitation),
 }
 
+/// Whether a resync may continue after the peer's undo file has failed (C21). Releases before 0.9.1 neither
+/// send nor read it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) enum UndoPolicy {
+    #[default]
+    Optional,
+    /// The leader has not verified its store. The peer replies with [`Reply::UndoFailed`].
+    Required,
+}
+
 /// A message from the leader to its follower.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
-    Open(SessionRequest),
+    Open(SessionRequest, UndoPolicy),
     Operation(Ticket, Operation),
     /// The resync is complete, and the leader has recorded the pairing with this witness (C8).
     Pair(Option<WitnessId>),
@@ -217,6 +229,8 @@ pub(crate) enum Reply {
     /// The peer refuses the session, or leaves it.
     End,
     Accepted(BitmapSummary),
+    /// Like `End`, because of [`UndoPolicy::Required`]. The peer has overwritten no unsaved block.
+    UndoFailed(BitmapSummary),
 }
 
 /// The result of an [`Operation`]. An unreadable block has no hash.
@@ -284,6 +298,19 @@ mod tests {
             (5, true, None)
         );
         assert!(Message::decode(&bytes[..14]).is_none());
+    }
+
+    #[test]
+    fn invitation_of_release_0_9_0_requires_no_undo_file() {
+        let bytes: [u8; 6] = [3, 9, 0, 2, 5, 7];
+        assert!(matches!(
+            Message::decode(&bytes),
+            Some(Message(Body::Command(
+                9,
+                Command::Open(SessionRequest::InviteIncremental(_), UndoPolicy::Optional)
+            )))
+        ));
+        assert!(Message::decode(&bytes[..5]).is_none());
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl Node {
         let is_needed = self.io.rules().hold(Rule::ExportFirst)
             && header.standing != Standing::Alone
             && source.head.standing != Standing::Behind
-            && self.replica.fallback() == Fallback::Promotable
+            && self.replica.keeps_consistent_state()
             && source.discards(&header, own)
             && source.may_overwrite(self.io.rules(), &header, own);
         is_needed.then(|| self.replica.export_name(&header))

@@ -54,7 +54,7 @@ pub enum Stall {
     Link,
     /// The peer is connected, but does not complete its work in time.
     Peer,
-    /// The leader cannot read its replica.
+    /// The leader cannot read its replica, or must not resync from it (C21).
     OwnDisk,
 }
 

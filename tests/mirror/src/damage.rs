@@ -10,8 +10,9 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_linux::offline::in_process::{self, Promoted};
 use ostrakon_mirror::rules::Standing;
-use ostrakon_mirror::{Redundancy, Verification};
+use ostrakon_mirror::{Device, Redundancy, Verification};
 
+use crate::disk::PathState;
 use crate::faults::Fault;
 use crate::losses::group_commit;
 use crate::run::RECOVERY_TIME;
@@ -111,7 +112,7 @@ impl World {
     }
 
     /// A standalone replica has corrupt, zeroed or stale pages when its peer returns. The resync may leave the peer
-    /// corrupt only after an export, and must not export it otherwise.
+    /// corrupt only after an export, even if its undo file fails, and must not export it otherwise.
     pub(crate) fn resync_from_corrupt(&mut self, host: usize) {
         self.run_for(2 * SECOND);
         self.disable(1 - host);
@@ -140,8 +141,18 @@ impl World {
         self.has_corruption = true;
         self.losses.has_corrupt_source = true;
         let exports = self.stats.exports;
+        let is_source_intact = self.verify_replica(host, 0) == Verification::Intact;
+        let undo_fault = Fault::Path(1 - host, Device::Undo, PathState::Fails);
         self.enable(host);
         self.enable(1 - host);
+        match self.dice.below(3) {
+            0 => {}
+            1 => self.inject(undo_fault),
+            _ => {
+                self.run_into_resync(host, |_| false);
+                self.inject(undo_fault);
+            }
+        }
         for _ in 0..self.dice.below(3) {
             let time = self.dice.scattered(100 * MS, 4 * SECOND);
             self.run_for(time);
@@ -151,6 +162,12 @@ impl World {
             };
             self.inject_transient(crash);
         }
+        // Only a corrupt source may wait for the undo file.
+        if !is_source_intact {
+            let time = self.dice.scattered(SECOND, 12 * SECOND);
+            self.run_for(time);
+            self.clear_fault(undo_fault);
+        }
         self.expect("in-sync replicas", RECOVERY_TIME, |world| {
             (0..2).all(|host| {
                 world
@@ -158,6 +175,7 @@ impl World {
                     .is_some_and(|report| report.replicas == Redundancy::Two)
             })
         });
+        self.clear_fault(undo_fault);
         self.stop_all();
         let is_exported = self.stats.exports > exports;
         if !is_exported && !self.keys(1 - host).is_some_and(|keys| keys.is_intact) {

@@ -81,6 +81,17 @@ impl World {
         }
     }
 
+    /// Runs until a random step of the next resync from `leader`, or until `has_ended` holds.
+    pub(crate) fn run_into_resync(&mut self, leader: usize, has_ended: impl Fn(&Self) -> bool) {
+        self.run_until(20 * SECOND, |world| {
+            world
+                .report(leader)
+                .is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
+        });
+        let last_step = self.stats.steps + self.dice.below(300);
+        self.run_until(SECOND, |world| world.stats.steps >= last_step || has_ended(world));
+    }
+
     /// Interrupts a resync up to three times. The leader's disk could be lost at each of these moments.
     pub(crate) fn interrupt_resync(&mut self, host: usize) {
         let mut outage = self.cut_power(host);
@@ -94,15 +105,7 @@ impl World {
         };
         for _ in 0..self.dice.between(1, 3) {
             self.clear_fault(outage);
-            self.run_until(20 * SECOND, |world| {
-                world
-                    .report(1 - host)
-                    .is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
-            });
-            let last_step = self.stats.steps + self.dice.below(300);
-            self.run_until(SECOND, |world| {
-                world.stats.steps >= last_step || has_paired(world)
-            });
+            self.run_into_resync(1 - host, has_paired);
             outage = self.cut_power(host);
             if has_paired(self) {
                 break;

@@ -9,7 +9,7 @@
 //! - `sync`: what is compared, and when (C11).
 //! - `task`: one request or comparison, including block repair (C9).
 //! - `tasks`: serializes overlapping tasks (C7).
-//! - `verification`: checks the store before a pairing drops the peer's older data (C21).
+//! - `verification`: checks the store before the peer gives up its older data (C21).
 
 mod branch;
 mod standalone;
@@ -26,9 +26,9 @@ use self::branch::WitnessWait;
 use self::sync::Synchronizer;
 use self::task::{Context, Peer, TaskKind};
 use self::tasks::Tasks;
-use self::verification::NextStep;
+use self::verification::{NextStep, PeerUndo, Scope};
 use crate::io::Io;
-use crate::message::{Body, Command, Reply, SessionRequest, Ticket};
+use crate::message::{Body, Command, Reply, SessionRequest, Ticket, UndoPolicy};
 use crate::node::Node;
 use crate::replica::Completion;
 use crate::report::Stall;
@@ -104,6 +104,7 @@ pub(crate) struct Leader {
     /// The last invitation, and the lineage that the peer's header showed before the invitation replaced
     /// it (C16).
     last_invitation: Option<(PairId, Lineage)>,
+    peer_undo: PeerUndo,
     /// Since when the leader has been trying to go standalone.
     blocked_since: Option<Instant>,
     /// The earliest times for the next consent request, claim and invitation.
@@ -132,6 +133,7 @@ impl Leader {
             tasks: Tasks::default(),
             progress: Progress::default(),
             last_invitation: None,
+            peer_undo: PeerUndo::Untried,
             blocked_since: None,
             request_consent_at: now,
             claim_at: now,
@@ -217,7 +219,7 @@ impl Leader {
         })
     }
 
-    fn open(&mut self, now: Instant, io: &mut Io, session_request: SessionRequest) {
+    fn open(&mut self, now: Instant, io: &mut Io, session_request: SessionRequest, policy: UndoPolicy) {
         let stage = match session_request {
             SessionRequest::RequestConsent { .. } => SessionStage::AwaitingConsent,
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
@@ -225,7 +227,8 @@ impl Leader {
             }
         };
         let id = io.ticket();
-        io.send(Body::Command(id, Command::Open(session_request)));
+        io.send(Body::Command(id, Command::Open(session_request, policy)));
+        self.peer_undo = PeerUndo::Untried;
         self.session = Some(Session {
             id,
             stage,
@@ -307,6 +310,14 @@ impl Leader {
                 if matches!(stage, SessionStage::Resyncing(_)) {
                     node.resync_failures.add(now, Stall::Peer);
                 }
+                self.forget_session(now, CLAIM_DELAY);
+            }
+            (Reply::UndoFailed(theirs), _) => {
+                let ours = node.replica.intent.summary();
+                self.peer_undo = PeerUndo::Failed(Scope {
+                    session: node.io.ticket(),
+                    shares_history: sync::shares_history(node.io.rules(), &ours, Some(&theirs)),
+                });
                 self.forget_session(now, CLAIM_DELAY);
             }
             (Reply::MarkedOutOfDate, SessionStage::AwaitingConsent) => {
@@ -453,7 +464,11 @@ impl Leader {
                     // A request that began before the session has bypassed the peer, so it must finish while
                     // the replica is still standalone (C3).
                     Some(sync) if sync.has_resynced(&self.tasks) && self.tasks.are_all_forwarded() => {
-                        verification::after_resync(node, session.id, header, sync.shares_history)
+                        let scope = Scope {
+                            session: session.id,
+                            shares_history: sync.shares_history,
+                        };
+                        verification::after_resync(node, scope, header)
                     }
                     _ => NextStep::Wait,
                 };
@@ -517,12 +532,17 @@ impl Leader {
         // A resync must cover all that either replica may hold (C15).
         let is_same_size = node.peer_extent() == node.replica.extent();
         let may_pair = is_peer_ready && is_same_size && !node.is_peer_shutting_down();
+        if !may_pair {
+            // A verification would be outdated when the peer returns.
+            self.peer_undo = PeerUndo::Untried;
+        }
         // The peer checks the invitation against the last status that it has received (C10).
         if may_pair
             && node.covers_peer(&header)
             && node.link.has_announced(header, node.replica.history())
             && now >= self.invite_at
             && (self.has_recovered || cannot_open)
+            && let Some(policy) = self.peer_undo.policy(now, node)
         {
             let random = node.io.random_id();
             // A removed replica may have left a higher rank on the witness, which older releases obey.
@@ -539,7 +559,7 @@ impl Leader {
                 Some(_) => SessionRequest::InviteIncremental(invitation),
                 None => SessionRequest::Invite(invitation),
             };
-            self.open(now, &mut node.io, session_request);
+            self.open(now, &mut node.io, session_request, policy);
         }
     }
 }

@@ -7,7 +7,7 @@
 use ostrakon_core::{Duration, Instant};
 
 use super::{ATTEMPT_TIMEOUT, Leader, MustResign};
-use crate::message::SessionRequest;
+use crate::message::{SessionRequest, UndoPolicy};
 use crate::node::Node;
 use crate::rules::{Head, Occasion};
 use crate::witness::{Claim, ClaimOutcome};
@@ -79,7 +79,8 @@ impl Leader {
                 // consent to the other, and leave both replicas out of date (C5).
                 self.claim = None;
                 node.link.consent_request = Some((pair, ballot));
-                self.open(now, &mut node.io, SessionRequest::RequestConsent { pair, ballot });
+                let request = SessionRequest::RequestConsent { pair, ballot };
+                self.open(now, &mut node.io, request, UndoPolicy::Optional);
             }
             // A host without a network could win the claim, but no client could reach it.
             (_, None) if node.defers_to_peer(now) => return Err(MustResign),

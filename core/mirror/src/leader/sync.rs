@@ -13,7 +13,7 @@ use crate::io::Io;
 use crate::message::{BitmapSummary, SyncPoint};
 use crate::regions::{Region, RegionMap, Regions};
 use crate::replica::Replica;
-use crate::rules::{Rule, SyncPointId};
+use crate::rules::{Rule, Rules, SyncPointId};
 
 /// The blocks of one comparison.
 const CHUNK_BLOCKS: u64 = 64;
@@ -67,6 +67,15 @@ impl Scan {
         self.current.start = chunk.end;
         Some(chunk)
     }
+}
+
+/// Whether the replicas with these bitmaps descend from one in-sync state.
+pub(super) fn shares_history(rules: Rules, ours: &BitmapSummary, theirs: Option<&BitmapSummary>) -> bool {
+    rules.shares_history(
+        theirs.is_some_and(|theirs| {
+            theirs.was_in_sync && rules.shared_point(ours.points, theirs.points).is_some()
+        }),
+    )
 }
 
 #[derive(Debug)]
@@ -128,7 +137,7 @@ impl Synchronizer {
         Self {
             since: now,
             peer_has_bitmap: theirs.is_some(),
-            shares_history: rules.shares_history(shared.is_some_and(|(theirs, _)| theirs.was_in_sync)),
+            shares_history: shares_history(rules, &ours, theirs),
             resync: Scan {
                 due,
                 ..Scan::default()

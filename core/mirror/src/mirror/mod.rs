@@ -25,7 +25,9 @@ use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings, Verification};
 use crate::leader::Leader;
 use crate::link::Link;
-use crate::message::{Body, Command, Extension, Message, Operation, Reply, SessionRequest, Status, Ticket};
+use crate::message::{
+    Body, Command, Extension, Message, Operation, Reply, SessionRequest, Status, Ticket, UndoPolicy,
+};
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
@@ -57,7 +59,7 @@ pub struct Mirror {
     /// The store requests submitted since the last call of `turn`.
     new_requests: Vec<(DiskRequest, Vec<u8>)>,
     /// A session request that waits for a local header write to finish.
-    pending_session: Option<(Ticket, SessionRequest)>,
+    pending_session: Option<(Ticket, SessionRequest, UndoPolicy)>,
     /// The last ballot that tried to take the leader role. A ballot gets only one attempt.
     used_ballot: Option<Ballot>,
     resigned: Option<Ballot>,
@@ -235,8 +237,8 @@ impl Mirror {
             (Body::Reply(session, reply), Role::Leader(leader)) => {
                 leader.handle_reply(now, &mut self.node, session, reply)?;
             }
-            (Body::Command(session, Command::Open(session_request)), _) => {
-                self.pending_session = Some((session, session_request));
+            (Body::Command(session, Command::Open(session_request, policy)), _) => {
+                self.pending_session = Some((session, session_request, policy));
             }
             (Body::Command(session, command), Role::Follower(follower)) if session == follower.session => {
                 match command {
@@ -249,11 +251,11 @@ impl Mirror {
                     }
                     Command::Pair(witness) => follower.pair(witness, None)?,
                     Command::PairWithHistory(witness, history) => follower.pair(witness, Some(history))?,
-                    Command::Open(_) | Command::End => self.role = Role::Idle,
+                    Command::Open(..) | Command::End => self.role = Role::Idle,
                 }
             }
             (Body::Command(session, Command::End), _) => {
-                self.pending_session.take_if(|(open, _)| *open == session);
+                self.pending_session.take_if(|(open, ..)| *open == session);
             }
             // The rest belongs to a session that has ended here.
             (Body::Status(..) | Body::Command(..) | Body::Reply(..), _) => {}
@@ -362,6 +364,12 @@ impl Mirror {
         let node = &mut self.node;
         match &mut self.role {
             Role::Leader(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
+            Role::Follower(follower) if follower.lacks_undo(&node.replica) => {
+                let reply = Reply::UndoFailed(node.replica.intent.summary());
+                node.io.send(Body::Reply(follower.session, reply));
+                node.resync_failures.add(now, Stall::Peer);
+                self.role = Role::Idle;
+            }
             Role::Follower(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
             // C1: a write of a role that has ended must not start later.
             Role::Idle => node.replica.cancel_queued_writes(),
@@ -395,7 +403,7 @@ impl Mirror {
         if is_unsaved && !self.node.export.has_failed() {
             return;
         }
-        let Some((session, session_request)) = self.pending_session.take() else {
+        let Some((session, session_request, policy)) = self.pending_session.take() else {
             return;
         };
         let own = match &self.role {
@@ -435,6 +443,7 @@ impl Mirror {
         let Node {
             io, replica, link, ..
         } = &mut self.node;
+        replica.undo_policy = policy;
         if link.peer_supports_history() {
             replica.write_header(io, next, Occasion::Role);
         } else {

@@ -85,9 +85,6 @@ impl Replica {
         if reason == Occasion::Role {
             self.cancel_queued_writes();
         }
-        if is_out_of_date && has_new_pair_id {
-            self.log.reset();
-        }
         self.pending_histories = ReplicaHistories {
             own: self.histories.own.clone(),
             rival: self.diverged_peer.clone(),
@@ -174,8 +171,9 @@ impl Replica {
     }
 
     fn step_after_flush(&self) -> Step {
-        match self.pending_label.and_then(|(next, _)| next.undo) {
-            Some(next) if Some(next) != self.undo_id() || !self.is_ready() => Step::PrepareUndo,
+        match self.pending_label.map(|(next, reason)| (next.undo, reason)) {
+            Some((next @ Some(_), _)) if next != self.undo_id() || !self.is_ready() => Step::PrepareUndo,
+            Some((Some(_), Occasion::Role)) if self.undo.is_blocking => Step::PrepareUndo,
             _ => Step::Check,
         }
     }
@@ -241,6 +239,8 @@ impl Replica {
             usable_label(&io.settings, [first, second]),
         ) {
             (Step::Flush, ..) => self.begin_step(now, io, self.step_after_flush()),
+            // The replica refuses the invitation, and so stays consistent (C21).
+            (Step::PrepareUndo, ..) if self.undo.is_blocking => self.pending_label = None,
             (Step::PrepareUndo, ..) => {
                 if let Some((next, _)) = &mut self.pending_label
                     && self.undo.has_failed
@@ -250,8 +250,15 @@ impl Replica {
                 self.begin_step(now, io, Step::Check);
             }
             (Step::WriteHistories, ..) => self.begin_step(now, io, Step::Write),
-            (Step::Write, ..) => {
+            (Step::Write, before, _) => {
                 self.label = self.pending_label.take().map(|(label, _)| label);
+                if let Some((before, CopyLabel { head, .. })) = before.zip(self.label)
+                    && head.standing == Standing::Behind
+                    && head.pair.is_some()
+                    && head.pair != before.head.pair
+                {
+                    self.log.reset();
+                }
                 self.histories = core::mem::take(&mut self.pending_histories);
                 self.update_position();
                 self.device = DeviceState::Ready;

@@ -35,7 +35,7 @@ use crate::blocks::{CopyLabel, ReplicaHistories};
 use crate::history::{BranchId, History, LogTracker};
 use crate::io::{Device, Io, Output};
 use crate::legacy;
-use crate::message::{Blocks, Ticket};
+use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::report::{Fallback, ReplicaTrouble};
 use crate::rules::{Head, Occasion, Standing};
 use crate::version::Version;
@@ -106,6 +106,8 @@ pub(crate) struct Replica {
     completions: VecDeque<Completion>,
     pub(crate) intent: IntentBitmap,
     undo: Undo,
+    /// That of the latest session.
+    pub(crate) undo_policy: UndoPolicy,
     /// Blocks whose reads fail slowly, and when that was found.
     slow_bad_blocks: BTreeMap<u64, Instant>,
     /// The highest sequence number of a checkpoint record that the current leadership has read or written.
@@ -214,13 +216,18 @@ impl Replica {
             .is_some_and(|label| label.has_diverged)
     }
 
-    /// Whether this replica could be promoted if the peer were lost.
+    /// Whether the label says that the replica is consistent, perhaps through its undo file.
+    pub(crate) fn keeps_consistent_state(&self) -> bool {
+        self.label
+            .is_some_and(|label| label.is_consistent || label.undo.is_some())
+    }
+
+    /// Whether this replica could be promoted if the peer were lost during a resync.
     pub(crate) fn fallback(&self) -> Fallback {
-        if let Some(label) = self.label
-            && (label.is_consistent || label.undo.is_some() && !self.undo.is_unreadable)
-        {
+        let is_unusable = self.undo.is_unreadable || self.undo.is_blocking;
+        if self.keeps_consistent_state() && !is_unusable {
             Fallback::Promotable
-        } else if self.undo.has_failed || self.undo.is_unreadable {
+        } else if self.undo.has_failed || is_unusable {
             Fallback::UndoFailed
         } else {
             Fallback::Incomplete

@@ -2,8 +2,8 @@
 //! rolled back and promoted if the source is lost (C12).
 //!
 //! A queued write reads the old blocks, reads any existing entries, and durably writes the merged
-//! entries. If the undo file fails, the resync continues only after the label has stopped referring to
-//! it.
+//! entries. If the undo file fails, the resync continues only if the leader allows that (C21), and only
+//! after the label has stopped referring to it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -16,7 +16,7 @@ use super::reads::{ReadPolicy, Reader};
 use super::{IoPurpose, Replica};
 use crate::blocks::{UNDO_HEADER, UndoId};
 use crate::io::{Device, Io};
-use crate::message::{Blocks, Ticket};
+use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::report::ReplicaTrouble;
 
 const WORD_BITS: u64 = u64::BITS as u64;
@@ -38,12 +38,21 @@ pub(super) struct Undo {
     saved: BTreeMap<u64, u64>,
     /// The file cannot be used, so the label must stop referring to it.
     pub(super) has_failed: bool,
+    /// The file has failed in a session that requires it. The label stays, and the next session tries again.
+    pub(super) is_blocking: bool,
     /// Its header could not be read, which may be transient.
     pub(super) is_unreadable: bool,
     is_removed: bool,
 }
 
 impl Undo {
+    const fn fail(&mut self, policy: UndoPolicy) {
+        match policy {
+            UndoPolicy::Optional => self.has_failed = true,
+            UndoPolicy::Required => self.is_blocking = true,
+        }
+    }
+
     fn has_saved(&self, block: u64) -> bool {
         self.saved
             .get(&(block / WORD_BITS))
@@ -57,7 +66,11 @@ impl Replica {
         self.label?.undo
     }
 
-    /// Creates the file before a label names it, or verifies the one of an earlier process.
+    pub(crate) const fn waits_for_undo(&self) -> bool {
+        self.undo.is_blocking
+    }
+
+    /// Creates the file before a label names it, or verifies the one of an earlier process or failed session.
     pub(super) fn prepare_undo(&mut self, now: Instant, io: &mut Io, id: UndoId) {
         self.undo = Undo::default();
         if self.undo_id() == Some(id) {
@@ -148,7 +161,9 @@ impl Replica {
     pub(super) fn continue_undo(&mut self, now: Instant, io: &mut Io, step: UndoStep, bytes: Option<&[u8]>) {
         match (step, bytes) {
             (UndoStep::Create, _) => {
-                self.undo.has_failed = bytes.is_none();
+                if bytes.is_none() {
+                    self.undo.fail(self.undo_policy);
+                }
                 self.label_step_done();
             }
             // After a read error, the file stays until a write needs it.
@@ -158,7 +173,9 @@ impl Replica {
                 self.label_step_done();
             }
             (UndoStep::Lookup(key, _) | UndoStep::Save(key), None) => {
-                self.undo.has_failed |= self.unsaved(key).is_some();
+                if self.unsaved(key).is_some() {
+                    self.undo.fail(self.undo_policy);
+                }
             }
             (UndoStep::Lookup(key, old), Some(entries)) => self.save(now, io, key, old, entries),
             (UndoStep::Save(key), Some(_)) => {

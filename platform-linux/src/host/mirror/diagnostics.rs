@@ -32,14 +32,14 @@ pub(crate) struct MirrorHealth {
 #[derive(Debug)]
 pub(super) struct Diagnostics {
     started_at: Instant,
-    /// Since when the replica and the witness have had trouble.
-    faulty_since: [Option<Instant>; 2],
+    /// Since when the replica and the witness have had trouble, and since when a verification has run.
+    faulty_since: [Option<Instant>; 3],
     /// The witness was missing or hung at the start, or has been reported, and in-sync replicas have not used it
     /// since. A failover could fail until then, so each problem is reported at once.
     is_witness_unverified: bool,
     has_witness_worked: bool,
     /// The previous report, and its `reportable` flags (see `update`).
-    last: Option<(Report, [bool; 6])>,
+    last: Option<(Report, [bool; 7])>,
     pub(super) is_stopping: bool,
 }
 
@@ -47,7 +47,7 @@ impl Diagnostics {
     pub(super) const fn new(now: Instant, was_witness_unreadable: bool) -> Self {
         Self {
             started_at: now,
-            faulty_since: [None; 2],
+            faulty_since: [None; 3],
             is_witness_unverified: was_witness_unreadable,
             has_witness_worked: false,
             last: None,
@@ -79,6 +79,7 @@ impl Diagnostics {
             self.faulty_since[index].is_some_and(|at| now.since(at) >= time)
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
+        let is_verifying = has_lasted(2, export.is_verifying, DEBOUNCE_TIME);
         // 0: a replica fault has lasted. 1: so has a witness fault. 2: the replication status is known.
         // The others are only there so that a change of them is published.
         let reportable = [
@@ -98,6 +99,7 @@ impl Diagnostics {
             ) || self.is_witness_unverified,
             now.since(self.started_at) >= DEBOUNCE_TIME || !matches!(report.replicas, Redundancy::One(_)),
             self.is_stopping,
+            is_verifying,
             replica.extension_error.is_some(),
             // An error with a remedy, as when a share that hung returns stale.
             witness.error.as_ref().is_some_and(|error| error.contains(". ")),
@@ -130,7 +132,8 @@ impl Diagnostics {
             impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
         }
         Some(MirrorHealth {
-            copies: reportable[2].then(|| replication_status(&report, self.is_stopping, undo_error, export)),
+            copies: reportable[2]
+                .then(|| replication_status(&report, self.is_stopping, is_verifying, undo_error, export)),
             impaired,
         })
     }
@@ -246,7 +249,9 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
             format!("{STALLED} {peer} is failing or too slow. Check its disk and the link's bandwidth")
         }
         Degraded::Stalled(Stall::OwnDisk) => {
-            format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
+            format!(
+                "{STALLED} the leader cannot read its replica, or finds it corrupt. Check its disk with `dmesg`"
+            )
         }
     }
 }
@@ -287,7 +292,8 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
             format!("the standby's replica is incomplete, and {RISK}. Keep the other replica")
         }
         Fallback::UndoFailed => format!(
-            "the standby's undo file cannot be used{}, so its replica {RISK}. Run `ostrakon check` there",
+            "the standby's undo file cannot be used{}, so a resync runs only from an intact store, and its \
+             replica {RISK}. Run `ostrakon check` there",
             undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
         ),
         Fallback::OldRelease => format!(
@@ -299,9 +305,11 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
 fn replication_status(
     report: &Report,
     is_stopping: bool,
+    is_verifying: bool,
     undo_error: Option<&str>,
     export: &ExportDriver,
 ) -> Copies {
+    const VERIFYING: &str = "the resync waits while the leader verifies its replica";
     let peer = report.peer.map_or("the other host".to_owned(), |addr| {
         format!("the other host ({addr})")
     });
@@ -316,6 +324,8 @@ fn replication_status(
         Redundancy::Resyncing(percent) if export.is_running => {
             (1, Some(percent), Copies::EXPORTING.to_owned())
         }
+        Redundancy::Resyncing(percent) if is_verifying => (1, Some(percent), VERIFYING.to_owned()),
+        Redundancy::One(Degraded::Resync) if is_verifying => (1, None, VERIFYING.to_owned()),
         Redundancy::Resyncing(percent) => (1, Some(percent), "a resync is running".to_owned()),
         Redundancy::One(cause) => (1, None, describe_degraded(cause, &peer)),
     };

@@ -38,6 +38,7 @@ pub(super) struct ExportDriver {
     pub(super) files: Vec<String>,
     pub(super) error: Option<String>,
     pub(super) is_running: bool,
+    pub(super) is_verifying: bool,
 }
 
 /// The thread. It runs until the driver is dropped.
@@ -83,11 +84,13 @@ impl ExportDriver {
             files: Vec::new(),
             error: None,
             is_running: false,
+            is_verifying: false,
         })
     }
 
     pub(super) fn submit(&mut self, request: ExportRequest) {
         self.is_running |= matches!(request, ExportRequest::Write(_));
+        self.is_verifying |= matches!(request, ExportRequest::Verify { .. });
         // The thread lives as long as this value.
         let _ = self.requests.send(request);
     }
@@ -98,7 +101,10 @@ impl ExportDriver {
         while let Ok(event) = self.events.try_recv() {
             has_changed = true;
             match event {
-                ExportEvent::Verified(verification) => mirror.handle_verified(verification),
+                ExportEvent::Verified(verification) => {
+                    mirror.handle_verified(verification);
+                    self.is_verifying = false;
+                }
                 ExportEvent::Listed(files) => self.files = files,
                 ExportEvent::Ended(result) => {
                     mirror.handle_exported(now, result.is_ok());

@@ -37,7 +37,7 @@ pub(crate) fn verify_replica(replica: &Path, first_checkpoint: u64) -> Verificat
         Ok(corrupt) => corrupt.map_or(Verification::Intact, Verification::Corrupt),
         Err(error) => {
             log_error(format_args!(
-                "cannot verify {}, so the other replica is exported before its resync: {error}",
+                "cannot verify {}, so the other replica is not overwritten without an export: {error}",
                 replica.display()
             ));
             Verification::Failed

@@ -7,7 +7,7 @@ use super::rig::{CODEC, Rig, test_block, version};
 use super::{EPOCH, OTHER_PAIR, before_resync, header, paired, resync};
 use crate::blocks::{CopyLabel, ReplicaHistories, StatusRecord, history_blocks, status_record_block};
 use crate::history::{BRANCH_LEASE, BranchId, History, Position};
-use crate::message::{Body, Command, SessionRequest};
+use crate::message::{Body, Command, SessionRequest, UndoPolicy};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Invitation, Rule, Rules};
 use crate::{Device, Message, Obstacle, legacy};
@@ -73,7 +73,10 @@ pub(super) fn newer_replica_refuses_a_restored_leader(rules: Rules) -> bool {
         epoch: EPOCH + 1,
         pair: OTHER_PAIR,
     });
-    (rig.hosts[1].mirror).handle_message(rig.now, Message(Body::Command(1, Command::Open(request))));
+    (rig.hosts[1].mirror).handle_message(
+        rig.now,
+        Message(Body::Command(1, Command::Open(request, UndoPolicy::Optional))),
+    );
     rig.settle();
     rig.header(1) == header(Paired)
 }

@@ -16,7 +16,7 @@ use ostrakon_core::{DiskRequest, IoId};
 
 use self::rig::{Rig, WITNESS, test_block, version};
 use crate::blocks::{LABELS, SLOTS};
-use crate::message::{Body, Command, SessionRequest};
+use crate::message::{Body, Command, SessionRequest, UndoPolicy};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Invitation, PairId, Rule, Rules, Standing, WitnessId};
 use crate::{Device, Message, Output};
@@ -94,7 +94,10 @@ fn invited(rules: Rules, own: Head) -> Head {
     rig.link();
     let epoch = EPOCH + 1;
     let pair = OTHER_PAIR;
-    let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
+    let command = Command::Open(
+        SessionRequest::Invite(Invitation { epoch, pair }),
+        UndoPolicy::Optional,
+    );
     rig.hosts[1]
         .mirror
         .handle_message(rig.now, Message(Body::Command(1, command)));
@@ -407,7 +410,10 @@ fn out_of_range_epoch_closes_link() {
     let epoch = u64::MAX;
     let pair = OTHER_PAIR;
     let mirror = &mut rig.hosts[1].mirror;
-    let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
+    let command = Command::Open(
+        SessionRequest::Invite(Invitation { epoch, pair }),
+        UndoPolicy::Optional,
+    );
     mirror.handle_message(rig.now, Message(Body::Command(1, command)));
     assert!(matches!(mirror.next_output(), Some(Output::Disconnect)));
     rig.settle();

@@ -4,13 +4,14 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{DiskRequest, Duration, IoId};
 
 use super::histories::{PROMOTED, history, put_replica};
+use super::resync::standalone;
 use super::rig::{Rig, WITNESS, superblock, test_block, version};
 use super::{before_resync, header, paired};
-use crate::blocks::{CopyLabel, LABELS, place, seat_history_block};
+use crate::blocks::{CopyLabel, LABELS, UNDO_HEADER, place, seat_history_block};
 use crate::history::{BRANCH_LEASE, BranchId, History};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Occasion, Rules};
-use crate::{Device, Obstacle, ReplicaTrouble, Verification};
+use crate::{Degraded, Device, Fallback, Obstacle, Redundancy, ReplicaTrouble, Stall, Verification};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -210,6 +211,58 @@ pub(super) fn peer_of_corrupt_source_is_exported_once(rules: Rules) -> bool {
         rig.run_for(SECOND);
         has_waited && rig.replica_states() == [Paired; 2] && rig.hosts[1].exports.len() == 1
     })
+}
+
+/// Host 1 lacks a write, and its undo file is full. Host 0's verifications end with `verification`.
+fn with_full_undo_file(verification: Option<Verification>) -> Rig {
+    let mut rig = standalone(paired(Rules::ALL), 0);
+    rig.write(0, 3, true);
+    rig.hosts[0].verification = verification;
+    rig.hosts[1].undo.is_full = true;
+    rig.power_cycle(1);
+    rig.notify_recovered(0);
+    rig.run_for(SECOND.times(10));
+    rig
+}
+
+#[test]
+fn resync_without_undo_file_needs_an_intact_source() {
+    assert_eq!(
+        with_full_undo_file(Some(Verification::Intact)).replica_states(),
+        [Paired; 2]
+    );
+    let corrupt = Verification::Corrupt(test_block());
+    for verification in [None, Some(Verification::Failed), Some(corrupt)] {
+        let mut rig = with_full_undo_file(verification);
+        assert!(rig.label(1).undo.is_some() && rig.hosts[1].replica.block(test_block()) == version(2));
+        assert_eq!(rig.report(0).fallback, Some(Fallback::UndoFailed));
+        if verification.is_some() {
+            assert_eq!(
+                rig.report(0).replicas,
+                Redundancy::One(Degraded::Stalled(Stall::OwnDisk))
+            );
+        }
+        rig.hosts[0].verification = Some(corrupt);
+        rig.hosts[1].undo.is_full = false;
+        rig.run_for(SECOND.times(5));
+        assert!(rig.replica_states() == [Paired; 2] && rig.hosts[1].exports.len() == 1);
+    }
+}
+
+#[test]
+fn unreadable_undo_file_does_not_cancel_an_export() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[0].verification = Some(Verification::Corrupt(test_block()));
+    rig.hosts[1].can_export = false;
+    rig.power_cycle(1);
+    rig.run_for(SECOND);
+    rig.hosts[1].undo.timeouts.push(UNDO_HEADER);
+    rig.power_cycle(1);
+    rig.run_for(SECOND);
+    assert_eq!(
+        (rig.replica_states(), rig.report(1).replica),
+        ([Alone, Behind], Some(ReplicaTrouble::Unsaved))
+    );
 }
 
 #[test]

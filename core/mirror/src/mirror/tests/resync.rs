@@ -18,7 +18,7 @@ fn distant_block() -> BlockNo {
 }
 
 /// This host goes standalone by consent, and invites nobody yet.
-fn standalone(mut rig: Rig, host: usize) -> Rig {
+pub(super) fn standalone(mut rig: Rig, host: usize) -> Rig {
     let read = rig.elect(host, 7);
     assert!(rig.succeeds(host, read));
     rig

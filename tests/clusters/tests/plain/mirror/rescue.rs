@@ -8,6 +8,7 @@
 use std::fs;
 use std::process::Stdio;
 
+use ostrakon_core::store::Block;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::fixture::namespace::within;
@@ -15,6 +16,8 @@ use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 use ostrakon_harness::wait::retry;
+use ostrakon_linux::offline::in_process::verify_replica;
+use ostrakon_mirror::Verification;
 
 use super::{kill_both, paired};
 
@@ -344,6 +347,33 @@ fn assert_exported_once(hosts: &Mirrored, expected: &str) {
     );
 }
 
+#[test]
+fn verification_finds_a_lost_checkpoint_record() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    hosts.stop(1)?;
+    hosts.stop(0)?;
+    hosts.boot(0)?;
+    retry("a standalone leader", || {
+        hosts.run(0, "kv put WITNESS key Salamis")
+    })?;
+    hosts.stop(0)?;
+    let verify = || verify_replica(&hosts.path(0, Device::Copy), 0);
+    assert_eq!(verify(), Verification::Intact);
+    let generation = |block: &Block| match Origin::of(block) {
+        Some(Origin::Root(name)) => Some(name.generation.number),
+        _ => None,
+    };
+    let mut images = save(&hosts, 0);
+    let blocks = images.replica.as_chunks_mut().0;
+    let newest = blocks.iter().filter_map(generation).max();
+    for block in blocks.iter_mut().filter(|block| generation(block) == newest) {
+        block.fill(0);
+    }
+    restore(&hosts, 0, &images);
+    assert!(matches!(verify(), Verification::Corrupt(_)), "{:?}", verify());
+    Ok(())
+}
+
 mod slow {
     use super::*;
 
@@ -448,7 +478,16 @@ mod slow {
         }
         restore(&hosts, 0, &images);
         assert_eq!(run(&hosts, 0, &[], VERIFY).code, 1);
+        // Without an undo file, the resync would overwrite the older page before any export.
+        let obstacle = hosts.path(1, Device::Copy).with_extension("undo");
+        fs::write(&obstacle, "notes").unwrap();
         (0..2).try_for_each(|host| hosts.start(host))?;
+        retry("the refusal", || {
+            let status = run(&hosts, 0, &[], "status WITNESS").text;
+            let is_reported = ["undo file cannot be used", "is corrupt"].map(|text| status.contains(text));
+            ensure(is_reported == [true; 2], || status)
+        })?;
+        fs::remove_file(obstacle).unwrap();
         retry("the pairing", || {
             let status = run(&hosts, 0, &[], "status WITNESS").text;
             let is_reported =
