@@ -13,7 +13,7 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{BlockNo, DiskError, DiskRequest, Duration, IoId, SuperBlock};
 
 use crate::blocks::{Codec, blocks_in, store};
-use crate::message::{Body, Message, Ticket};
+use crate::message::{Body, Message, Ticket, UndoPolicy};
 use crate::regions::RegionMap;
 use crate::rules::Rules;
 
@@ -36,6 +36,8 @@ pub struct Settings {
     pub cut_off_delay: Duration,
     /// In-sync replicas are compared in full once per period.
     pub scrub_period: Duration,
+    /// What the operator allows when this host's undo file fails.
+    pub undo_policy: UndoPolicy,
     /// [`Rules::ALL`], except in tests.
     pub rules: Rules,
 }

@@ -60,7 +60,7 @@ mod version;
 mod witness;
 
 pub use io::{Device, ExportName, Output, Settings, Verification};
-pub use message::Message;
+pub use message::{Message, UndoPolicy};
 pub use mirror::Mirror;
 pub use report::{Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble};
 pub use tunnel::{Broken, Tunnel};

@@ -10,7 +10,7 @@ use ostrakon_core::{Duration, Instant};
 
 use crate::history::{BranchId, History};
 use crate::io::{Io, Output};
-use crate::message::{Body, HistoryUpdate, Status};
+use crate::message::{Body, HistoryUpdate, Status, UndoPolicy};
 use crate::rules::{Head, PairId, Rule};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +26,7 @@ struct Connection {
     /// Whether the peer's release keeps a history, and that of its replica.
     supports_history: bool,
     peer_history: Option<History>,
+    peer_undo_policy: Option<UndoPolicy>,
     /// The last status sent, with the tip of its history, and when.
     last_sent: Option<(Status, Option<BranchId>, Instant)>,
 }
@@ -62,6 +63,11 @@ impl Link {
 
     pub(crate) fn peer_history(&self) -> Option<&History> {
         self.connection.as_ref()?.peer_history.as_ref()
+    }
+
+    /// `None` if the peer's release knows of none.
+    pub(crate) fn peer_undo_policy(&self) -> Option<UndoPolicy> {
+        self.connection.as_ref()?.peer_undo_policy
     }
 
     pub(crate) fn peer_supports_history(&self) -> bool {
@@ -102,6 +108,7 @@ impl Link {
             peer: None,
             supports_history: false,
             peer_history: None,
+            peer_undo_policy: None,
             last_sent: None,
         });
     }
@@ -124,7 +131,8 @@ impl Link {
             return;
         };
         connection.received_at = now;
-        if let Body::Status(status, update) = body {
+        if let Body::Status(status, update, undo_policy) = body {
+            connection.peer_undo_policy = *undo_policy;
             connection.peer = Some(*status);
             self.addr = Some(status.addr);
             connection.supports_history = !matches!(update, HistoryUpdate::Unsupported);
@@ -163,7 +171,11 @@ impl Link {
                         }
                     };
                     *last_sent = Some((own, tip, now));
-                    io.send(Body::Status(own, update));
+                    let undo_policy = io
+                        .rules()
+                        .hold(Rule::VerifySource)
+                        .then_some(io.settings.undo_policy);
+                    io.send(Body::Status(own, update, undo_policy));
                 }
             }
             (None, Some(to)) if io.settings.seat == SeatNumber::Two && now >= self.connect_at => {

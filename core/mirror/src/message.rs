@@ -29,16 +29,18 @@ pub struct Message(pub(crate) Body);
 impl Message {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok().or_else(|| {
-            // An older release's status or request lacks the last one or two fields. A zero stands for each.
-            let padded: Self = postcard::from_bytes(&[bytes, &[0; 2]].concat()).ok()?;
+            // An older release's status or request lacks its last fields. A zero stands for each.
+            const PADDING: [u8; 3] = [0; 3];
+            let padded: Self = postcard::from_bytes(&[bytes, &PADDING].concat()).ok()?;
             let missing = match padded.0 {
                 Body::Command(_, Command::Open(_, UndoPolicy::Optional)) => 1,
-                Body::Status(status, HistoryUpdate::Unsupported) => {
-                    1 + usize::from(status.extension.is_none())
+                Body::Status(status, HistoryUpdate::Unsupported, None) => {
+                    2 + usize::from(status.extension.is_none())
                 }
+                Body::Status(.., None) => 1,
                 _ => return None,
             };
-            postcard::from_bytes(&[bytes, &[0; 2][..missing]].concat()).ok()
+            postcard::from_bytes(&[bytes, &PADDING[..missing]].concat()).ok()
         })
     }
 }
@@ -48,7 +50,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) *
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    Status(Status, HistoryUpdate),
+    /// The policy is the sender's own. A release without one drops a failed undo file, whatever it is told.
+    Status(Status, HistoryUpdate, Option<UndoPolicy>),
     ShadowWrite(ShadowWrite),
     ShadowAck(Ticket),
     /// The ticket of a command or reply is the session id, which the leader chose.
@@ -60,7 +63,7 @@ impl Body {
     /// Whether the epoch and history that this host may adopt from the message fit the disk format.
     pub(crate) fn is_valid(&self) -> bool {
         match self {
-            Self::Status(_, HistoryUpdate::Changed(history))
+            Self::Status(_, HistoryUpdate::Changed(history), _)
             | Self::Command(_, Command::PairWithHistory(_, history))
                 if !history.is_valid() =>
             {
@@ -71,7 +74,7 @@ impl Body {
                     highest_rank: Rank { epoch, .. },
                     ..
                 },
-                _,
+                ..,
             )
             | Self::Command(
                 _,
@@ -168,13 +171,13 @@ pub(crate) enum SessionRequest {
     InviteIncremental(Invitation),
 }
 
-/// Whether a resync may continue after the peer's undo file has failed (C21). Releases before 0.9.1 neither
-/// send nor read it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) enum UndoPolicy {
+/// Whether a resync may continue after its target's undo file has failed (C21). The stricter host decides.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum UndoPolicy {
+    /// It may, and then overwrites the replica in place.
     #[default]
     Optional,
-    /// The leader has not verified its store. The peer replies with [`Reply::UndoFailed`].
+    /// It waits for the file. A leader asks for this until it has verified its store.
     Required,
 }
 
@@ -290,7 +293,8 @@ mod tests {
     #[test]
     fn status_of_release_0_5_0_has_no_extension() {
         let bytes: [u8; 15] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0];
-        let Some(Message(Body::Status(status, HistoryUpdate::Unsupported))) = Message::decode(&bytes) else {
+        let Some(Message(Body::Status(status, HistoryUpdate::Unsupported, None))) = Message::decode(&bytes)
+        else {
             panic!("no status");
         };
         assert_eq!(
@@ -316,10 +320,20 @@ mod tests {
     #[test]
     fn status_of_release_0_7_0_has_no_history() {
         let bytes: [u8; 19] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0, 1, 0, 0, 77];
-        let Some(Message(Body::Status(status, HistoryUpdate::Unsupported))) = Message::decode(&bytes) else {
+        let Some(Message(Body::Status(status, HistoryUpdate::Unsupported, None))) = Message::decode(&bytes)
+        else {
             panic!("no status");
         };
         assert_eq!(status.extension.map(|extension| extension.extent), Some(77));
         assert!(Message::decode(&bytes[..18]).is_none());
+    }
+
+    #[test]
+    fn status_of_release_0_9_0_has_no_undo_policy() {
+        let bytes: [u8; 20] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0, 1, 0, 0, 77, 1];
+        assert!(matches!(
+            Message::decode(&bytes),
+            Some(Message(Body::Status(_, HistoryUpdate::Absent, None)))
+        ));
     }
 }

@@ -14,8 +14,11 @@ use crate::history::{Peer, Relation};
 use crate::io::{ExportName, Io};
 use crate::legacy;
 use crate::link::Link;
-use crate::replica::Replica;
-use crate::report::{Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, WitnessTrouble};
+use crate::message::Reply;
+use crate::replica::{Replica, UNDO_RETRY_DELAY};
+use crate::report::{
+    Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble,
+};
 use crate::rules::{Head, Rank, Rule, Standing};
 use crate::stall::ResyncFailures;
 use crate::verdict::Verdict;
@@ -34,6 +37,8 @@ pub(crate) struct Node {
     pub(crate) resync_failures: ResyncFailures,
     pub(crate) export: Export,
     pub(crate) verifier: Verifier,
+    /// Until then, this host holds off the invitations of an older release, because its undo file has failed.
+    pub(crate) undo_retry_at: Instant,
     /// Since when [`is_given_up`](Self::is_given_up) has held. No request completes meanwhile.
     pub(crate) given_up_at: Option<Instant>,
     /// This process has served from its replica since that was last out of date.
@@ -150,6 +155,16 @@ impl Node {
             && source.discards(&header, own)
             && source.may_overwrite(self.io.rules(), &header, own);
         is_needed.then(|| self.replica.export_name(&header))
+    }
+
+    /// C21: records that this host leaves a resync because of its undo file, and returns the reply that says so.
+    pub(crate) fn give_up_resync(&mut self, now: Instant) -> Reply {
+        self.resync_failures.add(now, Stall::Undo);
+        if self.link.peer_undo_policy().is_some() {
+            return Reply::UndoFailed(self.replica.intent.summary());
+        }
+        self.undo_retry_at = now + UNDO_RETRY_DELAY;
+        Reply::End
     }
 
     /// C18: this replica was promoted by an older release, and no later promotion is known to have

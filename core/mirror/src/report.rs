@@ -41,7 +41,7 @@ pub enum Fallback {
     Promotable,
     /// It is new, or was left inconsistent by an earlier process.
     Incomplete,
-    /// Its undo file has failed, so the resync overwrites it in place.
+    /// Its undo file has failed, so the resync waits, or overwrites it in place.
     UndoFailed,
     /// Its host runs release 0.5.0, which keeps no undo file.
     OldRelease,
@@ -54,8 +54,10 @@ pub enum Stall {
     Link,
     /// The peer is connected, but does not complete its work in time.
     Peer,
-    /// The leader cannot read its replica, or must not resync from it (C21).
+    /// The leader cannot read its replica.
     OwnDisk,
+    /// The resync requires its target's undo file, which fails (C21).
+    Undo,
 }
 
 /// How many replicas are current.

@@ -195,7 +195,7 @@ mod tests {
 
     use super::*;
     use crate::blocks::{Codec, Identity};
-    use crate::message::{Body, ShadowWrite};
+    use crate::message::{Body, ShadowWrite, UndoPolicy};
     use crate::rules::Rules;
 
     fn settings(key: u8, mirror: u8) -> Settings {
@@ -214,6 +214,7 @@ mod tests {
             silence_max: Duration::from_millis(1_500),
             cut_off_delay: Duration::ZERO,
             scrub_period: Duration::from_secs(60),
+            undo_policy: UndoPolicy::Optional,
             rules: Rules::ALL,
         }
     }

@@ -8,6 +8,7 @@ use clap::builder::ArgPredicate;
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::UndoPolicy;
 
 use crate::cli::help;
 use crate::cli::seat::parse_seat;
@@ -101,6 +102,12 @@ pub(super) struct Args {
     /// This host's address for the replication link [default: the --server-addr port plus 1]
     #[arg(long, value_name = "HOST:PORT", requires = "copy", value_parser = parse_server_addr)]
     copy_addr: Option<SocketAddr>,
+    /// Refuse a resync of this host's replica while its undo file cannot be written.
+    ///
+    /// The store then stays degraded. By default the resync continues, and a failure of the leader's
+    /// replica during it loses data.
+    #[arg(long, requires = "copy")]
+    require_undo: bool,
     /// Maximum size of the store's page cache while this node leads, from 4M to 8G.
     ///
     /// The default is a 32nd of the host's or container's memory, and at least 30M.
@@ -290,6 +297,11 @@ impl Args {
             seat: self.seat,
             replica: self.copy.clone(),
             named_replica_addr: self.copy_addr,
+            undo_policy: if self.require_undo {
+                UndoPolicy::Required
+            } else {
+                UndoPolicy::Optional
+            },
             lacks_fence: false,
             fence_param: self.fence_param,
             fence_map: self.fence_map.clone(),

@@ -53,6 +53,7 @@ pub(super) fn mirror_options(
                 PING_DELAY
             },
             scrub_period: SCRUB_PERIOD,
+            undo_policy: options.undo_policy,
             rules: Rules::ALL,
         },
         replica: options.replica.clone()?,

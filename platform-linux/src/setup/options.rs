@@ -11,6 +11,7 @@ use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_mirror::UndoPolicy;
 
 use super::unit;
 use crate::fence::coverage::Silencing;
@@ -34,6 +35,7 @@ pub(crate) struct Options {
     /// This host's replica. If it is set, `device` is the witness.
     pub(crate) replica: Option<PathBuf>,
     pub(crate) named_replica_addr: Option<SocketAddr>,
+    pub(crate) undo_policy: UndoPolicy,
     /// Whether this is a voter of a `--no-fence` volume. Set by the preflight checks.
     pub(crate) lacks_fence: bool,
     pub(crate) fence_param: Option<FenceParam>,

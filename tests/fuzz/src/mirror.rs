@@ -19,7 +19,7 @@ use ostrakon_mirror::blocks::{
 };
 use ostrakon_mirror::history::{BranchId, History, Position};
 use ostrakon_mirror::rules::{Head, PairId, Rank, Rules, Slot, Standing, WitnessId};
-use ostrakon_mirror::{Device, Message, Mirror, Output, Settings, Tunnel, Verification};
+use ostrakon_mirror::{Device, Message, Mirror, Output, Settings, Tunnel, UndoPolicy, Verification};
 
 use crate::mutate::{checksum, damage, repair};
 use crate::volume::CLIENTS;
@@ -60,6 +60,7 @@ fn settings() -> Settings {
         silence_max: Duration::from_millis(1_500),
         cut_off_delay: Duration::ZERO,
         scrub_period: Duration::from_secs(60),
+        undo_policy: UndoPolicy::Optional,
         rules: Rules::ALL,
     }
 }

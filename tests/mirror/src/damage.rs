@@ -10,12 +10,14 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_linux::offline::in_process::{self, Promoted};
 use ostrakon_mirror::rules::Standing;
-use ostrakon_mirror::{Device, Redundancy, Verification};
+use ostrakon_mirror::{Device, Redundancy, UndoPolicy, Verification};
 
 use crate::disk::PathState;
 use crate::faults::Fault;
 use crate::losses::group_commit;
+use crate::process::Release;
 use crate::run::RECOVERY_TIME;
+use crate::volume;
 use crate::world::{MS, SECOND, World, trace};
 
 /// What an export holds.
@@ -112,7 +114,8 @@ impl World {
     }
 
     /// A standalone replica has corrupt, zeroed or stale pages when its peer returns. The resync may leave the peer
-    /// corrupt only after an export, even if its undo file fails, and must not export it otherwise.
+    /// corrupt only after an export, even if its undo file fails, and must not export it otherwise. A peer of
+    /// release 0.9.0 is exported before any repair. One that requires its undo file stays promotable.
     pub(crate) fn resync_from_corrupt(&mut self, host: usize) {
         self.run_for(2 * SECOND);
         self.disable(1 - host);
@@ -143,6 +146,13 @@ impl World {
         let exports = self.stats.exports;
         let is_source_intact = self.verify_replica(host, 0) == Verification::Intact;
         let undo_fault = Fault::Path(1 - host, Device::Undo, PathState::Fails);
+        let is_old = self.dice.one_in(3);
+        let requires_undo = !is_old && self.hosts[1 - host].undo_policy == UndoPolicy::Required;
+        if is_old {
+            self.hosts[1 - host].release = Release::V0_9;
+        }
+        let before = self.hosts[1 - host].replica.clone();
+        let epoch = self.header(host).epoch;
         self.enable(host);
         self.enable(1 - host);
         match self.dice.below(3) {
@@ -162,10 +172,17 @@ impl World {
             };
             self.inject_transient(crash);
         }
-        // Only a corrupt source may wait for the undo file.
-        if !is_source_intact {
+        // No other resync may wait for the undo file.
+        if !is_source_intact || requires_undo {
             let time = self.dice.scattered(SECOND, 12 * SECOND);
-            self.run_for(time);
+            let is_overwritten = |world: &Self| {
+                volume::replica_label(&world.hosts[1 - host].replica)
+                    .is_some_and(|label| !label.is_consistent && label.undo.is_none())
+            };
+            self.run_until(time, |world| requires_undo && is_overwritten(world));
+            if requires_undo && self.header(host).epoch == epoch {
+                self.check_promotable(1 - host, &before);
+            }
             self.clear_fault(undo_fault);
         }
         self.expect("in-sync replicas", RECOVERY_TIME, |world| {
@@ -177,16 +194,18 @@ impl World {
         });
         self.clear_fault(undo_fault);
         self.stop_all();
+        self.hosts[1 - host].release = Release::Current;
         let is_exported = self.stats.exports > exports;
+        let is_precaution = is_old && !is_source_intact;
         if !is_exported && !self.keys(1 - host).is_some_and(|keys| keys.is_intact) {
             self.report_violation("a resync corrupts its target without an export".to_owned());
-        } else if is_exported && self.verify_replica(1 - host, 0) == Verification::Intact {
+        } else if is_exported && !is_precaution && self.verify_replica(1 - host, 0) == Verification::Intact {
             self.report_violation("a resync that loses nothing exports its target".to_owned());
         }
     }
 
     fn is_consistent(&self, host: usize) -> bool {
-        crate::volume::replica_label(&self.hosts[host].replica).is_some_and(|label| label.is_consistent)
+        volume::replica_label(&self.hosts[host].replica).is_some_and(|label| label.is_consistent)
     }
 
     /// After these commands the other replica is erased or overwritten, so each must keep all keys, or fail

@@ -23,15 +23,30 @@ use crate::net::{EndpointId, Packet, Port};
 use crate::volume::{CLIENTS, CODEC};
 use crate::world::{MS, SimEvent, Time, World, trace};
 
-/// What release 0.7.0 lacks.
-const NEWER_RULES: [Rule; 6] = [
-    Rule::Ancestry,
-    Rule::TermLeap,
-    Rule::ConfirmStart,
-    Rule::KeepLeader,
-    Rule::ExportFirst,
-    Rule::VerifySource,
-];
+/// The release that a process imitates.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Release {
+    V0_7,
+    V0_9,
+    Current,
+}
+
+impl Release {
+    const fn missing_rules(self) -> &'static [Rule] {
+        match self {
+            Self::V0_7 => &[
+                Rule::Ancestry,
+                Rule::TermLeap,
+                Rule::ConfirmStart,
+                Rule::KeepLeader,
+                Rule::ExportFirst,
+                Rule::VerifySource,
+            ],
+            Self::V0_9 => &[Rule::VerifySource],
+            Self::Current => &[],
+        }
+    }
+}
 
 /// The duration of one event loop iteration.
 const POLL_TIME: Time = 10;
@@ -131,6 +146,7 @@ impl Process {
         };
         let mut seeds = [[0; 32]; 2];
         world.dice.fill(seeds.as_flattened_mut());
+        let missing_rules = world.hosts[host].release.missing_rules();
         let settings = seat.map(|seat| Settings {
             codec: world.codec,
             state: world.state,
@@ -140,11 +156,8 @@ impl Process {
             silence_max: Duration(world.link_silences[host]),
             cut_off_delay: Duration::ZERO,
             scrub_period: Duration::from_secs(9),
-            rules: if world.hosts[host].runs_old_release {
-                NEWER_RULES.into_iter().fold(world.rules, Rules::without)
-            } else {
-                world.rules
-            },
+            undo_policy: world.hosts[host].undo_policy,
+            rules: missing_rules.iter().copied().fold(world.rules, Rules::without),
         });
         let ends = Ends::new(StoreProfile::STEADY, seat.map(|seat| (seat, holder(seat))));
         Self {

@@ -60,7 +60,7 @@ impl World {
     }
 
     /// A promotion must find the state from before the resync, or the label of an in-sync replica.
-    fn check_promotable(&mut self, host: usize, before: &Disk) {
+    pub(crate) fn check_promotable(&mut self, host: usize, before: &Disk) {
         let replica = &self.hosts[host].replica;
         let undo = &self.hosts[host].undo;
         let Some(Label::Copy(label)) = volume::label(replica) else {

@@ -15,7 +15,7 @@ use ostrakon_simulator::terms::TermCounts;
 use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
 use crate::histories::Histories;
-use crate::process::Process;
+use crate::process::{Process, Release};
 use crate::volume::{self, CODEC};
 use crate::world::{HOSTS, MS, SECOND, SimEvent, Time, World, trace};
 
@@ -337,7 +337,7 @@ impl World {
     fn mix_releases(&mut self, first: usize) {
         let second = (self.dice.below(2) as usize, self.dice.one_in(2));
         for (host, is_old) in [(first, true), second, (1 - first, false), (first, false)] {
-            self.hosts[host].runs_old_release = is_old;
+            self.hosts[host].release = if is_old { Release::V0_7 } else { Release::Current };
             self.inject_transient(Fault::Crash {
                 host,
                 loses_power: false,

@@ -6,7 +6,7 @@ use ostrakon_core::SuperBlock;
 use ostrakon_core::store::{Block, Failure, Lane, Notice};
 use ostrakon_mirror::blocks::{Codec, Label};
 use ostrakon_mirror::rules::{Head, Rules, Standing, WitnessId};
-use ostrakon_mirror::{Device, Report};
+use ostrakon_mirror::{Device, Report, UndoPolicy};
 use ostrakon_simulator::dice::Dice;
 use ostrakon_simulator::store::Operation;
 use ostrakon_simulator::store::ends::ResponsePart;
@@ -20,7 +20,7 @@ use crate::growth::Growth;
 use crate::histories::Histories;
 use crate::losses::Losses;
 use crate::net::{Endpoint, EndpointId, Packet};
-use crate::process::{BUFFER_BYTES, Input, Process};
+use crate::process::{BUFFER_BYTES, Input, Process, Release};
 use crate::run::{RunConfig, Stats};
 use crate::volume;
 
@@ -77,8 +77,9 @@ pub(crate) struct Host {
     pub(crate) is_network_down: bool,
     /// No client uses it.
     pub(crate) is_idle: bool,
-    /// Its next process keeps no history, like release 0.7.0.
-    pub(crate) runs_old_release: bool,
+    /// That of its next process.
+    pub(crate) release: Release,
+    pub(crate) undo_policy: UndoPolicy,
     /// The next replica read of at least 64 blocks, as in a resync, returns corrupt data.
     pub(crate) corrupts_next_read: bool,
     /// The process dies after this many outputs of its mirror. If `true`, its power fails too.
@@ -159,7 +160,12 @@ impl World {
             is_disabled: false,
             is_network_down: false,
             is_idle: false,
-            runs_old_release: false,
+            release: Release::Current,
+            undo_policy: if config.seed % 4 == 2 + host as u64 {
+                UndoPolicy::Required
+            } else {
+                UndoPolicy::Optional
+            },
             corrupts_next_read: false,
             crash_countdown: None,
             report: None,

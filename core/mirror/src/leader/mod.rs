@@ -313,11 +313,7 @@ impl Leader {
                 self.forget_session(now, CLAIM_DELAY);
             }
             (Reply::UndoFailed(theirs), _) => {
-                let ours = node.replica.intent.summary();
-                self.peer_undo = PeerUndo::Failed(Scope {
-                    session: node.io.ticket(),
-                    shares_history: sync::shares_history(node.io.rules(), &ours, Some(&theirs)),
-                });
+                self.peer_undo = PeerUndo::after_failure(now, node, &theirs);
                 self.forget_session(now, CLAIM_DELAY);
             }
             (Reply::MarkedOutOfDate, SessionStage::AwaitingConsent) => {
@@ -542,7 +538,7 @@ impl Leader {
             && node.link.has_announced(header, node.replica.history())
             && now >= self.invite_at
             && (self.has_recovered || cannot_open)
-            && let Some(policy) = self.peer_undo.policy(now, node)
+            && let Some(policy) = self.peer_undo.policy(now, node, header)
         {
             let random = node.io.random_id();
             // A removed replica may have left a higher rank on the witness, which older releases obey.

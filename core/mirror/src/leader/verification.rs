@@ -5,20 +5,20 @@
 //! in its history and starts over, so that the peer exports its keys first.
 //!
 //! A peer whose undo file fails would lose that version during the resync. It leaves the session instead, and
-//! gets one without an undo file only after a verification.
+//! gets one without an undo file only after a verification. A peer of an older release would not leave, so the
+//! verification precedes its invitation.
 
-use ostrakon_core::{Duration, Instant};
+use ostrakon_core::Instant;
 
+use super::sync::shares_history;
 use crate::export::Verifier;
 use crate::history::BranchId;
 use crate::io::{Output, Verification};
-use crate::message::{Ticket, UndoPolicy};
+use crate::message::{BitmapSummary, Ticket, UndoPolicy};
 use crate::node::Node;
+use crate::replica::UNDO_RETRY_DELAY;
 use crate::report::Stall;
 use crate::rules::{Head, Occasion, Rule};
-
-/// How long a corrupt store waits before it tries the peer's undo file again.
-const UNDO_RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The pages that a session's peer may lack.
 #[derive(Clone, Copy, Debug)]
@@ -39,9 +39,9 @@ pub(super) enum NextStep {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PeerUndo {
     Untried,
-    /// It has failed in this session.
-    Failed(Scope),
-    /// It has failed, and the local store is not intact.
+    /// It has failed, or could fail unnoticed, so the next invitation waits for a verification.
+    Unreliable(Scope),
+    /// It has failed, and the resync requires it.
     RetryAt(Instant),
 }
 
@@ -76,23 +76,56 @@ fn poll(node: &mut Node, scope: Scope) -> Option<Verification> {
     None
 }
 
+/// Makes the peer, which is in `branch`, export its keys before it accepts another session.
+fn require_export(node: &mut Node, header: Head, branch: BranchId) {
+    // The peer is sent the whole history only when its tip changes.
+    node.replica.begin_branch(&mut node.io, header, Occasion::Other);
+    node.replica.note_loss_of(branch);
+}
+
 impl PeerUndo {
+    /// The state after the peer has left a session because of its undo file.
+    pub(super) fn after_failure(now: Instant, node: &mut Node, theirs: &BitmapSummary) -> Self {
+        if node.link.peer_undo_policy() == Some(UndoPolicy::Required) {
+            return Self::retry(now, node);
+        }
+        Self::Unreliable(Scope {
+            session: node.io.ticket(),
+            shares_history: shares_history(node.io.rules(), &node.replica.intent.summary(), Some(theirs)),
+        })
+    }
+
+    fn retry(now: Instant, node: &mut Node) -> Self {
+        node.resync_failures.add(now, Stall::Undo);
+        Self::RetryAt(now + UNDO_RETRY_DELAY)
+    }
+
     /// The policy of the next invitation, or `None` while that must wait.
-    pub(super) fn policy(&mut self, now: Instant, node: &mut Node) -> Option<UndoPolicy> {
-        if unsaved_branch(node).is_none() {
+    pub(super) fn policy(&mut self, now: Instant, node: &mut Node, header: Head) -> Option<UndoPolicy> {
+        if matches!(*self, Self::RetryAt(at) if now < at) {
+            return None;
+        }
+        let Some(branch) = unsaved_branch(node) else {
             return Some(UndoPolicy::Optional);
-        }
-        match *self {
-            Self::Untried => Some(UndoPolicy::Required),
-            Self::RetryAt(at) => (now >= at).then_some(UndoPolicy::Required),
-            Self::Failed(scope) if poll(node, scope)? == Verification::Intact => Some(UndoPolicy::Optional),
+        };
+        let obeys_policy = node.link.peer_undo_policy().is_some();
+        let scope = match *self {
+            Self::Unreliable(scope) => scope,
+            Self::Untried | Self::RetryAt(_) if obeys_policy => return Some(UndoPolicy::Required),
+            // The peer shows its bitmap only when it accepts, so no page is known to be shared.
+            Self::Untried | Self::RetryAt(_) => Scope {
+                session: node.io.ticket(),
+                shares_history: false,
+            },
+        };
+        *self = Self::Unreliable(scope);
+        match poll(node, scope)? {
+            Verification::Intact => return Some(UndoPolicy::Optional),
             // The resync may still repair the page, so it is too early for an export.
-            Self::Failed(_) => {
-                node.resync_failures.add(now, Stall::OwnDisk);
-                *self = Self::RetryAt(now + UNDO_RETRY_DELAY);
-                None
-            }
+            Verification::Corrupt(_) | Verification::Failed if obeys_policy => *self = Self::retry(now, node),
+            Verification::Corrupt(_) | Verification::Failed => require_export(node, header, branch),
         }
+        None
     }
 }
 
@@ -104,9 +137,7 @@ pub(super) fn after_resync(node: &mut Node, scope: Scope, header: Head) -> NextS
         None => NextStep::Wait,
         Some(Verification::Intact) => NextStep::Pair,
         Some(Verification::Corrupt(_) | Verification::Failed) => {
-            // The peer is sent the whole history only when its tip changes.
-            node.replica.begin_branch(&mut node.io, header, Occasion::Other);
-            node.replica.note_loss_of(branch);
+            require_export(node, header, branch);
             NextStep::Close
         }
     }

@@ -31,7 +31,7 @@ use crate::message::{
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
-use crate::rules::{Occasion, Rank, Standing};
+use crate::rules::{Occasion, Rank, Rule, Standing};
 use crate::shadow::Shadow;
 use crate::stall::ResyncFailures;
 use crate::witness::{Activity, ProbeInput, Witness};
@@ -84,6 +84,7 @@ impl Mirror {
                 resync_failures: ResyncFailures::default(),
                 export: Export::default(),
                 verifier: Verifier::Idle,
+                undo_retry_at: now,
                 given_up_at: None,
                 has_served: false,
                 is_shutting_down: false,
@@ -243,7 +244,7 @@ impl Mirror {
             (Body::Command(session, command), Role::Follower(follower)) if session == follower.session => {
                 match command {
                     Command::Operation(ticket, operation) => {
-                        if matches!(operation, Operation::Write { .. }) {
+                        if matches!(operation, Operation::Write { .. }) && !replica.is_retrying_undo() {
                             resync_failures.clear();
                         }
                         let leader = link.peer().and_then(|peer| peer.header);
@@ -365,9 +366,8 @@ impl Mirror {
         match &mut self.role {
             Role::Leader(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
             Role::Follower(follower) if follower.lacks_undo(&node.replica) => {
-                let reply = Reply::UndoFailed(node.replica.intent.summary());
+                let reply = node.give_up_resync(now);
                 node.io.send(Body::Reply(follower.session, reply));
-                node.resync_failures.add(now, Stall::Peer);
                 self.role = Role::Idle;
             }
             Role::Follower(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
@@ -443,7 +443,11 @@ impl Mirror {
         let Node {
             io, replica, link, ..
         } = &mut self.node;
-        replica.undo_policy = policy;
+        replica.undo_policy = if io.rules().hold(Rule::VerifySource) {
+            policy.max(io.settings.undo_policy)
+        } else {
+            UndoPolicy::Optional
+        };
         if link.peer_supports_history() {
             replica.write_header(io, next, Occasion::Role);
         } else {
@@ -510,7 +514,7 @@ impl Mirror {
         self.node.has_served |= is_serving;
         self.node.has_served &= self.node.replica.state() != Some(Standing::Behind);
         self.shadow.sharing = self.sharing();
-        let is_unsaved = self.node.export.has_failed();
+        let declines_resync = self.node.export.has_failed() || now < self.node.undo_retry_at;
         let Node {
             io,
             replica,
@@ -542,8 +546,8 @@ impl Mirror {
             addr: io.settings.addr,
             header,
             // A leader of any release stops inviting a slow peer. That holds off the resync while the export
-            // of abandoned writes fails (C21).
-            is_slow: replica.is_slow() || is_unsaved,
+            // of abandoned writes fails, or a required undo file does (C21).
+            is_slow: replica.is_slow() || declines_resync,
             highest_rank,
             record: witness.own_record(),
             can_use_witness: witness.is_usable(now),

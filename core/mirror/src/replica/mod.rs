@@ -24,6 +24,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, Duration, Instant, IoId};
 
 pub(crate) use self::reads::ReadPolicy;
+pub(crate) use self::undo::UNDO_RETRY_DELAY;
 
 use self::history::Scanned;
 use self::intent::IntentBitmap;
@@ -224,7 +225,7 @@ impl Replica {
 
     /// Whether this replica could be promoted if the peer were lost during a resync.
     pub(crate) fn fallback(&self) -> Fallback {
-        let is_unusable = self.undo.is_unreadable || self.undo.is_blocking;
+        let is_unusable = self.undo.is_suspect || self.undo.is_blocking;
         if self.keeps_consistent_state() && !is_unusable {
             Fallback::Promotable
         } else if self.undo.has_failed || is_unusable {

@@ -2,7 +2,7 @@
 //! rolled back and promoted if the source is lost (C12).
 //!
 //! A queued write reads the old blocks, reads any existing entries, and durably writes the merged
-//! entries. If the undo file fails, the resync continues only if the leader allows that (C21), and only
+//! entries. If the undo file fails, the resync continues only if both hosts allow that (C21), and only
 //! after the label has stopped referring to it.
 
 use alloc::collections::BTreeMap;
@@ -10,7 +10,7 @@ use alloc::vec;
 use core::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::{BlockNo, DiskError, Instant};
+use ostrakon_core::{BlockNo, DiskError, Duration, Instant};
 
 use super::reads::{ReadPolicy, Reader};
 use super::{IoPurpose, Replica};
@@ -20,6 +20,9 @@ use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::report::ReplicaTrouble;
 
 const WORD_BITS: u64 = u64::BITS as u64;
+
+/// How long a resync that requires the undo file waits after its failure.
+pub(crate) const UNDO_RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// An I/O on the undo file. The ticket identifies a queued write.
 #[derive(Debug)]
@@ -40,13 +43,14 @@ pub(super) struct Undo {
     pub(super) has_failed: bool,
     /// The file has failed in a session that requires it. The label stays, and the next session tries again.
     pub(super) is_blocking: bool,
-    /// Its header could not be read, which may be transient.
-    pub(super) is_unreadable: bool,
+    /// It has failed and saved no block since, but the label has not dropped it: the fault may be transient.
+    pub(super) is_suspect: bool,
     is_removed: bool,
 }
 
 impl Undo {
     const fn fail(&mut self, policy: UndoPolicy) {
+        self.is_suspect = true;
         match policy {
             UndoPolicy::Optional => self.has_failed = true,
             UndoPolicy::Required => self.is_blocking = true,
@@ -70,9 +74,17 @@ impl Replica {
         self.undo.is_blocking
     }
 
+    /// Whether the session will end at its first write, unless the undo file works again.
+    pub(crate) fn is_retrying_undo(&self) -> bool {
+        self.undo.is_suspect && self.undo_policy == UndoPolicy::Required
+    }
+
     /// Creates the file before a label names it, or verifies the one of an earlier process or failed session.
     pub(super) fn prepare_undo(&mut self, now: Instant, io: &mut Io, id: UndoId) {
-        self.undo = Undo::default();
+        self.undo = Undo {
+            is_suspect: self.undo.is_suspect,
+            ..Undo::default()
+        };
         if self.undo_id() == Some(id) {
             return self.track(
                 now,
@@ -93,6 +105,7 @@ impl Replica {
     pub(super) fn remove_unused_undo(&mut self, now: Instant, io: &mut Io) {
         if self.undo_id().is_none() && !core::mem::replace(&mut self.undo.is_removed, true) {
             self.undo.saved.clear();
+            self.undo.is_suspect = self.undo.is_blocking;
             let id = io.write(Device::Undo, UNDO_HEADER, vec![0; BLOCK_BYTES], false);
             self.track(now, id, IoPurpose::Undo(UndoStep::Remove));
         }
@@ -168,7 +181,7 @@ impl Replica {
             }
             // After a read error, the file stays until a write needs it.
             (UndoStep::Verify(id), _) => {
-                self.undo.is_unreadable = bytes.is_none();
+                self.undo.is_suspect |= bytes.is_none();
                 self.undo.has_failed = bytes.is_some_and(|found| found != io.settings.codec.undo_header(id));
                 self.label_step_done();
             }
@@ -186,7 +199,7 @@ impl Replica {
                 // rollback restores what is already there. In the opposite order, a crash would lose the
                 // old blocks.
                 write.is_saved = true;
-                self.undo.is_unreadable = false;
+                self.undo.is_suspect = false;
                 for block in write.blocks.clone() {
                     *self.undo.saved.entry(block / WORD_BITS).or_default() |= 1 << (block % WORD_BITS);
                 }

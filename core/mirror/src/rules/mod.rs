@@ -262,7 +262,8 @@ rules! {
     KeepLeader,
     /// C21: what a promotion gave up is exported before a resync overwrites it.
     ExportFirst,
-    /// C21: so is a replica whose resync comes from a store with a corrupt page.
+    /// C21: so is a replica whose resync comes from a store with a corrupt page. Without this clause, a host
+    /// behaves like release 0.9.0.
     VerifySource,
 }
 

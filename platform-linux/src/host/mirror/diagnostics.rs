@@ -249,10 +249,12 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
             format!("{STALLED} {peer} is failing or too slow. Check its disk and the link's bandwidth")
         }
         Degraded::Stalled(Stall::OwnDisk) => {
-            format!(
-                "{STALLED} the leader cannot read its replica, or finds it corrupt. Check its disk with `dmesg`"
-            )
+            format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
         }
+        Degraded::Stalled(Stall::Undo) => format!(
+            "{STALLED} it needs the standby's undo file: the leader's replica is corrupt, or the standby has \
+             --require-undo. Make that file writable"
+        ),
     }
 }
 
@@ -292,8 +294,8 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
             format!("the standby's replica is incomplete, and {RISK}. Keep the other replica")
         }
         Fallback::UndoFailed => format!(
-            "the standby's undo file cannot be used{}, so a resync runs only from an intact store, and its \
-             replica {RISK}. Run `ostrakon check` there",
+            "the standby's undo file cannot be used{}, and a replica that is overwritten without it {RISK}. \
+             Run `ostrakon check` there",
             undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
         ),
         Fallback::OldRelease => format!(

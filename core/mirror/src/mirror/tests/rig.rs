@@ -16,7 +16,7 @@ use ostrakon_core::{
 
 use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, UNDO_HEADER, identify, slot_block};
 use crate::rules::{Head, Rules, Slot, Standing, WitnessId};
-use crate::{Device, ExportName, Message, Mirror, Output, Report, Settings, Verification};
+use crate::{Device, ExportName, Message, Mirror, Output, Report, Settings, UndoPolicy, Verification};
 
 pub(super) const WITNESS: WitnessId = WitnessId::MIN;
 
@@ -200,6 +200,7 @@ impl Rig {
                 silence_max: Duration::from_millis(1_500),
                 cut_off_delay: Duration::ZERO,
                 scrub_period: Duration::from_secs(60),
+                undo_policy: UndoPolicy::Optional,
                 rules,
             };
             let mut mirror = Mirror::new(now, settings, &[], [index as u8; 32]);

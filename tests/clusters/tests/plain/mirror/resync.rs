@@ -8,8 +8,9 @@ use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::store::tools::Origin;
-use ostrakon_harness::failure::Result;
+use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::wait::retry;
 use ostrakon_mirror::blocks::{Codec, CopyLabel, LABELS, Label, UndoId, identify};
 use ostrakon_mirror::rules::Standing;
 
@@ -92,6 +93,33 @@ fn resync_does_not_overwrite_foreign_file_at_undo_path() -> Result<()> {
     assert_eq!(fs::read(&foreign).unwrap(), b"notes");
     let printed = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
     assert!(String::from_utf8(printed).unwrap().contains("the undo file"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn require_undo_holds_off_the_resync_until_the_undo_file_works() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    hosts.stop(1)?;
+    retry("a standalone leader", || {
+        hosts.run(0, "kv put WITNESS battle Salamis")
+    })?;
+    let replica = hosts.path(1, Device::Copy);
+    fs::write(replica.with_extension("undo"), "notes").unwrap();
+    hosts.options += " --require-undo";
+    hosts.start(1)?;
+    retry("the refusal", || {
+        let status = hosts.status(0)?.to_string();
+        ensure(status.contains("it needs the standby's undo file"), || status)
+    })?;
+    assert!(
+        !fs::read(&replica)
+            .unwrap()
+            .windows(7)
+            .any(|bytes| bytes == b"Salamis")
+    );
+    fs::remove_file(replica.with_extension("undo")).unwrap();
+    hosts.wait_until_in_sync()?;
     Ok(())
 }
 
