@@ -7,6 +7,7 @@ mod mixed;
 mod own_service;
 mod reexports;
 mod rust_api;
+mod semver;
 mod signatures;
 
 use std::process::ExitCode;

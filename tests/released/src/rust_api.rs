@@ -15,7 +15,7 @@ use ostrakon_harness::released;
 use serde_json::Value;
 
 use crate::signatures::Items;
-use crate::{hidden, reexports, signatures};
+use crate::{hidden, reexports, semver, signatures};
 
 const LIBRARIES: [&str; 5] = [
     "ostrakon-core",
@@ -88,9 +88,7 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
                 old.facts.len()
             );
             if has_semver_checks {
-                // No version number allows a break.
-                let mut command = cargo("semver-checks --release-type minor --baseline-rustdoc");
-                succeed(command.arg(old.file).arg("--current-rustdoc").arg(&new.file))?;
+                semver::check(commit, &old.file, &new.file)?;
             }
         }
         compile_examples(&sources)?;
