@@ -148,7 +148,8 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
     {
         about.risk(
             format!(
-                "the undo file {} {shortage}, so this replica may not be promotable during a resync",
+                "the undo file {} {shortage}, so this replica may not be promotable during a resync, or \
+                 the resync may wait",
                 undo.path().display()
             ),
             format!(
