@@ -96,6 +96,8 @@ pub(crate) struct Losses {
     pub(crate) has_restored_disk: bool,
     /// A replica was corrupted while its peer was down.
     pub(crate) has_corrupt_source: bool,
+    /// The blocks that a store has reported as corrupt since then.
+    pub(crate) corrupt_blocks: BTreeSet<BlockNo>,
 }
 
 impl Losses {

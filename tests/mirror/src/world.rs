@@ -490,6 +490,10 @@ impl World {
                 {
                     self.ledger.forget((rid, lane));
                 }
+                // With more than three corrupt leaves of old history, the store frees no space.
+                ResponsePart::Ended(Err(Failure::Full)) if self.losses.corrupt_blocks.len() > 3 => {
+                    self.ledger.forget((rid, lane));
+                }
                 _ => {
                     if let Err(violation) = self.ledger.hear((rid, lane), heard) {
                         self.report_violation(format!("host {host} receives {heard:?}: {violation}"));
@@ -519,6 +523,11 @@ impl World {
             Notice::Superseded => {}
             Notice::Damaged(_) | Notice::Stuck { .. } if self.has_corruption => {
                 self.has_store_seen_corruption = true;
+                if self.losses.has_corrupt_source
+                    && let Notice::Damaged(block) = notice
+                {
+                    self.losses.corrupt_blocks.insert(*block);
+                }
             }
             _ => self.report_violation(format!("the store of host {host} reports {notice:?}")),
         }
