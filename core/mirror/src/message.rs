@@ -50,7 +50,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) *
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// The policy is the sender's own. A release without one drops a failed undo file, whatever it is told.
+    /// The policy is the sender's own. A release without one always drops a failed undo file.
     Status(Status, HistoryUpdate, Option<UndoPolicy>),
     ShadowWrite(ShadowWrite),
     ShadowAck(Ticket),
@@ -173,6 +173,7 @@ pub(crate) enum SessionRequest {
 
 /// Whether a resync may continue after its target's undo file has failed (C21). The stricter host decides.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum UndoPolicy {
     /// It may, and then overwrites the replica in place.
     #[default]

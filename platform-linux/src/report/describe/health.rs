@@ -22,7 +22,7 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
         Part::Disk => "the shared disk works again",
         Part::SharedDisk => "the disk shows the leader's writes again",
         Part::Room => "the store has free space again, or this host no longer leads",
-        Part::Copy => "the replica no longer reports a fault",
+        Part::Copy => "the replica works again, or this host no longer leads",
         Part::Witness => "the witness works again",
         Part::Store => "this host can open the store again, or no longer leads",
         Part::Gateway => "the etcd gateway runs again",
