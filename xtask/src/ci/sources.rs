@@ -14,7 +14,7 @@ const WITH_UNSAFE: [&str; 5] = [
     "platform-",
     "core/c/",
     "core/kit/src/virtio/device.rs",
-    "core/size/probe/",
+    "tests/size/probe/",
     "tests/fuzz/src/bin/guided.rs",
 ];
 

@@ -1,5 +1,5 @@
 //! `cargo xtask size`: measures ostrakon's code, RAM and stack use on bare-metal targets, by analysing
-//! the *probe*, a dummy firmware in `core/size/probe`.
+//! the *probe*, a dummy firmware in `tests/size/probe`.
 //!
 //! - `build`: builds the probe for each target that is installed.
 //! - `program`: finds the parts of the library that the probe's entry points reach.
