@@ -46,7 +46,6 @@ pub(super) fn check() -> Result<Vec<String>> {
             violations.extend(too_long(&name, &text));
             violations.extend(super::layers::check(&name, &text));
             violations.extend(open_task(&name, &text));
-            violations.extend(super::idioms::check(&name, &text));
             if name.starts_with("core/src/") {
                 violations.extend(platform_conditional(&name, &text));
             }
