@@ -38,6 +38,10 @@ pub const VERSION_0_8_0: &str = "99e00f8e";
 /// The commit of version 0.9.0.
 pub const VERSION_0_9_0: &str = "8818343f";
 
+/// The commit of the previous release, 0.9.1. Its documented programs keep working, and its hosts can be upgraded
+/// one at a time.
+pub const PREVIOUS: &str = "1165d365";
+
 /// The commits whose interfaces must keep working, the newest first.
 pub const RELEASES: [&str; 9] = [
     VERSION_0_9_0,
