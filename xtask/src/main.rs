@@ -50,7 +50,7 @@ Try on other platforms:
 
 Ship:
   package   a Debian package
-  release   upgrades from released commits, and each way to install
+  release   upgrades from the previous release, and each way to install
 
 Exit codes: 0 success, 1 failure, 2 usage error. A command that runs another program passes its exit code on.
 ";

@@ -12,6 +12,7 @@
 //! - [`mirrored`]: hosts that keep a store in two replicas.
 //! - [`monitor`]: commands to a QEMU machine.
 //! - [`processes`]: runs other programs, and finds their children.
+//! - [`promises`]: what the previous release promised to programs.
 //! - [`released`]: files and sources of earlier releases.
 //! - [`rng`]: random numbers from a seed.
 //! - [`scratch`]: a temporary directory, in memory if possible.
@@ -33,6 +34,7 @@ pub mod loop_device;
 pub mod mirrored;
 pub mod monitor;
 pub mod processes;
+pub mod promises;
 pub mod released;
 pub mod rng;
 pub mod scratch;

@@ -1,4 +1,4 @@
-//! What the documented commands produce. Today's program runs each `format` command of each release's
+//! What the documented commands produce. Today's program runs each `format` command of the previous release's
 //! guides, and the volume must suit the reader of that guide: its firmware example, or a Linux host.
 
 use std::collections::BTreeSet;
@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use ostrakon_harness::cargo::{binary_under_test, cargo, target_dir, workspace};
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::{output, succeed};
-use ostrakon_harness::released;
+use ostrakon_harness::released::{self, PREVIOUS};
 use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
 
-/// No release had a hosted example that leads a store, so this one is added to the sources of each.
+/// The only hosted example that leads a store.
 const STORE_EXAMPLE: &str = "tests/released/examples/store_firmware.rs";
 
 /// The size of a device that a command only names.
 const DEVICE_SIZE: &str = "8M";
 
-/// The examples of one release, built against today's libraries with the features of firmware.
+/// The examples of the previous release, built against today's libraries with the features of firmware.
 struct Firmware {
     elector: PathBuf,
     voter: PathBuf,
@@ -35,33 +35,33 @@ impl Drop for KilledOnDrop {
     }
 }
 
-/// `commits` begin with the newest.
-pub(crate) fn check(commits: &[&str]) -> Result<()> {
+pub(crate) fn check() -> Result<()> {
     let program = binary_under_test();
-    for (commit, firmware) in commits.iter().zip(build_firmware(commits)?) {
-        let commands = format_options(commit)?;
-        for options in &commands {
-            check_command(program, options, &firmware).during(format!(
-                "`ostrakon format DEVICE {options}` from the guides of {commit}"
-            ))?;
-        }
-        ensure(
-            commands
-                .iter()
-                .any(|options| clients_max(options).is_some_and(|count| count != "0")),
-            || format!("the guides of {commit} have no command for a voter in firmware"),
-        )?;
-        println!("guides of {commit}: {} commands work", commands.len());
+    let firmware = build_firmware()?;
+    let commands = format_options()?;
+
+    for options in &commands {
+        check_command(program, options, &firmware).during(format!(
+            "`ostrakon format DEVICE {options}` from the guides of {PREVIOUS}"
+        ))?;
     }
+
+    let has_voter = commands
+        .iter()
+        .any(|options| clients_max(options).is_some_and(|count| count != "0"));
+    ensure(has_voter, || {
+        format!("the guides of {PREVIOUS} have no command for a voter in firmware")
+    })?;
+    println!("guides of {PREVIOUS}: {} commands work", commands.len());
     Ok(())
 }
 
-/// The options of each complete `format` command in the manual of a release.
-fn format_options(commit: &str) -> Result<BTreeSet<String>> {
+/// The options of each complete `format` command in the manual of the previous release.
+fn format_options() -> Result<BTreeSet<String>> {
     const COMMAND: &str = "(ostrakon |`)format [^ -]+ [^`#|]*--quorum-count [0-9]+[^`#|]*";
     let mut grep = Command::new("git");
     grep.current_dir(workspace())
-        .args(["grep", "-ohE", COMMAND, commit, "--", "*.md"]);
+        .args(["grep", "-ohE", COMMAND, PREVIOUS, "--", "*.md"]);
     let options = |line: &str| Some(line[line.find("--")?..].trim().to_owned());
     Ok(output(&mut grep)?.lines().filter_map(options).collect())
 }
@@ -142,43 +142,28 @@ fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnD
 }
 
 /// A package of its own, because the workspace would enable `store-large`.
-fn build_firmware(commits: &[&str]) -> Result<Vec<Firmware>> {
+fn build_firmware() -> Result<Firmware> {
     let directory = target_dir().join("guides");
     let today = workspace();
+    let sources = released::sources(PREVIOUS)?;
+
     let mut manifest = format!(
         "[workspace]\n[package]\nname = 'guides'\nedition = '2024'\n[dependencies]\n\
          ostrakon-core.path = '{0}/core'\n\
          ostrakon-kit = {{ path = '{0}/core/kit', features = ['voter', 'blocking', 'store'] }}\n",
         today.display()
     );
-    let mut add = |name: String, source: PathBuf| -> PathBuf {
+    let mut add = |name: &str, source: &str| -> PathBuf {
+        let source = sources.join(source);
         manifest += &format!("[[bin]]\nname = '{name}'\npath = '{}'\n", source.display());
         directory.join("target/debug").join(name)
     };
-    let mut firmware: Vec<Firmware> = Vec::new();
-    for commit in commits {
-        let sources = released::sources(commit)?;
-        let examples = sources.join("core/examples");
-        // The examples before 0.3.0 have no kit, so that release stands in for them.
-        let store = if examples.join("common/sockets.rs").exists() {
-            let copy = sources.join(STORE_EXAMPLE);
-            fs::create_dir_all(copy.with_file_name(""))
-                .and_then(|()| fs::copy(today.join(STORE_EXAMPLE), &copy))
-                .during("copying the store's example")?;
-            add(format!("store-{commit}"), copy)
-        } else {
-            let newer = firmware.last();
-            newer
-                .ok_or_else(|| Failure::new(format!("{commit} has no kit")))?
-                .store
-                .clone()
-        };
-        firmware.push(Firmware {
-            elector: add(format!("elector-{commit}"), examples.join("no_network.rs")),
-            voter: add(format!("voter-{commit}"), examples.join("two_controllers.rs")),
-            store,
-        });
-    }
+    let firmware = Firmware {
+        elector: add("elector", "core/examples/no_network.rs"),
+        voter: add("voter", "core/examples/two_controllers.rs"),
+        store: add("store", STORE_EXAMPLE),
+    };
+
     fs::create_dir_all(&directory)
         .and_then(|()| fs::write(directory.join("Cargo.toml"), manifest))
         .and_then(|()| fs::copy(today.join("Cargo.lock"), directory.join("Cargo.lock")))

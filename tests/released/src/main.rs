@@ -1,14 +1,10 @@
 //! `cargo xtask release`: the long checks of a release.
 
 mod guides;
-mod hidden;
 mod installs;
 mod mixed;
 mod own_service;
-mod reexports;
-mod rust_api;
-mod semver;
-mod signatures;
+mod programs;
 
 use std::process::ExitCode;
 
@@ -16,9 +12,8 @@ use clap::{Parser, ValueEnum};
 use ostrakon_harness::cargo::cargo;
 use ostrakon_harness::failure::{Result, exit};
 use ostrakon_harness::processes::succeed;
-use ostrakon_harness::released::{RELEASES, VERSION_0_8_0};
 
-/// Checks that this release interoperates with earlier ones, and that it installs.
+/// Checks that this release interoperates with the previous one, and that it installs.
 ///
 /// The checks need the history of the repository. `git` and `crates` take the last commit.
 #[derive(Parser)]
@@ -30,16 +25,11 @@ struct Options {
 
 #[derive(Clone, Copy, ValueEnum, Debug)]
 enum Check {
-    /// The Rust API of the newest release is unchanged, with the items hidden since 0.8.0, and its examples
-    /// compile. CI runs this one
+    /// The previous release's examples, and the Rust and C blocks of its documentation, compile. CI runs this one
     Api,
-    /// The same for the releases before it, whose interfaces the newest one has kept
-    OlderApi,
-    /// The format commands of the newest release's guides make volumes that its firmware leads. CI runs this one too
+    /// The format commands of the previous release's guides make volumes that its firmware leads. CI runs this one too
     Guides,
-    /// The same for the releases before it
-    OlderGuides,
-    /// Builds the released commits, and upgrades their clusters
+    /// Builds the previous release, and upgrades its clusters
     Mixed,
     /// cargo install --git
     Git,
@@ -67,13 +57,8 @@ fn main() -> ExitCode {
 
 fn run(check: Check) -> Result<()> {
     match check {
-        Check::Api => {
-            // Later releases hide items that 0.8.0 has promised, so their own descriptions lack them.
-            rust_api::check(&[RELEASES[0], VERSION_0_8_0])
-        }
-        Check::OlderApi => rust_api::check(&RELEASES[1..]),
-        Check::Guides => guides::check(&RELEASES[..1]),
-        Check::OlderGuides => guides::check(&RELEASES[1..]),
+        Check::Api => programs::check(),
+        Check::Guides => guides::check(),
         Check::Mixed => mixed::check(),
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),

@@ -135,13 +135,13 @@ const STEPS: &[Step] = &[
     Step {
         name: "api",
         lane: Lane::Builds,
-        about: "the released Rust API is intact, and the released examples compile",
+        about: "the previous release's examples, and the Rust and C blocks of its documentation, compile",
         run: || with_skips(&mut program("release", &["api"])?),
     },
     Step {
         name: "guides",
         lane: Lane::Main,
-        about: "the newest release's examples run on the volumes that its guides format",
+        about: "the previous release's examples run on the volumes that its guides format",
         run: || with_skips(&mut program("release", &["guides"])?),
     },
     Step {

@@ -4,10 +4,16 @@ use std::collections::BTreeSet;
 
 use clap::Command;
 use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::promises;
 use ostrakon_linux::cli::{self, Exit};
 use ostrakon_released::Trial;
 
 use super::Facts;
+
+/// etcd's own options, which the manual shows only by a pattern or as a group.
+const SUMMARIZED_OPTIONS: &str = "--election-timeout --heartbeat-interval --snapshot-count \
+    --initial-advertise-peer-urls --initial-cluster --initial-cluster-state --initial-cluster-token \
+    --peer-cert-file --peer-client-cert-auth --peer-key-file --peer-trusted-ca-file";
 
 pub(super) fn collect(facts: &mut Facts) {
     let mut root = cli::command();
@@ -32,6 +38,17 @@ pub(super) fn collect(facts: &mut Facts) {
     add_options_of_etcd(facts);
 }
 
+/// The `--help` of every command that is not hidden.
+pub(super) fn help() -> String {
+    fn of(command: &mut Command) -> String {
+        let own = command.render_long_help().to_string();
+        let shown = command.get_subcommands_mut().filter(|inner| !inner.is_hide_set());
+        shown.fold(own, |text, inner| text + &of(inner))
+    }
+
+    of(&mut cli::command()) + SUMMARIZED_OPTIONS
+}
+
 /// `ostrakon etcd` reads etcd's options before clap does. So only the program knows what it takes.
 fn add_options_of_etcd(facts: &mut Facts) {
     let trial = Trial::new(binary_under_test()).unwrap();
@@ -45,12 +62,12 @@ fn add_options_of_etcd(facts: &mut Facts) {
         !printed.contains("unexpected argument") && !printed.contains("invalid value")
     };
     assert!(!is_taken("--unheard-of=1") && !is_taken("--client-cert-auth=maybe"));
-    for fact in include_str!("../../../interface/0.3.0.txt").lines() {
+    for fact in promises::promised(&["command"]).unwrap() {
         if let Some(option) = fact.strip_prefix("command ostrakon etcd ")
-            && !facts.holds(fact)
+            && !facts.holds(&fact)
             && is_taken(&option.replace(" VALUE", "=1").replace(' ', "="))
         {
-            facts.add(fact.to_owned());
+            facts.add(fact);
         }
     }
 }

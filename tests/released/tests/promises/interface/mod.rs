@@ -1,7 +1,7 @@
-//! What programs rely on, as one *fact* a line. Each file in `interface/` lists the facts of a
-//! release, and all of them must hold today.
+//! What scripts and programs in C rely on, as one *fact* a line. `interface.txt` lists the facts that the previous
+//! release has shown to its users, and they must hold today.
 //!
-//! For a new release, `OSTRAKON_RELEASE=0.3.0 cargo test -p ostrakon-released` lists the facts that it adds.
+//! With `OSTRAKON_RECORD=1`, the test lists those that this tree shows instead.
 
 mod c_header;
 mod command_line;
@@ -9,10 +9,13 @@ mod events;
 mod tour;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
 
+use ostrakon_harness::promises;
 use serde_json::Value;
+
+const KINDS: [&str; 8] = [
+    "c", "command", "event", "exit", "json", "key", "metric", "variable",
+];
 
 #[derive(Default)]
 struct Facts(BTreeSet<String>);
@@ -62,23 +65,14 @@ fn released_interfaces_are_unchanged() {
     ] {
         collect(&mut today);
     }
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("interface");
-    let lists = fs::read_dir(&dir)
-        .unwrap()
-        .map(|entry| fs::read_to_string(entry.unwrap().path()).unwrap());
-    let lists: String = lists.into_iter().collect();
-    let released: BTreeSet<_> = lists.lines().collect();
-    if let Ok(version) = std::env::var("OSTRAKON_RELEASE") {
-        let added = today.0.iter().filter(|fact| !released.contains(fact.as_str()));
-        let path = dir.join(format!("{version}.txt"));
-        let earlier = fs::read_to_string(&path).unwrap_or_default();
-        fs::write(path, added.fold(earlier, |text, fact| text + fact + "\n")).unwrap();
+
+    if promises::is_recording() {
+        promises::record(&KINDS, today.0.iter().cloned(), &command_line::help()).unwrap();
     }
-    assert!(!released.is_empty());
-    let lost: Vec<_> = released.into_iter().filter(|fact| !today.holds(fact)).collect();
-    assert!(
-        lost.is_empty(),
-        "released, but gone or changed:\n{}",
-        lost.join("\n")
-    );
+
+    let promised = promises::promised(&KINDS).unwrap();
+    let lost = promised.into_iter().filter(|fact| !today.holds(fact)).collect();
+    if let Err(failure) = promises::judge(&KINDS, &lost) {
+        panic!("{failure}");
+    }
 }
