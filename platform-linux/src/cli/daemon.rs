@@ -5,15 +5,12 @@
 
 use std::ffi::OsString;
 use std::fmt;
-use std::path::Path;
 use std::sync::LazyLock;
 
 use clap::{Arg, Args as _, Command};
 
 use super::service::file::{self, ServiceFile};
 use super::{etcd, host_name, mount_args, run};
-use crate::disk::Access;
-use crate::offline::Volume;
 use crate::setup::{Cause, Failure};
 
 static MOUNT: LazyLock<Command> = LazyLock::new(|| mount_args::Args::augment_args(Command::new("mount")));
@@ -117,16 +114,9 @@ impl Daemon {
             return Ok(None);
         };
         if let Some(path) = file::path_of(name) {
-            // For compatibility, `mount` and `etcd` prefer a volume in the working directory to a
-            // configuration of the same name.
-            let is_device = || Volume::open(Path::new(name), Access::Read).is_ok();
-            return if daemon != Self::Run && path != *name && is_device() {
-                Ok(None)
-            } else {
-                ServiceFile::load_for(known, path)
-                    .map(Some)
-                    .map_err(|why| Cause::Options.because(why))
-            };
+            return ServiceFile::load_for(known, path)
+                .map(Some)
+                .map_err(|why| Cause::Options.because(why));
         }
         let mut options = given.iter().filter_map(|word| etcd::option_name(word));
         let (needs_file, cause) = match daemon {

@@ -37,6 +37,9 @@ impl Subject {
         let typed: &[OsString] = &subject_first(typed);
         let first = typed.first().map_or("".as_ref(), OsString::as_os_str);
         let mut conf = UnitFile::load(first).map_err(invalid)?;
+        if let Some(conf) = &conf {
+            conf.refuse_trailing_comment().map_err(invalid)?;
+        }
         let arguments = conf.as_ref().map_or(typed.to_vec(), |conf| {
             let (options, program) = split_program(&conf.arguments);
             [&subject_first(options), &typed[1..], program].concat()

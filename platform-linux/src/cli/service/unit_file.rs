@@ -33,33 +33,23 @@ impl UnitFile {
         }
     }
 
-    /// Reads the file that this argument names: `*.conf`, or a name in `/etc/ostrakon`. `None` for any
-    /// other argument.
-    pub(in crate::cli) fn load(argument: &OsStr) -> Result<Option<Self>, String> {
-        let named = argument
+    /// The file that this argument names: `*.conf`, or a name in `/etc/ostrakon`. `None` for any other
+    /// argument.
+    pub(in crate::cli) fn path_of(argument: &OsStr) -> Option<PathBuf> {
+        if argument.as_encoded_bytes().ends_with(b".conf") {
+            return Some(argument.into());
+        }
+        let name = argument
             .to_str()
-            .filter(|name| !name.contains('/') && !name.starts_with('-'));
-        let path = if argument.as_encoded_bytes().ends_with(b".conf") {
-            PathBuf::from(argument)
-        } else {
-            match named {
-                Some(name) => {
-                    let path = Path::new(CONFIG_DIR).join(format!("{name}.conf"));
-                    // For compatibility, a file of this name in the working directory counts as a device.
-                    let is_device = || {
-                        file::path_of(argument).is_none()
-                            && Path::new(name).exists()
-                            && !Path::new(name).is_dir()
-                    };
-                    if !file::entry_exists(&path) || is_device() {
-                        return Ok(None);
-                    }
-                    path
-                }
-                None => return Ok(None),
-            }
-        };
-        Self::parse(&path, &file::read(&path)?).map(Some)
+            .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
+        Some(Path::new(CONFIG_DIR).join(format!("{name}.conf"))).filter(|path| file::entry_exists(path))
+    }
+
+    /// Reads the file that [`path_of`](Self::path_of) finds.
+    pub(in crate::cli) fn load(argument: &OsStr) -> Result<Option<Self>, String> {
+        Self::path_of(argument)
+            .map(|path| Self::parse(&path, &file::read(&path)?))
+            .transpose()
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, String> {
@@ -100,6 +90,18 @@ impl UnitFile {
     /// The value of an option such as `--copy`.
     pub(in crate::cli) fn value(&self, option: &str) -> Option<&str> {
         option_value(&self.arguments, option)
+    }
+
+    /// Explains a comment after the arguments, which the daemon would refuse as an unexpected argument.
+    pub(in crate::cli) fn refuse_trailing_comment(&self) -> Result<(), String> {
+        let mut options = self.arguments.iter().take_while(|word| *word != "--");
+        if options.any(|word| word == "#") {
+            return Err(format!(
+                "{}: systemd passes a comment after {ARGUMENTS} on as arguments. Move it to a line of its own",
+                self.path.display()
+            ));
+        }
+        Ok(())
     }
 
     pub(in crate::cli) fn has_service(&self) -> bool {
@@ -177,6 +179,17 @@ mod tests {
         ] {
             assert!(parse(text).unwrap_err().contains(words), "{text:?}");
         }
+    }
+
+    #[test]
+    fn trailing_comment_is_named_unless_the_program_gets_it() {
+        let refusal = |text| parse(text).unwrap().refuse_trailing_comment();
+        assert!(
+            refusal("OSTRAKON_ARGS=v # disk")
+                .unwrap_err()
+                .contains("a line of its own")
+        );
+        assert_eq!(refusal("OSTRAKON_ARGS=v -- echo #"), Ok(()));
     }
 
     #[test]

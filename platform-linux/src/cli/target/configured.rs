@@ -45,7 +45,7 @@ pub(super) fn file_of(argument: &Path) -> Option<PathBuf> {
     match UnitFile::find(argument.as_os_str()) {
         Ok(Some(unit)) => Some(unit.path),
         Ok(None) => crate::cli::service::file::path_of(argument.as_os_str()),
-        Err(_) => Some(argument.to_owned()),
+        Err(_) => UnitFile::path_of(argument.as_os_str()),
     }
 }
 

@@ -5,6 +5,9 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::{Arg, Command};
 
+const AMBIGUOUS_NAME: &str = "If NAME could also mean a volume in the working directory, it is refused. Write \
+    ./NAME for that file, or the path of the configuration, such as /etc/ostrakon/NAME.toml.";
+
 /// What a command needs from a configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Operand {
@@ -132,7 +135,7 @@ fn value_count(option: &Arg, following: &[OsString]) -> usize {
     following.iter().take(most).take_while(is_value).count()
 }
 
-/// Mentions NAME in the help of each command whose line `names::expand` rewrites.
+/// Mentions NAME in the help of each command whose line `names::expand` rewrites or may refuse.
 pub(in crate::cli) fn document_names(root: Command) -> Command {
     root.mut_subcommands(|command| document(command, ""))
 }
@@ -142,9 +145,10 @@ fn document(command: Command, parents: &str) -> Command {
     if command.has_subcommands() {
         return command.mut_subcommands(|inner| document(inner, &format!("{name} ")));
     }
-    let value_name = match Operand::of(&name) {
-        Some(Operand::Device | Operand::Data) => "NAME|DEVICE",
-        Some(Operand::Mirror) => "NAME|WITNESS",
+    let (value_name, alternative) = match Operand::of(&name) {
+        Some(Operand::Device | Operand::Data) => ("NAME|DEVICE", ". Or a configuration name or file"),
+        Some(Operand::Mirror) => ("NAME|WITNESS", ". Or a configuration name or file"),
+        Some(Operand::Configuration) if matches!(&*name, "mount" | "etcd") => ("NAME|DEVICE", ""),
         Some(Operand::Configuration) | None => return command,
     };
     let volume = command
@@ -153,8 +157,13 @@ fn document(command: Command, parents: &str) -> Command {
         .map(|first| first.get_id().clone());
     command.mut_args(|argument| match argument.get_help() {
         Some(help) if Some(argument.get_id()) == volume.as_ref() => {
-            let help = format!("{help}. Or a configuration name or file");
-            argument.value_name(value_name).help(help)
+            let long_help = argument.get_long_help().unwrap_or(help).to_string();
+            let long_help = format!(
+                "{}{alternative}.\n\n{AMBIGUOUS_NAME}",
+                long_help.trim_end_matches('.')
+            );
+            let help = format!("{help}{alternative}");
+            argument.value_name(value_name).help(help).long_help(long_help)
         }
         _ => argument,
     })

@@ -1,8 +1,9 @@
 //! Replaces a configuration NAME in a command line by the paths and options that it stands for, before
 //! clap parses the line.
 //!
-//! A bare word can be both a NAME and a relative path. A line that works with the path keeps that
-//! meaning, so that a script for a local file does not reach a configured volume.
+//! A bare word can be both a NAME and a relative path. `refuse_ambiguous` decides for all commands
+//! whether it may stand for the configuration, so that a script for a local file does not reach a
+//! configured volume.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,11 @@ use clap::Command;
 use super::advice::Subject;
 use super::configured::{Configured, file_of, is_shadowed};
 use super::line::{Line, Operand};
-use crate::stderr_log::log_error;
+use crate::cli::daemon::Daemon;
+use crate::cli::etcd;
+use crate::cli::service::file;
+use crate::disk::Access;
+use crate::offline::Volume;
 use crate::untrusted::shell_word;
 
 /// The size of an image file is a multiple of this.
@@ -32,9 +37,12 @@ pub(in crate::cli) fn expand(
     };
     let argument = Path::new(&line.rest[index]);
     let replica = line.value("copy").map(PathBuf::from);
+    refuse_ambiguous(&line, argument)?;
+
     if line.operand() == Operand::Configuration {
-        // Only these two prefer a volume in the working directory.
-        let is_local = matches!(&*line.command, "mount" | "etcd")
+        // Other commands would take the bare word for NAME.conf, so the advice needs a path.
+        let is_local = line.is_daemon()
+            && file::path_of(argument.as_os_str()).is_none()
             && file_of(argument).is_some_and(|file| file != argument)
             && is_shadowed(argument);
         let subject = if is_local {
@@ -44,7 +52,7 @@ pub(in crate::cli) fn expand(
         };
         return Ok((words.to_vec(), Some(subject)));
     }
-    let Some(configured) = configuration(&line, argument)? else {
+    let Some(configured) = configuration(argument)? else {
         return Ok((
             words.to_vec(),
             Some(Subject::Device(argument.to_owned(), replica)),
@@ -76,46 +84,88 @@ fn path_for(line: &Line<'_>, name: &Path, configured: &Configured) -> Result<Pat
     }
 }
 
-/// The configuration that the argument means in this line. `None` if it means a path.
-fn configuration(line: &Line<'_>, argument: &Path) -> Result<Option<Configured>, String> {
+/// The configuration that the argument means. `None` if it means a path.
+fn configuration(argument: &Path) -> Result<Option<Configured>, String> {
     let Some(file) = file_of(argument) else {
         return Ok(None);
     };
-    if file == argument && argument.extension().is_some() {
-        // An image file, or one that the command will create, may have any extension.
-        let is_text = file
-            .metadata()
-            .is_ok_and(|found| !found.len().is_multiple_of(SECTOR_BYTES));
-        return match Configured::resolve(argument) {
-            Err(_) if !is_text => Ok(None),
-            resolved => resolved.map(Some),
-        };
+
+    // An image file, or one that the command will create, may have any extension.
+    let is_text = file
+        .metadata()
+        .is_ok_and(|found| !found.len().is_multiple_of(SECTOR_BYTES));
+    match Configured::resolve(argument) {
+        Err(_) if file == argument && !is_text => Ok(None),
+        resolved => resolved.map(Some),
     }
-    let name = shell_word(argument);
-    let file = shell_word(file);
-    let choice = format!("Use ./{name} for the file, or {file} for the configuration");
-    let (is_path, overwrites) = match (line.operand(), line.value("copy")) {
-        // With a path, --copy is required.
-        (Operand::Mirror, None) => (false, line.command == "mirror create"),
-        (Operand::Mirror, Some(replica)) => (
-            is_shadowed(argument) || !has_replica(argument, replica.as_ref()),
-            true,
-        ),
-        _ if line.command == "format" => (is_shadowed(argument) || line.has("size"), true),
-        _ => (is_shadowed(argument), false),
-    };
-    if is_path {
-        log_error(format_args!(
-            "warning: {name} is interpreted as a file in the working directory. {choice}"
-        ));
-        Ok(None)
-    } else if overwrites && line.has("force") {
-        Err(format!(
-            "{name} could be a file or a configuration, and --force overwrites data. {choice}"
-        ))
+}
+
+/// Refuses the bare NAME of a configuration if the line could also mean a file in the working directory.
+fn refuse_ambiguous(line: &Line<'_>, argument: &Path) -> Result<(), String> {
+    // A daemon does not read NAME.conf.
+    let file = if line.is_daemon() {
+        file::path_of(argument.as_os_str())
     } else {
-        Configured::resolve(argument).map(Some)
+        file_of(argument)
+    };
+    let Some(file) = file.filter(|file| file != argument) else {
+        return Ok(());
+    };
+
+    let why = if prefers_configuration(line, argument) {
+        None
+    } else if is_shadowed(argument) {
+        Some("is both a configuration and a file in the working directory")
+    } else if would_create_file(line, argument) {
+        Some("could be a configuration or a new file in the working directory")
+    } else {
+        None
+    };
+    let why = why.or_else(|| {
+        overwrites(line).then_some("could be a file or a configuration, and --force overwrites data")
+    });
+
+    why.map_or(Ok(()), |why| {
+        Err(format!(
+            "{} {why}. Use {} for the file, or {} for the configuration",
+            shell_word(argument),
+            shell_word(Path::new(".").join(argument)),
+            shell_word(file)
+        ))
+    })
+}
+
+/// Whether the line means the configuration even beside a file of the same name.
+fn prefers_configuration(line: &Line<'_>, name: &Path) -> bool {
+    let options = line.rest.iter().filter_map(|word| etcd::option_name(word));
+    let can_serve_file = match &*line.command {
+        "mount" | "etcd" => true,
+        "check" => Daemon::implied_by(options) == Some(Daemon::Etcd),
+        _ => false,
+    };
+
+    match line.operand() {
+        // The units pass a bare NAME in the root directory, so only a volume there may stop a daemon.
+        Operand::Configuration if can_serve_file && Volume::open(name, Access::Read).is_ok() => false,
+        Operand::Configuration => file::path_of(name.as_os_str()).is_some(),
+        // With a path, --copy is required.
+        Operand::Mirror => !line.has("copy"),
+        Operand::Device | Operand::Data => false,
     }
+}
+
+/// Whether the line also makes sense for a file that does not exist yet.
+fn would_create_file(line: &Line<'_>, name: &Path) -> bool {
+    match (line.operand(), line.value("copy")) {
+        (Operand::Mirror, Some(replica)) => !has_replica(name, replica.as_ref()),
+        _ => line.command == "format" && line.has("size"),
+    }
+}
+
+fn overwrites(line: &Line<'_>) -> bool {
+    let can_overwrite = matches!(&*line.command, "format" | "mirror create")
+        || line.operand() == Operand::Mirror && line.has("copy");
+    can_overwrite && line.has("force")
 }
 
 fn has_replica(name: &Path, replica: &Path) -> bool {

@@ -153,20 +153,59 @@ fn local_file_argument_never_touches_configured_volume() {
     ] {
         expect_output(2, line, "could be a file or a configuration");
     }
-    for line in [
-        "format disk --size 8M --quorum-count 1 --force",
-        "format disk --quorum-count 1 --force",
-        "set-quorum-count disk 3",
-        "mirror create pair --copy other --size 8M --force",
-    ] {
-        expect_output(0, line, "is interpreted as a file");
-    }
+    let expect_refusal = |line: &str, name: &str, file: &str| {
+        let spellings = format!("Use ./{name} for the file, or /etc/ostrakon/{file} for the configuration");
+        expect_output(2, line, &spellings);
+    };
+    expect_refusal("format disk --size 8M --quorum-count 1", "disk", "disk.toml");
+    expect_refusal("mirror create pair --copy other --size 8M", "pair", "pair.conf");
+    assert!(!directory.join("disk").exists() && !directory.join("pair").exists());
+
+    // A file that is no volume must not keep a unit from starting its daemon.
+    fs::write(directory.join("disk"), "a program").unwrap();
+    expect_refusal("kv verify disk", "disk", "disk.toml");
+    expect_output(2, "mount disk --no-such-option", "--no-such-option");
+    fs::remove_file(directory.join("disk")).unwrap();
+
+    expect_output(0, "format ./disk --size 8M --quorum-count 1", "./disk");
     expect_output(
         0,
-        "mirror witness pair --copy replica --force",
-        "pair is the new witness",
+        "mirror create ./pair --copy other --size 8M",
+        "store with room",
     );
+    for line in [
+        "format disk --quorum-count 1 --force",
+        "set-quorum-count disk 3",
+        "kv get disk a",
+        "status disk --offline",
+        "mount disk",
+        "etcd disk",
+        "check disk --name a",
+    ] {
+        expect_refusal(line, "disk", "disk.toml");
+    }
+    for line in [
+        "mirror witness pair --copy replica",
+        "kv verify pair",
+        "status pair",
+        "check pair",
+    ] {
+        expect_refusal(line, "pair", "pair.conf");
+    }
+
+    expect_output(
+        0,
+        "set-quorum-count ./disk 3",
+        "disk: quorum count changed from 1 to 3",
+    );
+    expect_output(0, "kv verify /etc/ostrakon/pair.conf", "the store is whole");
     expect_output(0, "format new.conf --size 8M --quorum-count 1", "new.conf");
     expect_output(0, "set-quorum-count new.conf 2", " to 2");
     assert!(before == contents());
+
+    expect_output(
+        0,
+        "set-quorum-count /etc/ostrakon/disk.toml 1",
+        "image: quorum count changed from 2 to 1",
+    );
 }
