@@ -17,8 +17,6 @@ use super::routes::Handler;
 use crate::error::{Error, Result};
 use crate::wire::Incoming;
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
@@ -59,10 +57,6 @@ fn invalid_json(error: serde_json::Error) -> Error {
     Error::Invalid(format!("expected a JSON object: {error}"))
 }
 
-fn strip_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes)
-}
-
 /// 0 if the client has not announced a length.
 fn content_length(request: &Request) -> usize {
     let text = request
@@ -83,7 +77,7 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
                     .into_body()
                     .read(&call.caller, bytes_max, |_| Ok(length))
                     .await?;
-                let object = match strip_bom(&bytes).trim_ascii() {
+                let object = match bytes.trim_ascii() {
                     [] => json!({}),
                     text => serde_json::from_slice(text).map_err(invalid_json)?,
                 };
@@ -107,11 +101,11 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
 fn objects(body: BoxStream<'static, Result<Bytes>>) -> impl Stream<Item = Result<Incoming>> {
     stream::try_unfold((body, BytesMut::new()), |(mut body, mut text)| async move {
         loop {
-            let mut values = serde_json::Deserializer::from_slice(strip_bom(&text)).into_iter::<Value>();
+            let mut values = serde_json::Deserializer::from_slice(&text).into_iter::<Value>();
             let incomplete = match values.next() {
                 Some(Ok(object)) => {
-                    let rest_bytes = strip_bom(&text).len() - values.byte_offset();
-                    text.advance(text.len() - rest_bytes);
+                    let parsed_bytes = values.byte_offset();
+                    text.advance(parsed_bytes);
                     return Ok(Some((Incoming::Json(object), (body, text))));
                 }
                 Some(Err(error)) if !error.is_eof() => return Err(invalid_json(error)),

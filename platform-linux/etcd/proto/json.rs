@@ -1,21 +1,26 @@
 //! The JSON encoding behind the `messages!` macro. It matches etcd's grpc-gateway: bytes are base64,
 //! 64-bit integers are strings, and fields with default values are omitted.
 
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use std::sync::LazyLock;
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use data_encoding::Encoding;
 use serde_json::Value;
 
 /// The names of an enumeration's values. Empty for other fields.
 pub(crate) type Names = &'static [&'static str];
 
-const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
-    .with_decode_padding_mode(DecodePaddingMode::Indifferent)
-    .with_decode_allow_trailing_bits(true);
-const ALPHABETS: [GeneralPurpose; 2] = [
-    GeneralPurpose::new(&base64::alphabet::STANDARD, LENIENT),
-    GeneralPurpose::new(&base64::alphabet::URL_SAFE, LENIENT),
-];
+/// Unpadded base64 in the standard or the URL-safe alphabet, both of which protobuf's JSON allows.
+static ANY_BASE64: LazyLock<Encoding> = LazyLock::new(|| {
+    let mut specification = data_encoding::BASE64_NOPAD.specification();
+    specification.translate.from.push_str("-_");
+    specification.translate.to.push_str("+/");
+    // base64(1) wraps its output.
+    specification.ignore.push_str("\r\n");
+    specification.check_trailing_bits = false;
+    specification.encoding().expect("the specification is valid")
+});
 
 /// An error shows at most this much of a wrong value.
 const SHOWN_CHARACTERS: usize = 40;
@@ -189,12 +194,9 @@ fn whole_number<N: std::str::FromStr>(value: &Value) -> Option<N> {
 }
 
 fn base64(value: &Value) -> Option<Bytes> {
-    // base64(1) wraps its output.
-    let text = value.as_str()?.replace(['\r', '\n'], "");
-    ALPHABETS
-        .iter()
-        .find_map(|alphabet| alphabet.decode(&text).ok())
-        .map(Bytes::from)
+    // Padding is optional.
+    let text = value.as_str()?.trim_end_matches(['=', '\r', '\n']);
+    ANY_BASE64.decode(text.as_bytes()).ok().map(Bytes::from)
 }
 
 /// Every `i32` field is an enumeration.
@@ -241,6 +243,20 @@ mod tests {
             json!({"key": "-w", "rangeEnd": "Yg==\n", "limit": 5, "sortOrder": 2, "revision": null, "new": 1}),
         ] {
             assert_eq!(RangeRequest::read(text, &[]), Ok(expected.clone()));
+        }
+    }
+
+    #[test]
+    fn base64_has_either_alphabet_and_optional_padding() {
+        for text in ["+/8=", "-_8=", "+/8", "+/\r\n8\n=\n", "+/9="] {
+            assert_eq!(
+                base64(&json!(text)).as_deref(),
+                Some(&b"\xfb\xff"[..]),
+                "{text:?}"
+            );
+        }
+        for text in ["YQ==YQ==", "Y", "YWJjZ", "Y Q", "ü"] {
+            assert_eq!(base64(&json!(text)), None, "{text:?}");
         }
     }
 

@@ -4,6 +4,7 @@
 //! rebooted since.
 
 use std::fs;
+use std::hash::Hasher;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::format::ids::{BootId, HostId};
@@ -83,9 +84,9 @@ fn boot_id_from(path: &Path) -> BootId {
 /// 64-bit FNV-1a. Unlike the standard library's hasher, it is stable across builds.
 #[doc(hidden)]
 pub fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
+    let mut hasher = fnv::FnvHasher::default();
+    hasher.write(bytes);
+    hasher.finish()
 }
 
 /// Maximum host name length, as for a DNS label.
@@ -118,6 +119,7 @@ mod tests {
         (host_id_from(file.path()), boot_id_from(file.path()))
     }
 
+    /// Host IDs are stored on the volume, so this value must never change.
     #[test]
     fn only_valid_machine_id_yields_stable_host_id() {
         let (host, _) = with("0123456789abcdef0123456789abcdef\n");

@@ -1,22 +1,13 @@
 //! Parses byte sizes with binary units.
 //! Used as the clap value parser of options such as `--size` and `--store-cache`.
 
-/// Parses a number with a unit, such as `64M`, `10GiB` or `4096`. Units are powers of 1024.
+/// Parses a number with a unit, such as `64M`, `1.5GiB` or `4096`. Units are powers of 1024.
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     let wrong = || format!("{text:?} is not a valid size; expected a number and K, M, G or T, such as 64M");
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: u64 = text[..digits].parse().map_err(|_| wrong())?;
-    let unit = text[digits..].trim_end_matches("iB").trim_end_matches('B');
-    let shift = match unit.to_ascii_uppercase().as_str() {
-        "" => 0,
-        "K" => 10,
-        "M" => 20,
-        "G" => 30,
-        "T" => 40,
-        _ => return Err(wrong()),
-    };
-    number
-        .checked_mul(1 << shift)
+    parse_size::Config::new()
+        .with_binary()
+        .parse_size(text)
+        .ok()
         .filter(|&size| size > 0 && size < 1 << 63)
         .ok_or_else(wrong)
 }
@@ -34,6 +25,8 @@ mod tests {
             ("2MiB", 2 << 20),
             ("3GB", 3 << 30),
             ("1T", 1 << 40),
+            ("512B", 512),
+            ("1.5G", 3 << 29),
         ];
         for (text, bytes) in cases {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
@@ -42,7 +35,7 @@ mod tests {
             "",
             "M",
             "-1",
-            "1.5G",
+            "1,5G",
             "1X",
             "0",
             "99999999999T",

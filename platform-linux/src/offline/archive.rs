@@ -16,6 +16,7 @@
 
 use std::io::{self, Write};
 
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use ostrakon_core::store::LeaseId;
 use serde_json::{Value, json};
 
@@ -48,17 +49,11 @@ pub(crate) fn lease_name(lease: LeaseId) -> String {
     format!("{:x}", lease.0)
 }
 
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = |&byte: &u8| [byte >> 4, byte & 15].map(|half| char::from(DIGITS[usize::from(half)]));
-    bytes.iter().flat_map(digits).collect()
-}
-
 /// Sets the field `name` if the bytes are UTF-8, and `name_hex` if they are not.
 pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
-        Err(_) => object[format!("{name}_hex")] = hex(bytes).into(),
+        Err(_) => object[format!("{name}_hex")] = HEX.encode(bytes).into(),
     }
 }
 
@@ -67,14 +62,8 @@ pub(crate) fn bytes_of(object: &Value, name: &str) -> Option<Vec<u8>> {
     if let Some(text) = object[name].as_str() {
         return Some(text.into());
     }
-    let (pairs, []) = object[format!("{name}_hex")].as_str()?.as_bytes().as_chunks() else {
-        return None;
-    };
-    let digit = |letter| char::from(letter).to_digit(16);
-    pairs
-        .iter()
-        .map(|&[high, low]| Some((digit(high)? << 4 | digit(low)?) as u8))
-        .collect()
+    let digits = object[format!("{name}_hex")].as_str()?;
+    HEX.decode(digits.as_bytes()).ok()
 }
 
 /// Reads the second line of an export with users.
@@ -106,7 +95,7 @@ impl<W: Write> Writer<W> {
             return self.line(&json!({ "ostrakon_export": VERSION_WITHOUT_USERS, "revision": revision }));
         }
         self.line(&json!({ "ostrakon_export": VERSION_WITH_USERS, "revision": revision }))?;
-        self.line(&json!({ "users_hex": hex(&users.directory), "authentication": users.is_enforced }))
+        self.line(&json!({ "users_hex": HEX.encode(&users.directory), "authentication": users.is_enforced }))
     }
 
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> io::Result<()> {

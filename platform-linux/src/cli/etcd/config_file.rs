@@ -8,8 +8,8 @@ use std::path::Path;
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
-use super::gateway::read_text;
-use crate::text_file::{UNUSUAL_SPACE, is_unusual_space};
+use super::gateway::{decode_text, read_bytes};
+use crate::text_file::{CODE_FENCE, UNUSUAL_SPACE, is_unusual_space};
 use crate::untrusted::printable;
 
 const CLIENT_SECURITY: &str = "client-transport-security";
@@ -48,13 +48,9 @@ pub(super) struct Key {
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<Key>, String> {
-    let keys = match read_text(path) {
-        Ok(Some(text)) => parse(&text),
-        Ok(None) => {
-            Err("found an unsupported encoding, expected UTF-8 or UTF-16. Save the file as UTF-8".to_owned())
-        }
-        Err(error) => Err(error.to_string()),
-    };
+    let keys = read_bytes(path)
+        .map_err(|error| error.to_string())
+        .and_then(|bytes| parse(&decode_text(&bytes)?));
     keys.map_err(|why| format!("--config-file {}: {why}", path.display()))
 }
 
@@ -111,37 +107,25 @@ struct Reader {
     keys: Vec<Key>,
 }
 
-/// YAML takes an unusual space for a letter. That breaks a later line, or hides an option in an unknown key.
 fn parse(text: &str) -> Result<Vec<Key>, String> {
-    let keys = parse_yaml(text);
-    if !text.contains(is_unusual_space) {
-        return keys;
-    }
-    let Ok(meant) = parse_yaml(&text.replace(is_unusual_space, " ")) else {
-        return keys;
-    };
-    let line = match &keys {
-        Ok(keys) => {
-            let is_found = |meant: &Key| {
-                keys.iter()
-                    .any(|key| key.line == meant.line && key.option == meant.option)
-            };
-            let hidden = meant
-                .iter()
-                .find(|key| super::is_gateway_option(&key.option) && !is_found(key));
-            hidden.map(|key| key.line)
+    parse_yaml(text).map_err(|why| match paste_artifact(text) {
+        Some((line, cause)) => format!("{why}. Likely cause in line {line}: {cause}"),
+        None => why,
+    })
+}
+
+/// The first line with a copy-and-paste artifact, and its message. YAML takes an unusual space for a
+/// letter, so its own error is often at a later line.
+fn paste_artifact(text: &str) -> Option<(usize, &'static str)> {
+    (1..).zip(text.lines()).find_map(|(number, line)| {
+        let before_comment = line.split('#').next()?;
+        if before_comment.starts_with("```") {
+            return Some((number, CODE_FENCE));
         }
-        Err(_) => {
-            let is_suspect = |line: &str| {
-                line.split('#')
-                    .next()
-                    .unwrap_or_default()
-                    .contains(is_unusual_space)
-            };
-            text.lines().position(is_suspect).map(|index| index + 1)
-        }
-    };
-    line.map_or(keys, |line| Err(format!("line {line}: {UNUSUAL_SPACE}")))
+        before_comment
+            .contains(is_unusual_space)
+            .then_some((number, UNUSUAL_SPACE))
+    })
 }
 
 fn parse_yaml(text: &str) -> Result<Vec<Key>, String> {
@@ -220,6 +204,11 @@ impl Reader {
                     merged.extend(self.keys.drain(merged_at..));
                     continue;
                 }
+                // An unknown key is only reported, and this one may look like `client-transport-security`.
+                Event::Scalar(key, ..) if !key.is_ascii() => {
+                    let found = key.escape_default();
+                    return Err(self.expected(&format!("only ASCII characters in a key, found \"{found}\"")));
+                }
                 Event::Scalar(key, ..) => key.to_lowercase(),
                 _ => return Err(self.expected("the name of an option")),
             };
@@ -238,6 +227,9 @@ impl Reader {
                     if ["~", "null", "Null", "NULL"].contains(&&*text) =>
                 {
                     continue;
+                }
+                (Event::Scalar(text, ..), Some(_)) if !text.is_empty() => {
+                    return Err(self.expected(&format!("indented `key: value` lines below {key}")));
                 }
                 (Event::Scalar(text, ..), _) => text,
                 (Event::SequenceStart(..), None) => self.list()?,
@@ -322,10 +314,30 @@ mod tests {
             "name: a\ncors:\u{a0}b\ndata-dir: c",
             "# a\u{a0}comment\ncors:\u{a0}b\ndata-dir: c",
             "client-transport-security:\n\u{a0}\u{a0}client-cert-auth: true",
+            "client-transport-security:\n  client-cert-auth:\u{a0}true",
+            "name: a\nclient-transport-security: {client-cert-auth:\u{a0}true}",
         ] {
-            assert_eq!(parse(text).unwrap_err(), format!("line 2: {UNUSUAL_SPACE}"));
+            let why = parse(text).unwrap_err();
+            assert!(why.ends_with(&format!("line 2: {UNUSUAL_SPACE}")), "{why}");
         }
         assert_eq!(parse("name: 'a\u{a0}b'").unwrap()[0].value, "a\u{a0}b");
+    }
+
+    #[test]
+    fn markdown_code_fence_is_named() {
+        let why = parse("```yaml\nname: a\n```").unwrap_err();
+        assert!(why.ends_with(&format!("line 1: {CODE_FENCE}")), "{why}");
+    }
+
+    #[test]
+    fn key_that_is_not_ascii_is_refused() {
+        for key in [
+            "\u{feff}client-transport-security",
+            "client\u{2011}transport-security",
+        ] {
+            let why = parse(&format!("name: a\n{key}:\n")).unwrap_err();
+            assert!(why.starts_with("line 2: expected only ASCII"), "{why}");
+        }
     }
 
     #[test]

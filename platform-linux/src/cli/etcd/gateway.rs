@@ -141,12 +141,12 @@ pub fn number_of(bytes: &[u8]) -> u64 {
     machine::fnv1a(bytes)
 }
 
-/// Reads a short UTF-8 or UTF-16 text file. `None` if it cannot be decoded.
+/// Decodes a text file: UTF-8, or UTF-16 with a byte order mark.
 ///
 /// # Errors
-/// If the file cannot be read, or is too long.
-pub fn read_text(path: &Path) -> std::io::Result<Option<String>> {
-    read_bytes(path).map(|bytes| text_file::decode(&bytes).ok())
+/// For any other file. The message has the line, the cause and the remedy.
+pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    text_file::decode(bytes).map_err(|error| error.to_string())
 }
 
 /// The bytes of a short file.

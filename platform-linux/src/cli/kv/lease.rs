@@ -8,8 +8,8 @@ use serde_json::json;
 use super::control;
 use super::print::{Output, Style};
 use super::session::{CommandError, Target};
-use crate::cli::Exit;
 use crate::cli::show::print_line;
+use crate::cli::{Exit, time};
 use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part, Request};
 use crate::offline::archive::{lease_name, set_bytes};
 use crate::untrusted::{printable, printable_json};
@@ -75,17 +75,13 @@ fn parse_chosen(text: &str) -> Result<LeaseId, String> {
 }
 
 fn parse_time(text: &str) -> Result<u64, String> {
-    // M would mean months.
-    let with_unit = || {
-        if text.contains('M') {
-            return None;
-        }
-        humantime::parse_duration(text).ok()?.as_millis().try_into().ok()
-    };
-    let time_ms = text
+    let time = text
         .parse()
+        .map(Duration::from_millis)
+        .or_else(|_| time::parse_unlimited(text))?;
+
+    let time_ms = u64::try_from(time.as_millis())
         .ok()
-        .or_else(with_unit)
         .filter(|time_ms| (1..=TIME_MS_MAX).contains(time_ms));
     time_ms.ok_or_else(|| "expected a time from 1ms to ten years, such as 500ms, 30s, 10m or 2h".to_owned())
 }

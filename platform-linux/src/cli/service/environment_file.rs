@@ -1,11 +1,10 @@
 //! Parses a file as systemd's `EnvironmentFile=` does (systemd.exec(5)).
 //! Also records the lines that systemd would skip, so that `ostrakon check` can report them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::Chars;
-
-use crate::text_file;
 
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
@@ -27,13 +26,10 @@ pub(in crate::cli) struct SkippedLine {
 
 impl EnvironmentFile {
     pub(in crate::cli) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, String> {
-        if bytes.contains(&0) || text_file::decode(bytes).is_err() {
-            return Err(format!(
-                "{}: systemd cannot read UTF-16 or a legacy encoding. Save the file as plain UTF-8",
-                path.display()
-            ));
-        }
+        // Like systemd, this keeps a byte order mark, and allows any bytes but NUL in a comment.
         let text = String::from_utf8_lossy(bytes);
+        let has_invalid_bytes = matches!(text, Cow::Owned(_));
+
         let mut file = Self::default();
         let mut rest: &str = &text;
         let mut line: usize = 1;
@@ -49,6 +45,14 @@ impl EnvironmentFile {
             let assigned = (letters.next() == Some('=')).then(|| value(&mut letters));
             let entry: &str;
             (entry, rest) = rest.split_at(rest.len() - letters.as_str().len());
+            let is_invalid = has_invalid_bytes && !is_comment && entry.contains(char::REPLACEMENT_CHARACTER);
+            if is_invalid || entry.contains('\0') {
+                return Err(format!(
+                    "{}:{line}: systemd cannot read UTF-16 or a legacy encoding. Save the file as plain UTF-8",
+                    path.display()
+                ));
+            }
+
             let problem = match assigned {
                 Some((value, is_unclosed)) if is_variable_name(name) => {
                     file.variables.insert(name.to_owned(), value);
@@ -141,6 +145,24 @@ fn value(letters: &mut Chars<'_>) -> (String, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_comment_may_have_a_legacy_encoding() {
+        let parse = |bytes| EnvironmentFile::parse("f".as_ref(), bytes);
+        assert_eq!(parse(b"# M\xfcller\nA=1").unwrap().variables["A"], "1");
+
+        for (bytes, line) in [
+            (&b"A=1\nB=M\xfcller"[..], 2),
+            (b"\xff\xfeA\0", 1),
+            (b"#\0\n\0", 1),
+        ] {
+            let why = parse(bytes).unwrap_err();
+            assert!(
+                why.starts_with(&format!("f:{line}: systemd cannot read")),
+                "{why}"
+            );
+        }
+    }
 
     #[test]
     fn each_line_that_systemd_skips_is_reported_with_its_cause() {

@@ -9,9 +9,7 @@ use ostrakon_core::format::ids::Rid;
 
 use crate::fence::keys;
 use crate::fence::params::{Pairs, PublishedPlug, pair, pair_for_all, published};
-
-/// Opening and closing quotes, also those of word processors.
-const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
+use crate::text_file::{LONE_CARRIAGE_RETURN, is_typographic_quote};
 
 const NO_KEY: &str =
     "found a value without a key, expected key=value. Quote values that contain spaces: plug=\"db 2\"";
@@ -40,6 +38,10 @@ pub(in crate::fence) enum HostSelector {
 type Address = (IpAddr, Option<u16>);
 
 pub(super) fn parse(line: &str) -> Result<Parsed, String> {
+    // With CR as its line ending, the whole file would be one line, and perhaps one comment.
+    if line.contains('\r') {
+        return Err(LONE_CARRIAGE_RETURN.to_owned());
+    }
     if is_end_of_line(line) {
         return Ok(Parsed::Nothing);
     }
@@ -122,14 +124,20 @@ pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(
 /// Splits off the value at the start of `text`. Quotes are special only around a whole value, so a
 /// password without spaces needs no quoting.
 fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
+    if text.starts_with(is_typographic_quote) {
+        return Err(format!(
+            "{key}= begins with a typographic quote, expected \" or '. Put plain quotes around the value"
+        ));
+    }
+
     let is_secret = keys::is_secret(&keys::canonical(key));
-    if let Some(&(open, close)) = QUOTES.iter().find(|(open, _)| text.starts_with(*open)) {
-        match quoted(&text[open.len_utf8()..], close) {
+    if let Some(quote @ ('"' | '\'')) = text.chars().next() {
+        match quoted(&text[1..], quote) {
             Some(found) => return Ok(found),
             None if is_secret => {}
             None => {
                 return Err(format!(
-                    "{key}= begins with a quote; expected {close} at the end of its value"
+                    "{key}= begins with a quote; expected {quote} at the end of its value"
                 ));
             }
         }

@@ -172,16 +172,31 @@ fn parses_quoted_and_escaped_values() {
     for (text, value) in [
         (r#"="two # words" # the "old" one"#, "two # words"),
         (r"='a\ b'", r"a\ b"),
-        ("=“a b”", "a b"),
+        ("='“a b”'", "“a b”"),
         (r#"="a\"b\\c\d""#, r#"a"b\c\d"#),
         (" = a\t#b=c", "a"),
         (r#"=#a'b"c\"#, r#"#a'b"c\"#),
         ("='a'b,", "'a'b,"),
         ("=", ""),
     ] {
-        let (_file, map) = map(&format!("\u{feff}  # rack\r 10.0.0.1 password{text}\r\n"));
+        let (_file, map) = map(&format!("\u{feff}  # rack\r\n 10.0.0.1 password{text}\r\n"));
         let told = map.unwrap().find(&victim("10.0.0.1:1", "")).unwrap();
         assert_eq!(told.line, [("password".into(), value.into())], "{text}");
+    }
+}
+
+#[test]
+fn refuses_text_that_would_be_misread() {
+    for (text, why) in [
+        ("# rack\r10.0.0.1 plug=1\r", "line 1: found a carriage return"),
+        (
+            "10.0.0.1 password=“secret”",
+            "line 1: password= begins with a typographic quote",
+        ),
+        ("10.0.0.1 password=secret\u{1a}", "line 1: found Ctrl-Z"),
+    ] {
+        let error = map(text).1.unwrap_err();
+        assert!(error.contains(why) && !error.contains("secret"), "{error}");
     }
 }
 

@@ -5,11 +5,10 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
-
-use crate::text_file::Utf8Stream;
 
 /// Allows for JSON escapes, which take six bytes per byte.
 const OBJECT_BYTES_MAX: usize = 7 * LARGE_REQUEST_BYTES_LIMIT;
@@ -26,9 +25,15 @@ const ETCD_KEYS: &str = "kvs";
 pub(super) type OnObject<'a> = &'a mut dyn FnMut(Value, bool) -> Result<(), String>;
 
 pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json::Result<()> {
+    // Without the passthrough, invalid UTF-8 would be replaced instead of refused.
+    let input = DecodeReaderBytesBuilder::new()
+        .utf8_passthru(true)
+        .strip_bom(true)
+        .build(input);
+
     let allowance = Cell::new(OBJECT_BYTES_MAX);
     let input = Limited {
-        input: Utf8Stream::new(input).map_err(serde_json::Error::io)?,
+        input,
         allowance: &allowance,
     };
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(input));

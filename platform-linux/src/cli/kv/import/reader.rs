@@ -16,6 +16,9 @@ use crate::offline::archive::{VERSION_WITH_USERS, VERSION_WITHOUT_USERS, Writer,
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
 
+/// The JSON parser reports another encoding as a syntax error.
+const ENCODINGS: &str = "If the file is neither UTF-8 nor UTF-16 with a byte order mark, save it as UTF-8";
+
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
@@ -68,8 +71,8 @@ pub(super) fn read(
     });
     read.map_err(|error| match (error.classify(), &stage) {
         (Category::Eof, _) => format!("line {}: the input is truncated", error.line()),
-        (Category::Syntax, Stage::Start) => format!("the input is not JSON ({error}); {KINDS}"),
-        (Category::Syntax, _) => format!("invalid JSON: {error}"),
+        (Category::Syntax, Stage::Start) => format!("the input is not JSON ({error}); {KINDS}. {ENCODINGS}"),
+        (Category::Syntax, _) => format!("invalid JSON: {error}. {ENCODINGS}"),
         (Category::Data | Category::Io, _) => error.to_string(),
     })?;
     match stage {
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn import_accepts_any_encoding_and_formatting() {
+    fn import_accepts_utf8_utf16_and_any_formatting() {
         let (text, records) = export(&Users::default());
         let mut objects: Value = text.lines().map(|line| line.parse::<Value>().unwrap()).collect();
         objects.sort_all_objects();
@@ -258,9 +261,11 @@ mod tests {
             .iter()
             .map(|object| format!("{object:#}\n\n"))
             .collect();
-        let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let windows = text.replace('\n', "\r\n");
         let expected = Ok((records, Some(7)));
-        for saved in [text.trim(), &marked, &indented, &objects.to_string()] {
+        for saved in [text.trim(), &windows, &indented, &objects.to_string()] {
+            assert_eq!(all(saved.as_bytes()), expected, "{saved}");
+            let saved = format!("\u{feff}{saved}");
             assert_eq!(all(saved.as_bytes()), expected, "{saved}");
             for unit in [u16::to_le_bytes, u16::to_be_bytes] {
                 assert_eq!(
@@ -269,6 +274,17 @@ mod tests {
                     "{saved}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn import_refuses_other_encodings() {
+        for bytes in [
+            &b"{\"key\":\"a\",\"value\":\"M\xfcller\"}"[..],
+            b"\xef\xbb\xbf{\"key\":\"a\",\"value\":\"M\xfcller\"}",
+            b"{\0}\0",
+        ] {
+            assert!(all(bytes).unwrap_err().ends_with(ENCODINGS), "{bytes:?}");
         }
     }
 

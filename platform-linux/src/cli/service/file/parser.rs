@@ -45,7 +45,13 @@ pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
 
 /// Suggests only keys that `daemon` takes.
 pub(super) fn parse_for(daemon: Option<Daemon>, path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
-    let text = &text_file::decode(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
+    let text = text_file::decode(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
+    parse_text(daemon, path, &text)
+}
+
+fn parse_text(daemon: Option<Daemon>, path: &Path, text: &str) -> Result<Vec<Setting>, String> {
+    // The parser keeps CRLF in a multi-line string. That would break a script, and change the settings' hash.
+    let text = &text.replace("\r\n", "\n");
     let mut parser = Parser {
         daemon,
         path,
@@ -65,10 +71,11 @@ pub(super) fn parse_for(daemon: Option<Daemon>, path: &Path, bytes: &[u8]) -> Re
 
 /// Reads `device` and `node` from a file that may be invalid. Fails if the `device` line itself is.
 pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
-    parse(path, bytes).or_else(|_| {
-        let text = text_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+    let text = text_file::decode_lossy(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
+
+    parse_text(None, path, &text).or_else(|_| {
         let head = text
-            .lines()
+            .split(['\n', '\r'])
             .map(str::trim)
             .take_while(|line| !line.starts_with('['));
         let of_key = |key| {
@@ -76,7 +83,7 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
                 .clone()
                 .filter(|line| line.trim_start_matches(['"', '\'']).starts_with(key))
                 .collect();
-            parse(path, lines.join("\n").as_bytes())
+            parse_text(None, path, &lines.join("\n"))
         };
         Ok([of_key(DEVICE)?, of_key("node").unwrap_or_default()].concat())
     })
@@ -86,13 +93,18 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
 fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
     let start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
     if text[start..].starts_with("```") {
-        return Some("found a Markdown code fence, expected a key. Remove this line");
+        return Some(text_file::CODE_FENCE);
+    }
+    if text[start..].lines().next()?.contains('\r') {
+        return Some(text_file::LONE_CARRIAGE_RETURN);
     }
     text[start..]
         .chars()
         .take_while(|letter| !"#\n".contains(*letter))
         .find_map(|letter| match letter {
-            '\u{2018}'..='\u{201f}' => Some("found a typographic quote, expected \" or '"),
+            _ if text_file::is_typographic_quote(letter) => {
+                Some("found a typographic quote, expected \" or '")
+            }
             _ => text_file::is_unusual_space(letter).then_some(text_file::UNUSUAL_SPACE),
         })
 }

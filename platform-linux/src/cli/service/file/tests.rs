@@ -83,7 +83,7 @@ fn error_names_file_line_and_remedy() {
         ),
         (
             "failure-timeout = \"infinity\"",
-            "pg.toml:1: found \"infinity\", expected a time of at most",
+            "pg.toml:1: expected a time, such as \"5s\" or \"200ms\"; found \"infinity\"",
         ),
         (
             "failure-timeout = \"2d\"",
@@ -93,6 +93,7 @@ fn error_names_file_line_and_remedy() {
             "\nnode\u{a0}= \"a\"",
             "pg.toml:2: found a no-break or invisible space",
         ),
+        ("# a\rnode = 'a'\r", "pg.toml:1: found a carriage return"),
         ("node = “a”", "pg.toml:1: found a typographic quote"),
         ("```toml", "pg.toml:1: found a Markdown code fence"),
         ("[filesystem]", "pg.toml:1: expected [[filesystem]]"),
@@ -199,7 +200,13 @@ fn command_finds_device_despite_mistake_in_another_line() {
         assert_eq!(file.unwrap().values("node").next(), Some("b"));
     }
     // The command would reach another cluster.
-    for own in ["device = /dev/w", "device = \"/dev/w\"\ndevice = \"/dev/x\""] {
+    for own in [
+        "device = /dev/w",
+        "# a\rdevice = /dev/w",
+        "d\0e\0v\0",
+        "#\n\u{feff}device = '/dev/w'",
+        "device = \"/dev/w\"\ndevice = \"/dev/x\"",
+    ] {
         let (_folder, path) = written(PG.as_bytes(), own);
         assert!(
             ServiceFile::with_device(&path)
@@ -207,6 +214,13 @@ fn command_finds_device_despite_mistake_in_another_line() {
                 .contains("pg.host.toml:")
         );
     }
+}
+
+#[test]
+fn multi_line_string_has_no_carriage_returns() {
+    let (_folder, path) = written(b"on-elected = '''\r\na\r\nb'''\r\n", "");
+    let file = ServiceFile::find(path.as_os_str()).unwrap().unwrap();
+    assert_eq!(file.values("on-elected").next(), Some("a\nb"));
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn requires_trusted_client_ca_and_reloads_certificates() {
         certs.sign(name, ca, Some("127.0.0.1"));
     }
     certs.rewrite("ca", |text| {
-        format!("\u{feff}{}", text.replace('\n', "\r\n  "))
+        format!("\u{feff}{}", text.replace('\n', "\r\n"))
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect::<Vec<_>>()
