@@ -99,8 +99,7 @@ pub(super) enum Command {
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Paths {
-    /// A block device or NFS file of at least 4 MiB that both hosts can access. For a new witness, the file
-    /// need not exist
+    /// A shared block device or NFS file of at least 4 MiB. A new witness file need not exist
     witness: PathBuf,
     /// The file or block device for this host's replica. Not needed with a configuration
     #[arg(long, value_name = "FILE")]

@@ -162,7 +162,7 @@ fn document(command: Command, parents: &str) -> Command {
                 "{}{alternative}.\n\n{AMBIGUOUS_NAME}",
                 long_help.trim_end_matches('.')
             );
-            let help = format!("{help}{alternative}");
+            let help = format!("{help}{alternative}. If NAME is also a file, use a path");
             argument.value_name(value_name).help(help).long_help(long_help)
         }
         _ => argument,
