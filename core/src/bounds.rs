@@ -22,29 +22,36 @@ pub const VOTERS_MAX: usize = 16;
 /// Voter slots in a server: P for admitted voters, and P more for leaders that were elected before any
 /// server admitted them.
 #[doc(alias = "voter slots")]
+#[doc(hidden)]
 pub const PLACES_MAX: usize = 2 * VOTERS_MAX;
 
 /// T: torn region writes that a seal survives between two renewals.
+#[doc(hidden)]
 pub const TORN_MAX: usize = 6;
 
 /// D: late region writes of dead processes that a seal survives between two renewals.
+#[doc(hidden)]
 pub const LATE_MAX: usize = 4;
 
 /// K: invalid blocks that one collect may skip (rule R10).
+#[doc(hidden)]
 pub const LEFT_OUT_MAX: usize = 2;
 
 /// N: blocks that must carry a ballot at once before it is sealed (rule R4).
+#[doc(hidden)]
 pub const SEAL_BLOCKS: usize = VOTERS_MAX + TORN_MAX + LATE_MAX + LEFT_OUT_MAX;
 
 /// Entries that the election log of one block can hold: as many as fit, with 108 bytes each.
+#[doc(hidden)]
 pub const LOG_ENTRIES_MAX: usize = 36;
 
 /// The longest quiet time that a log entry can promise, in milliseconds: 24 days. The quiet time is how
 /// long a successor must wait for a leader with a lease to stop writing.
+#[doc(hidden)]
 pub const QUIET_MS_MAX: u32 = (1 << 31) - 1;
 
 /// Writers of the region that a voter remembers: P active ones, and P that are gone.
-pub const PEERS_MAX: usize = 2 * VOTERS_MAX;
+pub(crate) const PEERS_MAX: usize = 2 * VOTERS_MAX;
 
 /// Electors of one volume for which [`Limits::ELECTOR`] promises progress. Safety holds for P.
 pub const ELECTORS_MAX: usize = 8;
@@ -52,6 +59,7 @@ pub const ELECTORS_MAX: usize = 8;
 /// Capacities of a voter's in-memory summary of the quorum region. They affect progress, not safety.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Limits {
     /// Entries of the merged log.
     pub log_entries: usize,
@@ -79,9 +87,11 @@ impl Limits {
 }
 
 /// Sequence numbers and barriers above this are invalid: no volume gets so many updates.
+#[doc(hidden)]
 pub const COUNTER_MAX: u64 = 1 << 62;
 
 /// Terms above this are reported and ignored.
+#[doc(hidden)]
 pub const TERM_MAX: u64 = 1 << 56;
 
 /// Bytes of the fencing parameter that a voter publishes for its successors.
@@ -123,9 +133,10 @@ pub(crate) const FRAMES_PER_KEY_MAX: u32 = u32::MAX;
 pub const UNAUTHENTICATED_MAX: usize = 16;
 
 /// The largest useful number of slots for unauthenticated connections.
-pub const UNAUTHENTICATED_LIMIT: usize = 1024;
+pub(crate) const UNAUTHENTICATED_LIMIT: usize = 1024;
 
 /// The longest round trip that the timeouts allow for: across a continent, or a slow tunnel.
+#[doc(hidden)]
 pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 
 /// How long a new connection has to authenticate before a newer one may replace it. This covers the round
@@ -189,6 +200,7 @@ pub(crate) const ATTEMPT_BACKOFF_FACTOR: u64 = 4;
 pub(crate) const LOST_TIME: Duration = Duration::from_secs(20);
 
 /// The longest time that an evicted voter spends on releasing its voter slot.
+#[doc(hidden)]
 pub const EVICTED_FAREWELL_TIME: Duration = Duration::from_secs(5);
 
 /// Time that a resigning server gives its clients to receive its notice and disconnect.
@@ -221,7 +233,7 @@ pub(crate) const EVICTED_SILENT_TIME: Duration = Duration::from_secs(120);
 pub(crate) const COLLECT_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Events that the client and the server each buffer until they are polled.
-pub const EVENTS_MAX: usize = 8;
+pub(crate) const EVENTS_MAX: usize = 8;
 
 /// After this time without an answer to its greeting, a client checks whether the superblock names
 /// another server. It keeps its connection, because a new one would queue behind all other clients.
@@ -254,7 +266,7 @@ pub(crate) const MUCH_SLOWER: u64 = 4;
 pub(crate) const LONE_VOTER_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Pause after a failed I/O.
-pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Longest random delay before the first region write of a voter that no server has admitted (A5).
 pub(crate) const ENTRY_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -265,7 +277,7 @@ pub(crate) const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often a leader polls the doorbell. Without a lease, that is nearly all the I/O of an idle volume.
 /// Network conditions do not affect it, or an attacker who delays packets could get a live leader fenced.
 /// A `silence_max` below 500 ms shortens it.
-pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const BELL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval at which a leading elector writes its heartbeat, and followers read it. A `silence_max` below
 /// 600 ms shortens it.
@@ -290,7 +302,7 @@ pub(crate) const VOTER_JOIN_TIME: Duration = ROUND_TRIP_MAX.times(4);
 pub(crate) const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// A leader is presumed dead when it leaves the doorbell unanswered for this long plus some cycles
-/// ([`DEAD_CYCLES`]). A live leader polls the doorbell every [`BELL_INTERVAL`], and may be late.
+/// (`DEAD_CYCLES`). A live leader polls the doorbell every `BELL_INTERVAL`, and may be late.
 pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 
 /// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before: its disk may merely be stalled.
@@ -328,7 +340,7 @@ pub(crate) const SEAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cycles added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the pre-candidate to
 /// read the answer.
-pub const DEAD_CYCLES: u64 = 2;
+pub(crate) const DEAD_CYCLES: u64 = 2;
 
 /// Initial backoff of a pre-candidate with too few votes to depose a live leader. Doubles each time.
 pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -358,6 +370,7 @@ pub(crate) const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
 pub(crate) const YIELD_MEMORY_TIME: Duration = Duration::from_secs(60);
 
 /// How often the pause between changes of leader doubles if they do not help: up to 64 minutes.
+#[doc(hidden)]
 pub const DOUBLINGS_MAX: u8 = 6;
 
 /// How long an outvoted pre-candidate continues its pre-vote, in case others join it.
@@ -368,11 +381,11 @@ pub(crate) const OUTVOTED_TIME: Duration = Duration::from_secs(2);
 pub(crate) const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
 
 /// How long a live predecessor is given to stop cleanly before it is fenced.
-pub const ASK_TIME: Duration = Duration::from_millis(2_800);
+pub(crate) const ASK_TIME: Duration = Duration::from_millis(2_800);
 
 /// The platform of a deposed leader has this time plus W to step down. The successor waits for
-/// [`ASK_TIME`] plus W before it fences a leader that still writes. Of that time, the leader needs
-/// up to [`BELL_INTERVAL`] to notice, and some more for its clean stop.
+/// `ASK_TIME` plus W before it fences a leader that still writes. Of that time, the leader needs
+/// up to `BELL_INTERVAL` to notice, and some more for its clean stop.
 pub const DEPOSED_TIME: Duration = Duration(ASK_TIME.0 - BELL_INTERVAL.0 - 200_000);
 
 /// How late a platform may report that it has stepped down. After that the node ends, and its
@@ -395,6 +408,7 @@ pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 /// Longest time between the leadership checks of a server without a lease. A check reads the superblock
 /// and the region, and so detects late writes that have erased the server's address.
 #[doc(alias = "leadership check interval")]
+#[doc(hidden)]
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A serving leader renews its seal this often, which resets the budgets T and D.

@@ -3,6 +3,22 @@
 //! Only the `rules-off` feature allows that. In any other build `holds` is a constant, and this module
 //! generates no code. A platform asserts that with [`FOR_TESTS_ONLY`].
 //!
+//! # How an election works
+//!
+//! *Voters* write their votes to random blocks among the 64 of the disk's *quorum region*. A candidacy is
+//! identified by its *ballot*: a term and the node's random ID, the *rid*.
+//!
+//! Each block also holds the *election log*, which lists the elected ballots. A voter merges the logs of all
+//! blocks that it reads, and writes the result with its vote, so a winner knows every predecessor. The winner
+//! then takes three steps:
+//!
+//! 1. It *seals* its ballot: writes it to so many blocks that every later candidate will see it.
+//! 2. It *silences* every earlier leader that has not stopped cleanly: fences it, or waits out its lease.
+//! 3. It *claims* the superblock, which then names it as *server*.
+//!
+//! A leader's last write is its *clean stop*, which saves it from being fenced. *W* is the longest time that a
+//! write may take, [`Config::write_time_max`](crate::Config::write_time_max).
+//!
 //! # Rules and assumptions
 //!
 //! This crate's documentation cites both by number. [`Rule`] describes the rules R1 to R10. R11 purges

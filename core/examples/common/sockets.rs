@@ -7,8 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 use ostrakon_kit::Network;
 
 /// How often the sockets are polled.

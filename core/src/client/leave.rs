@@ -22,7 +22,7 @@ pub(super) struct Leaving {
 
 impl Client {
     /// Leaves cleanly. [`ended`](Self::ended) says when that has happened, and how.
-    pub fn unmount(&mut self, now: Instant) {
+    pub(crate) fn unmount(&mut self, now: Instant) {
         if self.leaving.is_none() && self.ended.is_none() {
             self.leave(now, false);
         }
@@ -37,7 +37,7 @@ impl Client {
     }
 
     /// Leaves at once: closes the connection without a farewell.
-    pub fn force(&mut self) {
+    pub(crate) fn force(&mut self) {
         if self.ended.is_none() {
             self.end(Unmounted::Forced);
         }
@@ -48,7 +48,7 @@ impl Client {
     /// A farewell frees the voter slot, so no write of this node may reach the quorum region after it
     /// (A5). It is the last request, and overwrites a stored response, so all responses must have been
     /// reported to the platform in an earlier event loop iteration.
-    pub fn poll_farewell(&mut self, held: bool) {
+    pub(crate) fn poll_farewell(&mut self, held: bool) {
         self.farewell_held = held;
         let due = !held && matches!(self.phase, ConnPhase::Connected { .. }) && self.requests.all_answered();
         if let Some(leaving) = self
@@ -61,7 +61,7 @@ impl Client {
     }
 
     /// Whether the node is leaving.
-    pub const fn is_leaving(&self) -> bool {
+    pub(crate) const fn is_leaving(&self) -> bool {
         self.leaving.is_some()
     }
 

@@ -23,7 +23,7 @@ use admission::Admission;
 use connection::{Connection, StreamSink};
 use discovery::{Discovery, Target};
 use leave::Leaving;
-pub use reconnect::Parting;
+pub(crate) use reconnect::Parting;
 use reconnect::Reconnect;
 use timers::Timer;
 
@@ -41,7 +41,7 @@ use crate::superblock::{SuperError, SuperView};
 
 /// The state of a client's connection, as `Mount` sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Link {
+pub(crate) enum Link {
     /// The client searches for a server.
     Seeking {
         /// When the client started, or lost its server.
@@ -108,7 +108,7 @@ struct PendingNet {
 /// start and the end of an unmount, with the outcome from [`ended`](Self::ended).
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
-pub struct Client {
+pub(crate) struct Client {
     ended: Option<Unmounted>,
     /// The farewell must wait, because this node may still write to the quorum region.
     farewell_held: bool,
@@ -132,7 +132,7 @@ pub struct Client {
 
 impl Client {
     /// Creates a client that starts searching for a server. `entropy` supplies its connection keys.
-    pub fn new(now: Instant, config: Config, mut entropy: Entropy) -> Self {
+    pub(crate) fn new(now: Instant, config: Config, mut entropy: Entropy) -> Self {
         let jitter = entropy.draw_number() as u32;
         Self {
             config,
@@ -159,7 +159,7 @@ impl Client {
     }
 
     /// The fingerprint of the key that identifies this node to servers.
-    pub fn fingerprint(&mut self) -> Fingerprint {
+    pub(crate) fn fingerprint(&mut self) -> Fingerprint {
         KeyPair::get_or_generate(&mut self.identity, &mut self.entropy).fingerprint()
     }
 
@@ -173,7 +173,7 @@ impl Client {
 
     /// Handles a superblock view that the election has read. The client requests no reads of its own
     /// while one arrives every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
-    pub fn see_super(&mut self, now: Instant, view: &SuperView) {
+    pub(crate) fn see_super(&mut self, now: Instant, view: &SuperView) {
         self.discovery.awaits_reading = false;
         self.discovery.shared_at = now;
         self.apply_view(now, view);
@@ -204,7 +204,7 @@ impl Client {
 
     /// Sets the ballot under which this node's own server serves. While there is one, the client
     /// connects only to that server.
-    pub fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
+    pub(crate) fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
         if Ballot::same(&self.discovery.local, &server) || self.ended.is_some() {
             return;
         }
@@ -226,7 +226,7 @@ impl Client {
     ///
     /// # Panics
     /// If `command` is below [`Command::SERVICE`]. Lower commands belong to the protocol.
-    pub fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
+    pub(crate) fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         assert!(
             command >= Command::SERVICE,
             "commands of services begin at SERVICE"
@@ -239,7 +239,7 @@ impl Client {
 
     /// The response that [`Event::Answered`] announced. It stays available until
     /// [`REQUESTS_IN_FLIGHT_MAX`](crate::bounds::REQUESTS_IN_FLIGHT_MAX) more requests were submitted.
-    pub fn answer(&self, id: RequestId) -> &[u8] {
+    pub(crate) fn answer(&self, id: RequestId) -> &[u8] {
         self.requests.response(id)
     }
 
@@ -252,14 +252,14 @@ impl Client {
     }
 
     /// Whether `Mount` should read the superblock for the client.
-    pub const fn wants_reading(&self) -> bool {
+    pub(crate) const fn wants_reading(&self) -> bool {
         let may_read = !matches!(self.phase, ConnPhase::Connecting { .. });
         self.discovery.awaits_reading && may_read && self.ended.is_none()
     }
 
     /// Handles the superblock read that the client requested. `Ok(None)` means that the read named an
     /// older server than the current view does.
-    pub fn super_read(&mut self, now: Instant, result: Result<Option<&SuperView>, SuperError>) {
+    pub(crate) fn super_read(&mut self, now: Instant, result: Result<Option<&SuperView>, SuperError>) {
         if !core::mem::take(&mut self.discovery.awaits_reading) {
             // The election has shared another read meanwhile.
             return;
@@ -287,7 +287,7 @@ impl Client {
     }
 
     /// The requested connection is established.
-    pub fn handle_connected(&mut self, now: Instant, conn: ConnId) {
+    pub(crate) fn handle_connected(&mut self, now: Instant, conn: ConnId) {
         if let ConnPhase::Connecting { to, .. } = self.phase
             && to.conn == conn
         {
@@ -305,7 +305,7 @@ impl Client {
     }
 
     /// A connection has closed, or could not be made. Its id is free again.
-    pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
+    pub(crate) fn handle_closed(&mut self, now: Instant, conn: ConnId) {
         let closing = match conn {
             ConnId::LOCAL => &mut self.pending_net.close_local,
             _ => &mut self.pending_net.close_remote,
@@ -320,7 +320,8 @@ impl Client {
 
     /// Takes received bytes, starting at the first unconsumed one, and returns how many it
     /// consumed. It consumes only whole messages, and decrypts them in place.
-    pub fn handle_bytes(
+    #[cfg(any(test, not(feature = "store")))]
+    pub(crate) fn handle_bytes(
         &mut self,
         now: Instant,
         view: Option<&SuperView>,
@@ -330,7 +331,7 @@ impl Client {
         self.handle_bytes_with_stream(now, view, conn, bytes, &mut |_| Err(Violation))
     }
 
-    /// Like [`handle_bytes`](Self::handle_bytes), and passes each frame of the stream to `stream`.
+    /// Like `handle_bytes`, and passes each frame of the stream to `stream`.
     pub(crate) fn handle_bytes_with_stream(
         &mut self,
         now: Instant,
@@ -446,7 +447,7 @@ impl Client {
 
     /// Acts on the deadlines that have passed.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub fn poll(&mut self, now: Instant, view: Option<&SuperView>) {
+    pub(crate) fn poll(&mut self, now: Instant, view: Option<&SuperView>) {
         if self.ended.is_some() {
             return;
         }
@@ -478,7 +479,7 @@ impl Client {
 
     /// The next network request.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub fn poll_net(&mut self) -> Option<NetRequest> {
+    pub(crate) fn poll_net(&mut self) -> Option<NetRequest> {
         if core::mem::take(&mut self.pending_net.close_remote) {
             return Some(NetRequest::Close(ConnId::CLIENT));
         }
@@ -497,7 +498,7 @@ impl Client {
 
     /// The next message to send: its connection, and its length in `buffer`.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub fn poll_transmit(
+    pub(crate) fn poll_transmit(
         &mut self,
         now: Instant,
         view: Option<&SuperView>,
@@ -515,7 +516,7 @@ impl Client {
     }
 
     /// The next event.
-    pub fn poll_event(&mut self) -> Option<Event> {
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
         if let Some(&Event::Answered { id, .. }) = self.events.front() {
             self.requests.mark_reported(id);
         }
@@ -523,7 +524,7 @@ impl Client {
     }
 
     /// The state of the connection.
-    pub fn link(&self) -> Link {
+    pub(crate) fn link(&self) -> Link {
         if self.ended.is_some() {
             return Link::Ended;
         }
@@ -534,13 +535,13 @@ impl Client {
     }
 
     /// The remote server that is still connected, but has not answered a ping in time.
-    pub fn silent_server(&self) -> Option<Ballot> {
+    pub(crate) fn silent_server(&self) -> Option<Ballot> {
         let (server, _) = self.connected_to().filter(|(_, addr)| addr.is_some())?;
         self.connection.is_suspected.then_some(server)
     }
 
     /// When the current or lost server last responded.
-    pub const fn heard(&self) -> Instant {
+    pub(crate) const fn heard(&self) -> Instant {
         match self.phase {
             ConnPhase::Connected { .. } => self.connection.last_response_at,
             _ => self.reconnect.last_response_at,
@@ -548,7 +549,7 @@ impl Client {
     }
 
     /// The ballot and address of the connected server. This node's own server has no address.
-    pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
+    pub(crate) fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
         // A welcome is accepted only from the server of the target.
         match &self.phase {
             ConnPhase::Connected { to } => Some((to.server, to.addr)),
@@ -568,12 +569,12 @@ impl Client {
     }
 
     /// The newest welcome: whether the node was ever admitted, and as what.
-    pub const fn welcome(&self) -> Option<&Welcome> {
+    pub(crate) const fn welcome(&self) -> Option<&Welcome> {
         self.admission.welcome.as_ref()
     }
 
     /// How the client ended, if it has. `Mount` still polls the network until all is closed.
-    pub const fn ended(&self) -> Option<Unmounted> {
+    pub(crate) const fn ended(&self) -> Option<Unmounted> {
         self.ended
     }
 }

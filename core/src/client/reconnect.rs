@@ -58,7 +58,7 @@ pub(super) struct Reconnect {
 /// The reason for a disconnect.
 #[doc(alias = "disconnect reason")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Parting {
+pub(crate) enum Parting {
     /// The connection broke. The server may be alive.
     Broke,
     /// The connection timed out. The server may be alive.

@@ -86,7 +86,7 @@ impl Client {
 
     /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens. A leaving
     /// client has one more deadline in every phase.
-    pub fn next_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
         if self.ended.is_some() {
             return None;
         }

@@ -14,7 +14,7 @@ use crate::safety::{self, Rule};
 impl Election {
     /// The ballot under which this node may act as leader now. `None` if it does not lead, or its lease
     /// has expired.
-    pub fn right(&self, now: Instant) -> Option<Ballot> {
+    pub(crate) fn right(&self, now: Instant) -> Option<Ballot> {
         let acts = match &self.stage {
             VoterStage::Lead(_) => true,
             // Once the server is off, only the clean stop is left to write.
@@ -36,7 +36,7 @@ impl Election {
     }
 
     /// When the right to act ends. Without a lease it never ends.
-    pub const fn right_until(&self) -> Instant {
+    pub(crate) const fn right_until(&self) -> Instant {
         match self.voter.settings.lease {
             Some(_) => self.voter.lease_until,
             None => Instant::NEVER,

@@ -45,7 +45,7 @@ use voter::Voter;
 
 /// Facts about the server that runs under this node's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct LeaderFacts {
+pub(crate) struct LeaderFacts {
     /// The server's address is published.
     pub serving: bool,
     /// Voters that have responded since [`Election::bell_since`], including this node.
@@ -88,7 +88,7 @@ pub enum Eagerness {
 /// The election of one voter.
 ///
 /// Pass inputs as they come. Call [`poll`](Self::poll) after an input, and when time has passed.
-/// Then call each `poll_*` method until it returns `None`. [`elected`](Self::elected) says whether
+/// Then call each `poll_*` method until it returns `None`. `elected` says whether
 /// the server should run.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
@@ -183,7 +183,7 @@ impl Election {
     }
 
     /// Sets how soon this voter becomes a candidate.
-    pub fn set_eagerness(&mut self, eagerness: Eagerness) {
+    pub(crate) fn set_eagerness(&mut self, eagerness: Eagerness) {
         let before = core::mem::replace(&mut self.voter.inputs.eagerness, eagerness);
         if eagerness == Eagerness::Invited && before != eagerness {
             self.voter.holdoff.end();
@@ -273,18 +273,18 @@ impl Election {
     }
 
     /// This node has reached another host's server, so the voter count of its last leadership is obsolete.
-    pub const fn reached_server(&mut self) {
+    pub(crate) const fn reached_server(&mut self) {
         self.voter.yielded.reached_others();
     }
 
     /// Reports that the server does not respond to pings. A server that yields announces it, so this is a
     /// new fault, and a change of leader may help again.
-    pub fn server_is_silent(&mut self, now: Instant) {
+    pub(crate) fn server_is_silent(&mut self, now: Instant) {
         self.voter.yielded.network_changed(now);
     }
 
     /// Updates the state of the server that runs under this node's ballot.
-    pub fn set_facts(&mut self, now: Instant, facts: LeaderFacts) {
+    pub(crate) fn set_facts(&mut self, now: Instant, facts: LeaderFacts) {
         let before = core::mem::replace(&mut self.voter.inputs.facts, facts);
         if let (true, false, VoterStage::Lead(lead)) = (facts.serving, before.serving, &mut self.stage) {
             lead.begin_to_serve(now, &self.voter);
@@ -295,7 +295,7 @@ impl Election {
     }
 
     /// Sets whether the server is off with no write outstanding, and the platform has stepped down.
-    pub fn set_server_off(&mut self, now: Instant, off: bool) {
+    pub(crate) fn set_server_off(&mut self, now: Instant, off: bool) {
         if off {
             self.wake(now);
         }
@@ -303,7 +303,7 @@ impl Election {
     }
 
     /// The ballot under which the server should run.
-    pub const fn elected(&self) -> Option<Ballot> {
+    pub(crate) const fn elected(&self) -> Option<Ballot> {
         match &self.stage {
             VoterStage::Lead(lead) => Some(lead.ballot),
             _ => None,
@@ -311,12 +311,12 @@ impl Election {
     }
 
     /// Whether a successor has silenced this ballot, as the superblock says.
-    pub fn is_replaced(&self, ballot: Ballot) -> bool {
+    pub(crate) fn is_replaced(&self, ballot: Ballot) -> bool {
         self.voter.seen.silent_up_to().covers(ballot)
     }
 
     /// The time after which no write of a fenced predecessor can land (A4).
-    pub const fn settles_at(&self) -> Instant {
+    pub(crate) const fn settles_at(&self) -> Instant {
         self.voter.victims_quiet_at
     }
 
@@ -333,7 +333,7 @@ impl Election {
     }
 
     /// The ballot of this node that is neither void nor stopped cleanly.
-    pub const fn own(&self) -> Option<Ballot> {
+    pub(crate) const fn own(&self) -> Option<Ballot> {
         self.stage.ballot()
     }
 
@@ -352,7 +352,7 @@ impl Election {
     }
 
     /// The predecessors whose fence was confirmed before this node led.
-    pub fn fenced_predecessors(&self) -> impl Iterator<Item = Rid> {
+    pub(crate) fn fenced_predecessors(&self) -> impl Iterator<Item = Rid> {
         let fenced = self
             .voter
             .victims
@@ -378,12 +378,12 @@ impl Election {
     }
 
     /// Whether this rid was seen to write in the region at `since` or later.
-    pub fn wrote_since(&self, rid: Rid, since: Instant) -> bool {
+    pub(crate) fn wrote_since(&self, rid: Rid, since: Instant) -> bool {
         self.voter.seen.wrote_since(rid, since)
     }
 
     /// Ends any candidacy or leadership, because this node leaves.
-    pub fn leave(&mut self, now: Instant) {
+    pub(crate) fn leave(&mut self, now: Instant) {
         self.voter.inputs.is_leaving = true;
         self.set_wanted(now, false, None);
         self.resign(now);
@@ -405,31 +405,31 @@ impl Election {
 
     /// Suspends this node's candidacies, because it won and could not serve. It still votes. The holdoff
     /// grows with each consecutive failure.
-    pub fn leave_to_others(&mut self, now: Instant) {
+    pub(crate) fn leave_to_others(&mut self, now: Instant) {
         self.voter.holdoff.begin(now);
     }
 
     /// Whether this node has failed to serve, and other voters have not had their turn yet. They
     /// may need its vote.
-    pub fn gives_others_a_turn(&self, now: Instant) -> bool {
+    pub(crate) fn gives_others_a_turn(&self, now: Instant) -> bool {
         let holdoff = &self.voter.holdoff;
         let waits = matches!(self.stage, VoterStage::Stop(_)) || holdoff.is_pausing(now);
         waits && self.voter.has_active_peer(now)
     }
 
     /// Makes this node only vote from now on, because its server can never serve this volume.
-    pub const fn only_vote(&mut self) {
+    pub(crate) const fn only_vote(&mut self) {
         self.voter.holdoff.make_permanent();
     }
 
     /// Whether the device failed under the leader: its server stops answering at once.
-    pub const fn is_disk_failing(&self) -> bool {
+    pub(crate) const fn is_disk_failing(&self) -> bool {
         self.voter.disk_failing
     }
 
     /// When the doorbell began to ring; `None` while it is quiet. During the ringing the server
     /// pings its voters and counts their answers.
-    pub const fn bell_since(&self) -> Option<Instant> {
+    pub(crate) const fn bell_since(&self) -> Option<Instant> {
         match &self.stage {
             VoterStage::Lead(lead) => lead.bell_since,
             _ => None,
@@ -438,17 +438,17 @@ impl Election {
 
     /// Whether this node can neither stop cleanly nor void its ballot. The host must then remount with a
     /// fresh rid.
-    pub const fn is_abandoned(&self) -> bool {
+    pub(crate) const fn is_abandoned(&self) -> bool {
         matches!(self.stage, VoterStage::Abandoned(_))
     }
 
     /// Whether only the last reads and writes of a clean stop are left (R9).
-    pub const fn is_stopping(&self) -> bool {
+    pub(crate) const fn is_stopping(&self) -> bool {
         matches!(self.stage, VoterStage::Stop(stop) if stop.drained)
     }
 
     /// Whether this voter takes no part and has no I/O outstanding.
-    pub const fn is_off(&self) -> bool {
+    pub(crate) const fn is_off(&self) -> bool {
         matches!(
             (&self.stage, self.step),
             (VoterStage::Off | VoterStage::Abandoned(_), CycleStep::Pause(_))
@@ -456,7 +456,7 @@ impl Election {
     }
 
     /// During a pre-vote: the votes for this voter, including its own, and the votes needed.
-    pub fn votes_while_asking(&self) -> Option<(u16, u16)> {
+    pub(crate) fn votes_while_asking(&self) -> Option<(u16, u16)> {
         match &self.stage {
             VoterStage::PreVote(ask) if ask.votes > 0 => Some((ask.votes, self.voter.seen.quorum_count())),
             _ => None,
@@ -488,7 +488,7 @@ impl Election {
     }
 
     /// Handles the outcome of a fence request.
-    pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
+    pub(crate) fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         self.stage.fence_answered(now, victim, outcome, &mut self.voter);
         if !self.voter.is_blocked_alone(now) {
             self.wake(now);
@@ -505,7 +505,7 @@ impl Election {
     }
 
     /// The next predecessor to fence.
-    pub fn poll_fence(&mut self, now: Instant) -> Option<FenceRequest> {
+    pub(crate) fn poll_fence(&mut self, now: Instant) -> Option<FenceRequest> {
         self.stage.next_fence(now, &mut self.voter)
     }
 
@@ -515,7 +515,7 @@ impl Election {
     }
 
     /// The latest time for the next call of [`poll`](Self::poll).
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         match self.step {
             CycleStep::Pause(at) | CycleStep::Hold(at) | CycleStep::Reread(at) => at.if_ever(),
             _ => None,

@@ -21,7 +21,7 @@ pub(super) struct LeaderState {
 
 impl Elector {
     /// Says what this host has to do as leader at this moment. Each turn passes it to
-    /// [`ElectorPlatform::follow`](super::ElectorPlatform::follow).
+    /// [`ElectorPlatform::follow`](crate::ElectorPlatform::follow).
     pub fn leadership(&self, now: Instant) -> Leadership {
         if self.has_ended() {
             return Leadership::None;

@@ -2,11 +2,119 @@
 //!
 //! An elector runs the same election as a `Mount`, under the same safety rules. It detects a failed
 //! leader by a heartbeat on the disk, instead of by a connection.
+//!
+//! # A complete platform, and a failover
+//!
+//! Two boards share a disk in memory. The first formats it, is elected and then loses power. The second
+//! finds the volume, fences the first, and only then leads. `random` stands for your hardware RNG.
+//! This port does not use the kit, so it calls [`Elector::turn`].
+//!
+//! ```
+//! use ostrakon_core::bounds::BLOCK_BYTES;
+//! use ostrakon_core::volume::{Opener, Slot, Step, VolumePlan};
+//! use ostrakon_core::*;
+//! # // A counter keeps this test deterministic.
+//! # fn random<const N: usize>() -> [u8; N] {
+//! #     use std::sync::atomic::{AtomicU8, Ordering};
+//! #     static NEXT: AtomicU8 = AtomicU8::new(1);
+//! #     [NEXT.fetch_add(1, Ordering::Relaxed); N]
+//! # }
+//!
+//! let mut disk = vec![[0; BLOCK_BYTES]; 256];
+//! let (first, fenced) = boot_and_lead(Slot::First, &mut disk);
+//! assert_eq!(fenced, None);
+//! let (second, fenced) = boot_and_lead(Slot::Second, &mut disk);
+//! assert_eq!(fenced, Some(first));
+//! assert!(second.term > first.term);
+//!
+//! /// Runs a board until it leads, and cuts its power. Returns its ballot, and whom it fenced.
+//! fn boot_and_lead(slot: Slot, disk: &mut [[u8; BLOCK_BYTES]]) -> (Ballot, Option<Ballot>) {
+//!     let plan = VolumePlan::new(disk.len() as u64, 0).unwrap(); // Electors have no clients.
+//!     let mut board = Board { now: Instant(0), disk, buffer: [0; BLOCK_BYTES], request: None, fenced: None };
+//!     let mut fence_param = FenceParam::default();
+//!     fence_param.0[0] = if slot == Slot::First { b'A' } else { b'B' };
+//!     let rid = Rid::new(u64::from_le_bytes(random())).unwrap();
+//!     let config = Config { transfer_blocks: 1, ..Config::elector(rid, fence_param) };
+//!
+//!     // Every boot opens the volume. Only a blank disk is formatted.
+//!     let mut opener = Opener::new(plan, slot, &config, VolumeId(random()), VolumeKey(random()));
+//!     loop {
+//!         match opener.poll(board.now, &mut board.buffer) {
+//!             Step::Disk(request) => opener.handle_disk(board.now, request.id(), board.execute(request)),
+//!             Step::Fence(request) => {
+//!                 let outcome = board.fence(&request).unwrap();
+//!                 opener.handle_fence(board.now, request.victim.ballot, outcome);
+//!             }
+//!             Step::Wait(_) => board.now += Duration::from_millis(1),
+//!             Step::Done(Ok(_)) => break,
+//!             failure => panic!("cannot open the volume: {failure:?}"),
+//!         }
+//! #       assert!(board.now < Instant(60_000_000), "no volume after a minute");
+//!     }
+//!
+//!     let mut elector = Elector::new(board.now, config, u64::from_le_bytes(random()));
+//!     loop {
+//!         elector.turn(&mut board);
+//!         if let Leadership::Lead { ballot, .. } = elector.leadership(board.now) {
+//!             return (ballot, board.fenced);
+//!         }
+//!         let deadline = elector.next_deadline();
+//!         board.wait(&mut elector, deadline);
+//! #       assert!(board.now < Instant(60_000_000), "no leader after a minute");
+//!     }
+//! }
+//!
+//! struct Board<'a> {
+//!     now: Instant,
+//!     disk: &'a mut [[u8; BLOCK_BYTES]],
+//!     buffer: [u8; BLOCK_BYTES],
+//!     request: Option<DiskRequest>,
+//!     fenced: Option<Ballot>,
+//! }
+//!
+//! impl Board<'_> {
+//!     fn execute(&mut self, request: DiskRequest) -> DiskOutcome<'_> {
+//!         match request {
+//!             DiskRequest::Read { first, .. } => {
+//!                 self.buffer = self.disk[first.0 as usize];
+//!                 return DiskOutcome::Read(&self.buffer);
+//!             }
+//!             DiskRequest::Write { first, .. } => self.disk[first.0 as usize] = self.buffer,
+//!             DiskRequest::Flush { .. } => {}
+//!         }
+//!         DiskOutcome::Done
+//!     }
+//! }
+//!
+//! impl ElectorPlatform for Board<'_> {
+//!     // A real port sleeps here until the deadline, or until a request completes.
+//!     fn wait(&mut self, elector: &mut Elector, _: Option<Instant>) {
+//!         self.now += Duration::from_millis(1);
+//!         if let Some(request) = self.request.take() {
+//!             elector.handle_disk(self.now, request.id(), self.execute(request));
+//!         }
+//!     }
+//!     // A real port powers the victim off, and reports success only when that is certain.
+//!     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+//!         self.fenced = Some(request.victim.ballot);
+//!         Some(FenceOutcome::Done)
+//!     }
+//!     // A real port starts and stops its service here.
+//!     fn follow(&mut self, _: Leadership) -> Option<Remains> { Some(Remains::Nothing) }
+//!     fn now(&self) -> Instant { self.now }
+//!     fn tell(&mut self, event: Event) { println!("{event:?}") }
+//!     fn disk(&mut self, request: DiskRequest) { self.request = Some(request) }
+//!     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+//!         self.request.is_none().then_some(&mut self.buffer[..])
+//!     }
+//! }
+//! ```
 
 mod followers;
 mod heartbeat;
 mod leadership;
-mod run;
+pub(crate) mod run;
+pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 
@@ -25,8 +133,7 @@ use crate::platform::standbys::StandbyCount;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::superblock::{SuperStore, SuperView};
 use heartbeat::{Heartbeat, Role};
-use leadership::LeaderState;
-pub use run::ElectorPlatform;
+use state::Elector;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lifecycle {
@@ -36,57 +143,6 @@ enum Lifecycle {
         until: Option<Instant>,
     },
     Ended(Unmounted),
-}
-
-/// A voter without a network: it takes part in the election, and has no server or client.
-///
-/// Its volume must be formatted for zero clients. Pass I/O completions to the `handle_*` methods, and
-/// call [`turn`](Self::turn) after any input and at [`next_deadline`](Self::next_deadline).
-/// [`run`](Self::run) does that in a loop, or you can write your own:
-///
-/// ```
-/// use ostrakon_core::{Config, Elector, ElectorPlatform, FenceParam, Rid, Unmounted};
-///
-/// fn run(board: &mut impl ElectorPlatform, rid: Rid, seed: u64, healthy: fn() -> bool) -> Unmounted {
-///     let config = Config::elector(rid, FenceParam::default());
-///     let mut elector = Elector::new(board.now(), config, seed);
-///     loop {
-///         if !healthy() {
-///             elector.resign(board.now()); // Let another host lead.
-///         }
-///         if let Some(outcome) = elector.turn(board) {
-///             return outcome;
-///         }
-///         let deadline = elector.next_deadline();
-///         board.wait(&mut elector, deadline);
-///     }
-/// }
-/// ```
-// Large fields come last, because a short offset takes less code.
-#[repr(C)]
-pub struct Elector {
-    /// [`Event::Started`] was emitted.
-    has_started: bool,
-    /// The last read of the superblock has failed, and that was reported.
-    super_fails: bool,
-    /// An input came during the turn, so the next turn is due at once.
-    has_input: bool,
-    /// Every disk buffer is in use. A request that is due waits for the end of another one.
-    lacks_buffer: bool,
-    ids: IoIds,
-    lifecycle: Lifecycle,
-    leading: Option<LeaderState>,
-    /// When this elector's heartbeat stops, unless it has the right to act as leader by then.
-    beats_until: Option<Instant>,
-    /// When this elector reads the superblock next, if the election does not read it.
-    reads_super_at: Option<Instant>,
-    step_down_time: Duration,
-    unmount_time_max: Option<Duration>,
-    polled_at: Instant,
-    standbys: StandbyCount,
-    heartbeat: Heartbeat,
-    supers: SuperStore,
-    election: Election,
 }
 
 impl Elector {

@@ -173,11 +173,6 @@ impl<'a> TableBlock<'a> {
         self.records.get(index)?.get()
     }
 
-    /// Whether the block has a record of this rid.
-    pub fn has_record(&self, rid: Rid) -> bool {
-        self.is_evicted(rid).is_some()
-    }
-
     /// Whether the record of this rid says that it was evicted. `None` if the block has no such
     /// record.
     pub(crate) fn is_evicted(&self, rid: Rid) -> Option<bool> {

@@ -216,7 +216,6 @@ pub(crate) fn has_kind(block: &[u8; BLOCK_BYTES], kind: Kind) -> bool {
 }
 
 /// Whether these bytes are an intact block, of any kind, that belongs at this position of this volume.
-#[doc(hidden)]
 pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum) -> bool {
     AnyBlock::ref_from_bytes(bytes).is_ok_and(|AnyBlock { header, .. }| {
         (header.magic.get(), header.volume, header.block.get()) == (MAGIC, volume.0, at.0)
@@ -225,13 +224,11 @@ pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum
 }
 
 /// Whether the first block of `bytes` names this volume. Nothing is verified.
-#[doc(hidden)]
 pub fn names_volume(bytes: &[u8], volume: &VolumeId) -> bool {
     Header::ref_from_prefix(bytes).is_ok_and(|(header, _)| header.volume == volume.0)
 }
 
 /// The format version and the volume of an intact block. Every version keeps these fields in place.
-#[doc(hidden)]
 pub fn intact_header(bytes: &[u8], at: BlockNo, checksum: Checksum) -> Option<(u16, VolumeId)> {
     let header = Header::ref_from_prefix(bytes).ok()?.0;
     let volume = VolumeId(header.volume);

@@ -19,7 +19,7 @@ pub const CHALLENGE_BYTES: usize = 16;
 
 /// Bytes of a handshake message: the ephemeral public key, the node's public key with a tag, and
 /// an [`Offer`] with a tag.
-pub const SHAKE_BYTES: usize = 32 + 32 + 16 + Offer::BYTES + 16;
+pub(crate) const SHAKE_BYTES: usize = 32 + 32 + 16 + Offer::BYTES + 16;
 
 /// Bytes in clear text before the hello's part of the handshake.
 pub const HELLO_HEAD_BYTES: usize = 4;
@@ -112,6 +112,7 @@ impl Offer {
     };
 
     /// The version and features that both speak; `None` if the two cannot talk.
+    #[doc(hidden)]
     pub fn agree(self, other: Self) -> Option<Agreement> {
         let version = self.newest.min(other.newest);
         let features = self.features & other.features;

@@ -457,7 +457,7 @@ impl PackedEntry {
     }
 
     /// Decodes the entry.
-    pub fn unpack(&self) -> LogEntry {
+    pub(crate) fn unpack(&self) -> LogEntry {
         LogEntry {
             ballot: self.ballot(),
             host: HostId(self.host.get()),
@@ -506,7 +506,7 @@ impl<'a> RegionEntries<'a> {
     }
 
     /// The entries in their on-disk form.
-    pub fn packed(&self) -> impl Iterator<Item = &'a PackedEntry> + use<'a> {
+    pub(crate) fn packed(&self) -> impl Iterator<Item = &'a PackedEntry> + use<'a> {
         self.rest
             .iter()
             .filter(|entry| !field::exceeds_term_max(entry.term))

@@ -167,6 +167,7 @@ impl SuperBlock {
     ///
     /// # Panics
     /// If `block` is not one whole block long.
+    #[doc(hidden)]
     pub fn encode_led(
         &self,
         leader: Option<&PackedEntry>,
@@ -227,6 +228,7 @@ impl SuperBlock {
     }
 
     /// The log entry of the server, in a verified copy. A server that has stopped has none.
+    #[doc(hidden)]
     pub fn leader(copy: &[u8]) -> Option<&PackedEntry> {
         let copy: &[u8; BLOCK_BYTES] = copy.try_into().ok()?;
         let SuperBytes { leader, .. } = transmute_ref!(copy);

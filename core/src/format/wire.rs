@@ -18,7 +18,7 @@ use super::ids::{Ballot, BootId, HostId, Rid, VolumeId};
 use crate::bounds::MESSAGE_BYTES_MAX;
 
 /// Wire version that this build speaks.
-pub const WIRE_VERSION: u16 = 1;
+pub(crate) const WIRE_VERSION: u16 = 1;
 
 /// Bytes of the frame header.
 pub const FRAME_BYTES: usize = 24;

@@ -1,17 +1,4 @@
-//! Disk requests of core, and their completions by the platform.
-//!
-//! A platform must guarantee the following (assumptions A1 to A3 in [`crate::safety`]):
-//!
-//! - A read returns the last completed write of a block, whichever host wrote it. Nothing is
-//!   cached.
-//! - A write completes only when it is durable and every other host reads it. Only a write with
-//!   `durable: false` may wait for the next [`DiskRequest::Flush`].
-//! - Every request completes within its `limit`, with [`DiskError::TimedOut`] if it hangs. A write may
-//!   then still take effect until W (`Config::write_time_max`) has passed.
-//! - While a write of the store hangs beyond its limit, no further write begins. The node then
-//!   cannot stop cleanly, and its successor fences it.
-//!
-//! Requests may complete in any order.
+//! Disk requests of core, and their completions by the platform. [`crate::platform`] states the guarantees.
 
 use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;

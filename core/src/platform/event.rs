@@ -273,7 +273,7 @@ pub enum Fault {
     LogAlmostFull,
     /// More voters are active than the volume admits: this one abstains.
     TooManyVoters {
-        /// Voters active, at most [`PEERS_MAX`].
+        /// Voters active, at most twice [`VOTERS_MAX`](crate::bounds::VOTERS_MAX).
         active: u16,
     },
     /// Both copies of a client table block are invalid. The server rewrites the block, and readmits its

@@ -1,8 +1,4 @@
-//! Fencing (STONITH): a new leader asks its platform to stop a former leader, the *victim*, from writing.
-//!
-//! [`FenceOutcome::Done`] guarantees that the victim's process issues no write any more (assumption
-//! A4). No later candidate fences this victim again. Core may repeat a request. Answer every
-//! request: with [`FenceOutcome::Failed`] if the fence takes too long.
+//! Fence requests and their outcomes. [`crate::platform`] states the guarantees.
 
 use crate::format::LogEntry;
 

@@ -1,7 +1,4 @@
 //! The commands that start and stop a leader's service, and the platform's confirmation.
-//!
-//! Only the platform knows when a leader's processes, filesystems and addresses are gone. So core records
-//! a clean stop, which saves this host from being fenced, only after [`Remains::Nothing`].
 
 use crate::format::ids::Ballot;
 use crate::platform::event::{Fault, Unmounted};

@@ -1,29 +1,65 @@
-//! The porting interface: the requests that a platform executes, the values that it passes in, and the
-//! events that it receives. A port implements [`Platform`](crate::Platform), or
-//! [`ElectorPlatform`](crate::ElectorPlatform) if it has no network.
+//! What a port must guarantee, and helpers for writing one.
 //!
-//! - [`disk`], [`net`], [`fence`]: core's requests, and what the platform must guarantee for each.
-//! - [`leadership`]: when the platform leads, and when it steps down.
-//! - [`time`], [`config`]: what the platform passes in.
-//! - `detection`: the failure-detection time, and hardware signals about the peer.
-//! - [`event`]: what core reports to the platform.
-//! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
-//! - [`debounce`]: decides when a dead or flapping link counts as lost.
-//! - [`read_mark`]: detects a read that leaves its buffer unfilled.
-//! - [`conformance`]: tests whether a disk meets the assumptions of the election.
+//! A port implements [`Platform`](crate::Platform), or [`ElectorPlatform`](crate::ElectorPlatform) if it has
+//! no network. It passes in a [`Config`](crate::Config), executes core's requests, and receives
+//! [`Event`](crate::Event)s. Core reads no clock: the platform passes the current
+//! [`Instant`](crate::Instant) in, and asks for the next deadline.
+//!
+//! # Disk
+//!
+//! For each [`DiskRequest`](crate::DiskRequest), a platform must guarantee the following (assumptions A1 to
+//! A3 in [`safety`](crate::safety)):
+//!
+//! - A read returns the last completed write of a block, whichever host wrote it. Nothing is cached.
+//! - A write completes only when it is durable and every other host reads it. Only a write with
+//!   `durable: false` may wait for the next [`Flush`](crate::DiskRequest::Flush).
+//! - Every request completes within its `limit`, with [`TimedOut`](crate::DiskError::TimedOut) if it hangs.
+//!   A write may then still take effect until W (`Config::write_time_max`) has passed.
+//! - While a write of the store hangs beyond its limit, no further write begins. The node then cannot stop
+//!   cleanly, and its successor fences it.
+//!
+//! Requests may complete in any order.
+//!
+//! # Fencing
+//!
+//! With a [`FenceRequest`](crate::FenceRequest), a new leader asks its platform to stop a former leader, the
+//! *victim*, from writing (STONITH). [`Done`](crate::FenceOutcome::Done) guarantees that the victim's process
+//! issues no write any more (assumption A4). No later candidate fences this victim again. Core may repeat a
+//! request. Answer every request: with [`Failed`](crate::FenceOutcome::Failed) if the fence takes too long.
+//!
+//! # Leadership
+//!
+//! Start and stop your service as [`Leadership`](crate::Leadership) changes, and not on events. Only the
+//! platform knows when a leader's processes, filesystems and addresses are gone. So core records a clean
+//! stop, which saves this host from being fenced, only after [`Remains::Nothing`](crate::Remains::Nothing).
+//!
+//! # Network
+//!
+//! Core has no buffers for connections. The platform offers all bytes that have arrived, and core consumes
+//! only complete messages. The platform keeps the rest, and offers it again with the next bytes.
 
-pub mod config;
 pub mod conformance;
 pub mod debounce;
 pub(crate) mod detection;
-pub mod disk;
-pub mod event;
-pub mod fence;
-pub mod leadership;
 pub(crate) mod logging;
-pub mod net;
 pub mod read_mark;
 pub(crate) mod request_ids;
 pub(crate) mod standbys;
 
-pub use crate::base::{checksum, time};
+pub use crate::base::checksum;
+
+// The types of these modules are documented at the crate's root.
+#[doc(hidden)]
+pub mod config;
+#[doc(hidden)]
+pub mod disk;
+#[doc(hidden)]
+pub mod event;
+#[doc(hidden)]
+pub mod fence;
+#[doc(hidden)]
+pub mod leadership;
+#[doc(hidden)]
+pub mod net;
+#[doc(hidden)]
+pub use crate::base::time;

@@ -1,8 +1,4 @@
 //! Network requests of core, and the input that the platform hands back.
-//!
-//! Core has no buffers for connections. The platform offers all bytes that have arrived, and core
-//! consumes only complete messages. The platform keeps the rest, and offers it again with the next
-//! bytes.
 
 use core::net::SocketAddr;
 

@@ -1,7 +1,8 @@
 //! The leader's side of cluster membership. A `Mount` starts its server after winning an election.
 //!
 //! The server admits nodes as *clients*, records them in the on-disk *client table*, waits for them after
-//! a failover, and hosts a [`service`]. A client joins with a *greeting*, and leaves with a *farewell*.
+//! a failover, and hosts a [`Service`]. A client joins with a *greeting*, and leaves with a *farewell*.
+//! A voter may leave only while a quorum remains to elect the next leader.
 //! The last ones leave together when the server raises the *unmount barrier*, a superblock counter that
 //! invalidates all records. The server itself writes only the superblock and the table.
 
@@ -9,9 +10,11 @@
 mod backend;
 mod connections;
 mod members;
-mod memory;
+pub(crate) mod memory;
+mod parts;
 mod publisher;
 mod run;
+#[doc(hidden)]
 pub mod service;
 mod service_start;
 #[cfg(feature = "store")]
@@ -20,14 +23,23 @@ pub mod stream;
 mod tests;
 mod timers;
 
-pub use memory::{ClientSlot, ConnSlot, FixedMemory, Memory, unauthenticated_for};
+pub use memory::{ClientSlot, ConnSlot, unauthenticated_for};
+#[doc(inline)]
+pub use {
+    crate::format::wire::{Command, RequestId, Status},
+    service::{RESPONSE_BYTES_MAX, Reply, Request},
+};
 #[doc(hidden)]
-pub use run::State;
+pub use {
+    memory::{FixedMemory, Memory},
+    run::State,
+};
 
 use core::net::SocketAddr;
 
 use connections::slots::{self, Conns};
 use memory::{NONE, Role};
+use parts::Parts;
 use publisher::Update;
 use run::{DiskCompletion, Listener, Run, Table};
 use timers::Timer;
@@ -75,20 +87,6 @@ pub struct Server<M, S> {
 }
 
 type Events = heapless::Deque<Event, EVENTS_MAX>;
-
-/// Separate borrows of a started server's fields. `clients` holds the client slots, and `slots` the
-/// connection slots.
-struct Parts<'a, S> {
-    config: &'a BaseConfig,
-    service: &'a mut S,
-    entropy: &'a mut Entropy,
-    state: State,
-    conns: &'a mut Conns,
-    run: &'a mut Run,
-    clients: &'a mut [ClientSlot],
-    slots: &'a mut [ConnSlot],
-    events: &'a mut Events,
-}
 
 impl<M: Memory, S: Service> Server<M, S> {
     /// Creates a stopped server. `entropy` supplies the keys and challenges for its connections.
@@ -168,7 +166,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Begins a clean stop, and accepts no more connections or requests. With `announce`, it first
     /// notifies every client. Set `announce` only while the leader may act.
-    pub fn stop(&mut self, now: Instant, announce: bool) {
+    pub(crate) fn stop(&mut self, now: Instant, announce: bool) {
         if !matches!(self.state, State::Starting | State::Serving) {
             return;
         }
@@ -194,7 +192,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Stops at once, because the disk fails or the right to act is lost. Closes the listener and
     /// all connections without a message. The last write may or may not be on the device.
-    pub fn abort(&mut self) {
+    pub(crate) fn abort(&mut self) {
         if self.state == State::Off {
             return;
         }
@@ -273,13 +271,13 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Whether a connection can be accepted without displacing one that has had no time to authenticate.
     /// If not, a platform with a listen backlog leaves it there.
-    pub fn may_accept(&mut self, now: Instant) -> bool {
+    pub(crate) fn may_accept(&mut self, now: Instant) -> bool {
         let (_, slots) = self.memory.slots();
         self.listener != Listener::Open || self.conns.can_accept(now, slots)
     }
 
     /// Reports a listen backlog. Disconnected clients then get more time to reconnect.
-    pub const fn others_wait(&mut self) {
+    pub(crate) const fn others_wait(&mut self) {
         self.conns.congested = true;
     }
 
@@ -294,7 +292,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Accepts this node's own client, whose fingerprint is `own`. `None` unless the server is serving.
-    pub fn handle_accept_local(&mut self, now: Instant, own: Fingerprint) -> Option<ConnId> {
+    pub(crate) fn handle_accept_local(&mut self, now: Instant, own: Fingerprint) -> Option<ConnId> {
         if self.state != State::Serving {
             return None;
         }
@@ -304,7 +302,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// A connection has closed. Its id is free again.
-    pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
+    pub(crate) fn handle_closed(&mut self, now: Instant, conn: ConnId) {
         if let Some(parts) = &mut self.parts()
             && let Some(slot) = slots::slot(conn, parts.slots.len())
         {
@@ -491,12 +489,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// The next event.
-    pub fn poll_event(&mut self) -> Option<Event> {
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
     /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
-    pub fn next_deadline(&mut self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&mut self) -> Option<Instant> {
         let run = self.run.as_ref()?;
         let mut next = run.timers.next_deadline(self.state);
         if let (State::Starting, Table::Loading(loader)) = (self.state, &run.table) {
@@ -525,13 +523,13 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Whether the volume allows more clients than fit into memory. Such a server never serves.
-    pub const fn is_too_small(&self) -> bool {
+    pub(crate) const fn is_too_small(&self) -> bool {
         self.too_small
     }
 
     /// Whether the server has stopped or failed, and has no disk request, connection or listener
     /// left. A failed write counts as outstanding for `write_time_max`, because it may still land.
-    pub fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         matches!(self.state, State::Off | State::Failed)
             && self.conns.open_count() == 0
             && self.listener == Listener::Closed
@@ -539,12 +537,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// The number of clients, including those that are disconnected or still being admitted.
-    pub fn mounted(&mut self) -> u32 {
+    pub(crate) fn mounted(&mut self) -> u32 {
         self.parts().map_or(0, |parts| parts.member_counts().mounted)
     }
 
     /// Sends a ping to every voter that is connected.
-    pub fn ping_voters(&mut self) {
+    pub(crate) fn ping_voters(&mut self) {
         let Some(parts) = self.parts() else { return };
         for index in 0..parts.run.voter_slots.len() {
             let conn = parts.clients[parts.run.voter_slots[index] as usize].conn;
@@ -556,7 +554,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// The next [`ProofOfDeath`] for the platform, which sends it on this remote voter's connection if
     /// the process dies.
-    pub fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
+    pub(crate) fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
         let parts = self.serving_parts()?;
         let conns = parts
             .run
@@ -575,18 +573,18 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Whether another node has tried to join since the server started.
-    pub fn remote_client_seen(&self) -> bool {
+    pub(crate) fn remote_client_seen(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.remote_seen)
     }
 
     /// Whether the unmount barrier has released all clients.
-    pub fn has_released_all(&self) -> bool {
+    pub(crate) fn has_released_all(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.released_all)
     }
 
     /// Whether the unmount barrier has released all clients, and they no longer need this server.
     /// They have fetched their responses, or [`DRAIN_TIME`](crate::bounds::DRAIN_TIME) has passed.
-    pub fn is_drained(&mut self) -> bool {
+    pub(crate) fn is_drained(&mut self) -> bool {
         self.parts().is_some_and(|parts| parts.is_drained())
     }
 

@@ -32,7 +32,7 @@ use crate::superblock::{Refused, SuperWriter};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum State {
     /// The server is not started, or has stopped. Requests may still be outstanding: see
-    /// [`Server::is_off`](super::Server::is_off).
+    /// `Server::is_off`.
     Off,
     /// The server reads the client table, listens, and publishes its address.
     Starting,

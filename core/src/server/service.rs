@@ -1,10 +1,4 @@
 //! Application-defined requests, which the leader executes for its clients.
-//!
-//! A [`Service`] gets every request whose command is [`crate::format::wire::Command::SERVICE`] or higher.
-//! A client retries a request until it has a response, also across a failover. A leader replays a
-//! response that was short enough to cache, but the next leader may execute the request again. If that is
-//! harmful, the service must store the last client id and request id atomically with its data.
-//! The `durable` module does that for you: see docs/own-service.md.
 
 #[cfg(feature = "store")]
 use super::stream::{Backend, Caller};
@@ -41,6 +35,12 @@ pub enum Reply {
 }
 
 /// The request handler that runs on the leader.
+///
+/// It gets every request whose command is [`Command::SERVICE`] or higher.
+/// A client retries a request until it has a response, also across a failover. A leader replays a
+/// response that was short enough to cache, but the next leader may execute the request again. If that is
+/// harmful, the service must store the last client id and request id atomically with its data.
+/// The `durable` module does that for you: see docs/own-service.md.
 pub trait Service {
     /// This node leads, and no write of a former leader can still land, so the service may load its data.
     /// After a fence, that takes up to [`write_time_max`](crate::Config::write_time_max). Clients join and

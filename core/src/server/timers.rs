@@ -33,7 +33,7 @@ pub(super) enum Timer {
 
 impl<M: Memory, S: Service> Server<M, S> {
     /// Informs a server that has just started that a fenced predecessor's write may land until this time.
-    pub fn expect_late_write(&mut self, now: Instant, until: Instant) {
+    pub(crate) fn expect_late_write(&mut self, now: Instant, until: Instant) {
         #[cfg(feature = "store")]
         if let Some(backend) = self.service.backend() {
             backend.expect_late_writes(until);

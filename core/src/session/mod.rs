@@ -8,7 +8,7 @@
 //! execute again.
 
 pub mod handshake;
-pub mod ping_times;
+pub(crate) mod ping_times;
 mod requests;
 mod window;
 

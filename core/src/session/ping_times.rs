@@ -19,7 +19,7 @@ const fn shortest(silence_max: Duration) -> Duration {
 /// often, to detect a dead leader quickly. Plain clients ping less often the more of them there are,
 /// which limits the server's load.
 #[inline(never)]
-pub fn ping_ms(silence_max: Duration, clients: u32, is_voter: bool) -> u16 {
+pub(crate) fn ping_ms(silence_max: Duration, clients: u32, is_voter: bool) -> u16 {
     let span = if is_voter {
         silence_max.divided(VOTER_PINGS_PER_SILENCE)
     } else {
@@ -33,7 +33,7 @@ pub fn ping_ms(silence_max: Duration, clients: u32, is_voter: bool) -> u16 {
 
 /// The suspicion timeout: after this much silence the peer may be dead, but the connection stays open.
 #[inline(never)]
-pub fn suspicion_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
+pub(crate) fn suspicion_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
     let late = silence_max.divided(VOTER_PINGS_PER_SILENCE);
     let ping = Duration::from_millis(ping_ms.into());
     // A server with a longer setting asks for fewer pings, and gets more time for each.
@@ -46,7 +46,7 @@ pub fn suspicion_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
 /// The idle timeout, after which either side disconnects. It grows somewhat faster than the ping
 /// interval, because many clients also delay responses.
 #[inline(never)]
-pub fn idle_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
+pub(crate) fn idle_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
     let silence_max = silence_max.max(DISCONNECT_MIN);
     // The difference is zero if `ping_ms` is below the shortest interval.
     let longer = Duration::from_millis(u64::from(ping_ms)) - shortest(silence_max);
@@ -57,7 +57,7 @@ pub fn idle_timeout(silence_max: Duration, ping_ms: u16) -> Duration {
 /// client to detect the loss of its server, and for all clients to be readmitted.
 #[doc(alias = "reconnect timeout")]
 #[inline(never)]
-pub fn return_time(recovery_time: Duration, clients: u32) -> Duration {
+pub(crate) fn return_time(recovery_time: Duration, clients: u32) -> Duration {
     recovery_time + RETURN_TIME_PER_CLIENT.times(u64::from(clients))
 }
 

@@ -28,7 +28,7 @@ pub struct Counters {
     /// The index of the last record that changed `is_guarded`, or a private value (one outside the key
     /// space). 0 before format 3.
     pub private_version: u64,
-    /// Whether clients of releases before 0.4.0 are refused.
+    /// Whether the etcd gateway's authentication is on. See `Extension::Guard`.
     pub is_guarded: bool,
 }
 

@@ -93,7 +93,9 @@ pub mod tools {
 }
 
 pub use client::{Application, Client, Lane};
-pub use disk::{HeadBlock, Layout, NewStore, RootSummary, SeatHolder, SeatNumber};
+#[doc(hidden)]
+pub use disk::{HeadBlock, RootSummary};
+pub use disk::{Layout, NewStore, SeatHolder, SeatNumber};
 pub use growth::{Dimensions, GrowthRefusal};
 pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX,
@@ -111,6 +113,7 @@ pub use protocol::response::{Failure, Item, Piece, Role, Usage};
 pub use serve::{CallSlot, SeatSlot};
 pub use tree::Frame;
 
+#[doc(hidden)]
 pub use crate::server::stream::WithStreams;
 
 use crate::bounds::{BLOCK_BYTES, EVENTS_MAX};

@@ -253,7 +253,7 @@ impl Rules {
     /// The number that generation `own` must switch to, given the generation of the `newest` checkpoint
     /// record. It must be later, and in another block set. `None` if `own` already is (S1). In the same
     /// set, its log copy would overwrite the log that it is recovering.
-    pub fn renumber(self, own: u64, newest: u64) -> Option<u64> {
+    pub(crate) fn renumber(self, own: u64, newest: u64) -> Option<u64> {
         let shares_block_set = own % TURNS == newest % TURNS && self.hold(Rule::SkipTurn);
         (own <= newest || shares_block_set).then(|| own.max(newest) + 1)
     }

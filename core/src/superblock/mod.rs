@@ -17,7 +17,6 @@ mod tests;
 
 pub use reader::{SuperError, SuperReader, belief};
 pub use reading::Reading;
-#[doc(hidden)]
 pub use store::SuperStore;
 pub use view::{Copies, SuperView};
 pub use writer::{Refused, SuperWriter};

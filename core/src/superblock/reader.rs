@@ -130,7 +130,7 @@ impl SuperReader {
     }
 
     /// Whether a read is in progress.
-    pub const fn is_running(&self) -> bool {
+    pub(crate) const fn is_running(&self) -> bool {
         self.running
     }
 
@@ -161,7 +161,7 @@ impl SuperReader {
 
     /// Like [`handle_disk`](Self::handle_disk). Also calls `merge` with the server's log entry from
     /// each valid copy, in every pass.
-    pub fn handle_disk_and(
+    pub(crate) fn handle_disk_and(
         &mut self,
         id: IoId,
         outcome: DiskOutcome<'_>,

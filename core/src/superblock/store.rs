@@ -43,7 +43,7 @@ impl SuperStore {
 
     /// The newest read, claim or clean stop. It never goes back to an older server, although a
     /// late write can make the device do so. With seats it does, because the next ballot may be lower.
-    pub const fn view(&self) -> Option<&SuperView> {
+    pub(crate) const fn view(&self) -> Option<&SuperView> {
         self.view.as_ref()
     }
 

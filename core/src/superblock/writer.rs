@@ -21,7 +21,7 @@ enum Step {
 /// valid state. When that write has completed, it goes to the other copy.
 ///
 /// A failed write may still land until W (`write_time_max`) has passed. Until then, the caller may only
-/// reread the superblock, and begin an update that [uses only the other copy](Self::leave_out).
+/// reread the superblock, and begin an update that uses only the other copy (`leave_out`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SuperWriter {
     /// The state that was read, or that of the latest update from the moment it starts.
@@ -73,14 +73,14 @@ impl SuperWriter {
     }
 
     /// Leaves out a copy to which a write failed, until the next leader tries both again.
-    pub fn leave_out(&mut self, copy: usize) {
+    pub(crate) fn leave_out(&mut self, copy: usize) {
         self.first = copy;
         self.first_failed = safety::holds(Rule::OneCopyIsEnough);
     }
 
     /// The state that was read, or that of the newest update, even if this update has not
     /// completed.
-    pub const fn current(&self) -> &SuperBlock {
+    pub(crate) const fn current(&self) -> &SuperBlock {
         &self.state
     }
 
@@ -103,7 +103,7 @@ impl SuperWriter {
     }
 
     /// Whether a write was issued and has not completed.
-    pub const fn is_writing(&self) -> bool {
+    pub(crate) const fn is_writing(&self) -> bool {
         matches!(self.update, Some(Step::Issued(..)))
     }
 
@@ -175,7 +175,7 @@ impl SuperWriter {
     }
 
     /// Whether the next write is due. The caller checks its lease just before it issues the write.
-    pub const fn is_due(&self) -> bool {
+    pub(crate) const fn is_due(&self) -> bool {
         matches!(self.update, Some(Step::Due(_)))
     }
 

@@ -9,7 +9,7 @@ use super::seal::Blocks;
 ///
 /// Half of the choices prefer a `damaged` block. If all did, a block that no write can repair would
 /// get every write.
-pub fn choose(carriers: Blocks, damaged: Blocks, refused: Blocks, random: u32) -> usize {
+pub(crate) fn choose(carriers: Blocks, damaged: Blocks, refused: Blocks, random: u32) -> usize {
     let repairs = random >> 31 == 0;
     let candidates = [
         if repairs { damaged } else { Blocks::NONE },

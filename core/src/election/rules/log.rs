@@ -68,7 +68,7 @@ impl Log {
     }
 
     /// Removes all entries.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
         self.overflowed = false;
     }
@@ -80,7 +80,7 @@ impl Log {
     }
 
     /// The entries, sorted by rid.
-    pub fn entries(&self) -> &[PackedEntry] {
+    pub(crate) fn entries(&self) -> &[PackedEntry] {
         &self.entries
     }
 
@@ -90,7 +90,7 @@ impl Log {
     }
 
     /// The entry of this rid.
-    pub fn of_rid(&self, rid: Rid) -> Option<LogEntry> {
+    pub(crate) fn of_rid(&self, rid: Rid) -> Option<LogEntry> {
         self.index_of(rid).map(|at| self.entries[at].unpack())
     }
 
@@ -107,7 +107,7 @@ impl Log {
     }
 
     /// Records that the fence of this ballot was confirmed.
-    pub fn confirm_fence(&mut self, ballot: Ballot) {
+    pub(crate) fn confirm_fence(&mut self, ballot: Ballot) {
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.ballot() == ballot) {
             entry.confirm_fence();
         }
@@ -118,23 +118,23 @@ impl Log {
     ///
     /// If P free entries were always required, some twenty failed elections would lock out even a
     /// lone voter that could fence them all.
-    pub fn has_room_for(&self, rid: Rid, active: usize) -> bool {
+    pub(crate) fn has_room_for(&self, rid: Rid, active: usize) -> bool {
         self.entries.len() + active.clamp(1, VOTERS_MAX) <= self.limit.into() || self.index_of(rid).is_some()
     }
 
     /// Whether the log is so full that a winner fences its predecessors before it adds its own
     /// entry.
-    pub fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.entries.len() >= usize::from(self.limit / 4)
     }
 
     /// Whether the log is so full that voters purge fenced leaders from it (R11).
-    pub fn is_half_full(&self) -> bool {
+    pub(crate) fn is_half_full(&self) -> bool {
         self.entries.len() > usize::from(self.limit / 2)
     }
 
     /// Drops the entries whose fence was confirmed, except that of the `named` server (R11).
-    pub fn forget_fenced(&mut self, named: Option<Rid>) {
+    pub(crate) fn forget_fenced(&mut self, named: Option<Rid>) {
         self.retain(&|entry| !entry.fence_confirmed() || Some(entry.ballot().rid) == named);
     }
 
@@ -202,7 +202,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogFull`] if an entry did not fit. That collect must neither seal a ballot nor renew a lease.
-    pub fn settle_partial(
+    pub(crate) fn settle_partial(
         &mut self,
         silent_up_to: Mark,
         void_term: Voids<'_>,

@@ -7,7 +7,7 @@ use crate::format::Answer;
 
 /// What a pre-candidate has seen of the leader that the superblock names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LeaderSeen {
+pub(crate) enum LeaderSeen {
     /// The superblock names no live leader.
     None,
     /// The leader has answered since the bell was rung.
@@ -20,7 +20,7 @@ pub enum LeaderSeen {
 
 /// A pre-candidate's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Becomes a candidate.
     Stand,
     /// Continues the pre-vote.
@@ -33,7 +33,7 @@ pub enum Verdict {
 ///
 /// `likely` is the number of voters that it expects to keep as leader. It deposes a live leader only if
 /// this exceeds the leader's count.
-pub const fn judge(votes: u16, likely: u16, quorum_count: u16, leader: LeaderSeen) -> Verdict {
+pub(crate) const fn judge(votes: u16, likely: u16, quorum_count: u16, leader: LeaderSeen) -> Verdict {
     match leader {
         LeaderSeen::MayAnswer => Verdict::GoOnAsking,
         LeaderSeen::Answers(answer) if votes >= quorum_count && likely > answer.voters => Verdict::Stand,

@@ -57,7 +57,7 @@ impl Blocks {
 
     /// The blocks not in the set.
     #[must_use]
-    pub const fn complement(self) -> Self {
+    pub(crate) const fn complement(self) -> Self {
         Self(!self.0 & Self::ALL.0)
     }
 
@@ -163,7 +163,7 @@ impl SealCheck {
 
     /// Forgets all collects. Blocks that refused a write are still avoided.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.seen.pairs.fill((0, 0));
         self.seen.written = Blocks::NONE;
         self.seen.bad = Blocks::NONE;
@@ -189,12 +189,12 @@ impl SealCheck {
     }
 
     /// The ballot that is looked for.
-    pub const fn target(&self) -> Option<Ballot> {
+    pub(crate) const fn target(&self) -> Option<Ballot> {
         self.target
     }
 
     /// Block `index` is valid and was never written.
-    pub const fn empty(&mut self, index: usize) {
+    pub(crate) const fn empty(&mut self, index: usize) {
         self.seen.forget(index);
     }
 
@@ -214,7 +214,7 @@ impl SealCheck {
     ///
     /// The device was read at some moment in `read`, which is long if this process was frozen. So
     /// only the time from the end of the first read to the start of this one counts.
-    pub fn invalid(
+    pub(crate) fn invalid(
         &mut self,
         index: usize,
         fingerprint: u32,
@@ -228,7 +228,7 @@ impl SealCheck {
     }
 
     /// Blocks that were invalid when they were last read.
-    pub const fn invalid_blocks(&self) -> Blocks {
+    pub(crate) const fn invalid_blocks(&self) -> Blocks {
         self.seen.bad
     }
 
@@ -243,12 +243,12 @@ impl SealCheck {
     }
 
     /// Whether the newest collect completed, and no write of this node has failed since.
-    pub const fn has_completed(&self) -> bool {
+    pub(crate) const fn has_completed(&self) -> bool {
         self.completed
     }
 
     /// A collect or a write failed, so no earlier collect or write counts for the seal.
-    pub const fn fail(&mut self) {
+    pub(crate) const fn fail(&mut self) {
         self.completed = false;
         self.own = None;
         self.begin_spreading();
@@ -256,7 +256,7 @@ impl SealCheck {
 
     /// Records that the newest write failed, so that later writes avoid its block. If more than T
     /// blocks failed, the cause is elsewhere, and all blocks are used again. Returns the block.
-    pub const fn refuse(&mut self) -> usize {
+    pub(crate) const fn refuse(&mut self) -> usize {
         let Some((index, ..)) = self.own else { return 0 };
         self.refused.set(index, true);
         if self.refused.count() > TORN_MAX {
@@ -271,7 +271,7 @@ impl SealCheck {
     }
 
     /// Forgets the writes of an earlier seal.
-    pub const fn begin_spreading(&mut self) {
+    pub(crate) const fn begin_spreading(&mut self) {
         self.spread = Blocks::NONE;
     }
 
@@ -300,7 +300,7 @@ impl SealCheck {
     /// - each block that carried the target in both collects and did not change between them;
     /// - the block of this node's newest write, if it still holds that write;
     /// - each block that still holds a write of this node's seal. One collect confirms these.
-    pub fn sealing(&self) -> Blocks {
+    pub(crate) fn sealing(&self) -> Blocks {
         if !self.completed {
             return Blocks::NONE;
         }
@@ -318,7 +318,7 @@ impl SealCheck {
     }
 
     /// Whether the target is sealed (rule R4), at the end of the collect that has just completed.
-    pub fn is_sealed(&self) -> bool {
+    pub(crate) fn is_sealed(&self) -> bool {
         self.is_sealed_by(SEAL_BLOCKS)
     }
 
@@ -333,18 +333,18 @@ impl SealCheck {
     }
 
     /// The block of this node's newest write, if that block carries the target.
-    pub fn own_carrier(&self) -> Option<usize> {
+    pub(crate) fn own_carrier(&self) -> Option<usize> {
         let own = self.own.map(|(index, ..)| index);
         own.filter(|&index| self.carries.has(index))
     }
 
     /// Blocks to which a write of this node failed.
-    pub const fn refused(&self) -> Blocks {
+    pub(crate) const fn refused(&self) -> Blocks {
         self.refused
     }
 
     /// Blocks that have stayed invalid for longer than W, according to the current or last collect.
-    pub const fn damage(&self) -> Blocks {
+    pub(crate) const fn damage(&self) -> Blocks {
         self.damaged
     }
 }

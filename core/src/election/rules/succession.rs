@@ -32,7 +32,7 @@ pub const fn is_overtaken(view: &SuperView, own: Ballot) -> bool {
 
 /// R6 and R8: whether a lower ballot of the same term has claimed the superblock. `own` then must
 /// not claim it, because programs use the term as a fencing token.
-pub fn is_term_taken(view: &SuperView, own: Ballot) -> bool {
+pub(crate) fn is_term_taken(view: &SuperView, own: Ballot) -> bool {
     let server = view.state.server;
     server.is_some_and(|server| server.term == own.term && server.rid < own.rid)
 }
@@ -90,7 +90,11 @@ pub const fn quiet_time(quiet_ms: u32, clock_error_ppm: u32) -> Duration {
 
 /// R8: whether the superblock names another live server that was not silenced. If so, `own` may
 /// not claim yet.
-pub fn is_named_beside(view: &SuperView, own: Ballot, mut silenced: impl Iterator<Item = Ballot>) -> bool {
+pub(crate) fn is_named_beside(
+    view: &SuperView,
+    own: Ballot,
+    mut silenced: impl Iterator<Item = Ballot>,
+) -> bool {
     let named = view.live_server().filter(|named| named.rid != own.rid);
     named.is_some_and(|named| !silenced.any(|victim| victim.rid == named.rid))
         && safety::holds(Rule::SilenceNamed)

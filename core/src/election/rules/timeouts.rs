@@ -19,7 +19,7 @@ pub(crate) const HIGH_LATENCY: Duration = Duration::from_millis(100);
 /// Each sample is capped at the write timeout W. The clock jumps after a suspend, and a timeout derived
 /// from that jump could last for hours.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Pace {
+pub(crate) struct Pace {
     write_time_max: Duration,
     cycle: Duration,
     longest: [Duration; 2],
@@ -31,7 +31,7 @@ const IOS_PER_CYCLE: u64 = 8;
 
 impl Pace {
     /// Nothing was measured yet.
-    pub const fn new(write_time_max: Duration) -> Self {
+    pub(crate) const fn new(write_time_max: Duration) -> Self {
         Self {
             write_time_max,
             cycle: Duration::ZERO,
@@ -41,13 +41,13 @@ impl Pace {
     }
 
     /// Records the time of a cycle, without pauses. The estimate rises at once and falls slowly.
-    pub fn cycle_took(&mut self, span: Duration) {
+    pub(crate) fn cycle_took(&mut self, span: Duration) {
         let span = span.min(self.write_time_max.times(IOS_PER_CYCLE));
         self.cycle = span.max(Duration(self.cycle.0 / 8 * 7));
     }
 
     /// One I/O took this long.
-    pub fn io_took(&mut self, now: Instant, span: Duration) {
+    pub(crate) fn io_took(&mut self, now: Instant, span: Duration) {
         if now.since(self.bucket) > BUCKET.times(2) {
             // This voter was idle, so its measurements are stale.
             self.cycle = Duration::ZERO;
@@ -61,22 +61,22 @@ impl Pace {
     }
 
     /// Forgets the time of a cycle, so that the next cycles alone decide it.
-    pub const fn forget_cycle(&mut self) {
+    pub(crate) const fn forget_cycle(&mut self) {
         self.cycle = Duration::ZERO;
     }
 
     /// Whether the times that this voter publishes would delay a failover noticeably.
-    pub fn is_stretched(&self) -> bool {
+    pub(crate) fn is_stretched(&self) -> bool {
         self.cycle.max(self.longest_io()) > HIGH_LATENCY
     }
 
     /// Time of a cycle.
-    pub const fn cycle(&self) -> Duration {
+    pub(crate) const fn cycle(&self) -> Duration {
         self.cycle
     }
 
     /// Longest recent I/O.
-    pub fn longest_io(&self) -> Duration {
+    pub(crate) fn longest_io(&self) -> Duration {
         self.longest[0].max(self.longest[1])
     }
 
@@ -88,19 +88,19 @@ impl Pace {
 
     /// An election timeout, drawn with `random`. `slowest` is the longest cycle that other voters
     /// publish.
-    pub fn election_timeout(&self, slowest: Duration, random: u32) -> Duration {
+    pub(crate) fn election_timeout(&self, slowest: Duration, random: u32) -> Duration {
         let base = ELECTION_TIMEOUT_MIN.max(self.slower(slowest).times(ELECTION_TIMEOUT_CYCLES));
         base + base.drawn(random)
     }
 
     /// How long a beaten candidate waits: at least twice the expected time of a seal.
-    pub fn stand_back(&self, slowest: Duration, random: u32) -> Duration {
+    pub(crate) fn stand_back(&self, slowest: Duration, random: u32) -> Duration {
         let seal = self.slower(slowest).times(SEAL_BLOCKS as u64);
         self.election_timeout(slowest, random) + seal.times(2) + seal.drawn(random)
     }
 
     /// The interval that a leader publishes with its answers.
-    pub fn answer_interval(&self) -> Duration {
+    pub(crate) fn answer_interval(&self) -> Duration {
         ANSWER_INTERVAL_MIN.max(self.longest_io().times(4))
     }
 
@@ -113,7 +113,12 @@ impl Pace {
 
     /// How long a leader may leave the doorbell unanswered before it is presumed dead. On a fast
     /// disk this is about `least`. `cycle` and `interval` are the times that the leader published.
-    pub fn dead_after(&self, least: Duration, cycle: Duration, interval: Option<Duration>) -> Duration {
+    pub(crate) fn dead_after(
+        &self,
+        least: Duration,
+        cycle: Duration,
+        interval: Option<Duration>,
+    ) -> Duration {
         let leaders = self.cycle.max(self.clamp_published(Some(cycle)));
         (least + (self.cycle + leaders).times(DEAD_CYCLES))
             .max(self.clamp_published(interval).times(2))

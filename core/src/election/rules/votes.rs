@@ -12,7 +12,7 @@ use crate::platform::time::{Duration, Instant};
 /// The newest block of one voter, by write number. The layout is compact, because a `Peer` is kept
 /// for each writer of the region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Peer {
+pub(crate) struct Peer {
     /// The voter.
     pub rid: Rid,
     /// Number of the write.
@@ -92,27 +92,27 @@ impl Peer {
     }
 
     /// The voter's own ballot won the votes.
-    pub const fn won(&self) -> bool {
+    pub(crate) const fn won(&self) -> bool {
         self.is(WON)
     }
 
     /// The voter's own ballot is sealed.
-    pub const fn sealed(&self) -> bool {
+    pub(crate) const fn sealed(&self) -> bool {
         self.is(SEALED)
     }
 
     /// The voter is cut off from the network, or no other voter reached it when it last led.
-    pub const fn unreachable(&self) -> bool {
+    pub(crate) const fn unreachable(&self) -> bool {
         self.is(UNREACHABLE)
     }
 
     /// See [`QuorumHead::doublings`].
-    pub const fn doublings(&self) -> u8 {
+    pub(crate) const fn doublings(&self) -> u8 {
         self.flags >> DOUBLINGS_SHIFT
     }
 
     /// The voter's live ballot.
-    pub fn own(&self) -> Option<Ballot> {
+    pub(crate) fn own(&self) -> Option<Ballot> {
         (self.own_term > Term(0)).then_some(Ballot {
             term: self.own_term,
             rid: self.rid,
@@ -120,7 +120,7 @@ impl Peer {
     }
 
     /// The voter's answer to the doorbell.
-    pub fn answer(&self) -> Option<Answer> {
+    pub(crate) fn answer(&self) -> Option<Answer> {
         (self.answer_voters > 0).then_some(Answer {
             voters: self.answer_voters,
             interval: Duration(self.answer_interval_us.into()),
@@ -128,35 +128,35 @@ impl Peer {
     }
 
     /// The voter's cycle time.
-    pub fn cycle(&self) -> Duration {
+    pub(crate) fn cycle(&self) -> Duration {
         Duration(self.cycle_us.into())
     }
 
     /// When the voter was last seen with a newer write number than in the collect before. `None` if
     /// only one number was ever seen: the voter may be long dead.
-    pub fn advanced(&self) -> Option<Instant> {
+    pub(crate) fn advanced(&self) -> Option<Instant> {
         self.is(SEEN_WRITING).then_some(self.advanced)
     }
 
     /// Whether the voter was seen to write at `since` or later.
-    pub fn is_active(&self, since: Instant) -> bool {
+    pub(crate) fn is_active(&self, since: Instant) -> bool {
         self.is(SEEN_WRITING) && self.advanced >= since
     }
 
     /// Like [`is_active`](Self::is_active), but allows the voter two of its cycles for the next
     /// write.
-    pub fn takes_part(&self, since: Instant) -> bool {
+    pub(crate) fn takes_part(&self, since: Instant) -> bool {
         let cycles = self.cycle().times(2).min(CYCLES_MAX);
         self.advanced().is_some_and(|advanced| advanced + cycles >= since)
     }
 
     /// Whether the voter is a candidate in its term.
-    pub fn is_candidate(&self) -> bool {
+    pub(crate) fn is_candidate(&self) -> bool {
         self.kind == VoteKind::Vote && self.vote_for == Some(self.rid)
     }
 
     /// The voter's ballot, if it has won the votes and its block has no answer to the doorbell.
-    pub fn taking_over(&self) -> Option<Ballot> {
+    pub(crate) fn taking_over(&self) -> Option<Ballot> {
         let ballot = self.own()?;
         (self.won() && self.answer_voters == 0).then_some(ballot)
     }
@@ -166,7 +166,7 @@ impl Peer {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
-pub struct Peers {
+pub(crate) struct Peers {
     /// The most writers that this list takes.
     limit: usize,
     peers: heapless::Vec<Peer, { Limits::CAPACITY.peers }>,
@@ -180,7 +180,7 @@ impl Default for Peers {
 
 impl Peers {
     /// An empty list.
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self::with_limits(Limits::CAPACITY)
     }
 
@@ -196,7 +196,7 @@ impl Peers {
 
     /// The most active writers that this list can detect. Further ones keep displacing each other in its
     /// last two slots, and are never seen to write.
-    pub const fn countable(&self) -> usize {
+    pub(crate) const fn countable(&self) -> usize {
         self.limit - 2
     }
 
@@ -206,12 +206,12 @@ impl Peers {
     }
 
     /// Removes all peers.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.peers.clear();
     }
 
     /// Records a block. A full list first drops the voters that were never seen to write.
-    pub fn note(&mut self, now: Instant, head: &QuorumHead) {
+    pub(crate) fn note(&mut self, now: Instant, head: &QuorumHead) {
         let mut peer = Peer::new(head);
         let Some(before) = self.peers.iter_mut().find(|peer| peer.rid == head.writer) else {
             return self.insert(peer);
@@ -251,56 +251,56 @@ impl Peers {
     }
 
     /// A collect has completed. Each voter that shows a newer write from now on is alive.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for peer in &mut self.peers {
             peer.flags |= KNOWN;
         }
     }
 
     /// All known voters.
-    pub fn iter(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter()
     }
 
     /// Finds the newest block of one rid.
-    pub fn find(&self, rid: Rid) -> Option<&Peer> {
+    pub(crate) fn find(&self, rid: Rid) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.rid == rid)
     }
 
     /// The voter whose own ballot this is.
-    pub fn owner(&self, ballot: Ballot) -> Option<&Peer> {
+    pub(crate) fn owner(&self, ballot: Ballot) -> Option<&Peer> {
         self.find(ballot.rid).filter(|peer| peer.own() == Some(ballot))
     }
 
     /// The term up to which this rid has declared its ballots void.
-    pub fn void_term(&self, rid: Rid) -> Term {
+    pub(crate) fn void_term(&self, rid: Rid) -> Term {
         self.find(rid).map_or(Term(0), |peer| peer.void_term)
     }
 
     /// The voters that were seen to write at `since` or later.
-    pub fn active(&self, since: Instant) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn active(&self, since: Instant) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(move |peer| peer.is_active(since))
     }
 
     /// The number of [`active`](Self::active) voters.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub fn count_active(&self, since: Instant) -> usize {
+    pub(crate) fn count_active(&self, since: Instant) -> usize {
         self.active(since).count()
     }
 
     /// The active voters, and the slow voters whose next write may still come.
-    pub fn taking_part(&self, since: Instant) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn taking_part(&self, since: Instant) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(move |peer| peer.takes_part(since))
     }
 
     /// The slowest published cycle of the voters that take part.
-    pub fn slowest_cycle(&self, since: Instant) -> Duration {
+    pub(crate) fn slowest_cycle(&self, since: Instant) -> Duration {
         let cycles = self.taking_part(since).map(Peer::cycle);
         cycles.fold(Duration::ZERO, Duration::max)
     }
 
     /// Counts the votes of others for `candidate` in `term`. A vote counts in its own term only.
-    pub fn votes(&self, term: Term, candidate: Rid) -> u16 {
+    pub(crate) fn votes(&self, term: Term, candidate: Rid) -> u16 {
         let votes = self.peers.iter().filter(|peer| {
             peer.rid != candidate
                 && peer.kind == VoteKind::Vote
@@ -313,7 +313,7 @@ impl Peers {
     /// Counts the other voters that would vote for the pre-candidate `asker` in its `round`: those that
     /// say so, and those with a pre-vote of their own at `since` or later. The latter reach no server
     /// either, and vote for the first candidate of a new term.
-    pub fn supporters(&self, asker: Rid, round: u32, since: Instant) -> u16 {
+    pub(crate) fn supporters(&self, asker: Rid, round: u32, since: Instant) -> u16 {
         let supporters = self.peers.iter().filter(|peer| {
             peer.rid != asker
                 && match peer.kind {
@@ -326,13 +326,13 @@ impl Peers {
     }
 
     /// The highest term in which a voter is a candidate, or 0. A follower adopts this term.
-    pub fn candidates_term(&self) -> Term {
+    pub(crate) fn candidates_term(&self) -> Term {
         let candidates = self.peers.iter().filter(|peer| peer.is_candidate());
         candidates.map(|peer| peer.term).fold(Term(0), Term::max)
     }
 
     /// The highest term that any voter names.
-    pub fn highest_term(&self) -> Term {
+    pub(crate) fn highest_term(&self) -> Term {
         let terms = self
             .peers
             .iter()

@@ -81,7 +81,11 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Frees the slot of an evicted voter that has neither been connected nor seen to write for
     /// [`EVICTED_SILENT_TIME`] plus `write_time_max`. A process frozen that long drops its pending write:
     /// see [`COLLECT_AGE_MAX`](crate::bounds::COLLECT_AGE_MAX).
-    pub fn release_silent_evicted(&mut self, now: Instant, wrote_since: impl Fn(Rid, Instant) -> bool) {
+    pub(crate) fn release_silent_evicted(
+        &mut self,
+        now: Instant,
+        wrote_since: impl Fn(Rid, Instant) -> bool,
+    ) {
         let silent = EVICTED_SILENT_TIME + self.config.write_time_max;
         let Some(since) = now.0.checked_sub(silent.0).map(Instant) else {
             return;
@@ -106,7 +110,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Deletes the record of a predecessor whose fence was confirmed, and frees its voter slot.
     /// Call this while the server is [`State::Serving`](crate::server::State::Serving).
-    pub fn remove_fenced(&mut self, rid: Rid) {
+    pub(crate) fn remove_fenced(&mut self, rid: Rid) {
         let Some(parts) = &mut self.serving_parts() else {
             return;
         };

@@ -44,7 +44,7 @@ impl RefusedVoters {
 impl<M: Memory, S: Service> Server<M, S> {
     /// Counts the connected voters that were active at `since` or later, and `wrote` to the quorum
     /// region. A voter that cannot write cannot elect. This node counts whenever it is connected.
-    pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
+    pub(crate) fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let own = self.config.rid;
         let Some(parts) = self.parts() else { return 0 };
         let active = parts.run.voter_slots.iter().filter(|&&index| {
@@ -95,7 +95,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     ///
     /// Returns `u16::MAX` while voters find the table full. Their number is unknown, and another
     /// server could not admit more of them.
-    pub fn voters_in_reach(&mut self, now: Instant) -> u16 {
+    pub(crate) fn voters_in_reach(&mut self, now: Instant) -> u16 {
         let Some(parts) = self.parts() else { return 0 };
         if parts.run.refused.waiting(now).next().is_some() {
             return u16::MAX;
@@ -112,7 +112,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Counts the voters that found the client table full, and `wrote` to the quorum region. They can
     /// reach this server, and another server would refuse them too.
     #[inline(never)]
-    pub fn voters_refused(&self, now: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
+    pub(crate) fn voters_refused(&self, now: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let Some(run) = &self.run else { return 0 };
         let votes = |&rid: &Rid| rid == self.config.rid || wrote(rid);
         // At most VOTERS_MAX.

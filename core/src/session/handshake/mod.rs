@@ -30,7 +30,7 @@ mod tests;
 
 pub use entropy::{Entropy, SEED_BYTES};
 pub use initiator::{Heard, Initiator};
-pub use responder::{Arrived, Hello, Responder};
+pub use responder::{Arrived, Responder};
 pub use suite::KeyPair;
 
 use zerocopy::{Immutable, IntoBytes};

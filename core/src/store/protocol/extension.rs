@@ -50,8 +50,9 @@ pub enum Extension<'a> {
         /// Any bytes. All slots of a new store are empty.
         value: &'a [u8],
     },
-    /// Sets whether clients older than 0.4.0 are rejected with
-    /// [`NoStore`](crate::store::Failure::NoStore). Needs format 3. The response is `Outcome`.
+    /// Sets the stored flag that switches the etcd gateway's authentication on. The store itself checks
+    /// no credentials. While the flag is set, a client that sends no greeting, and so would ignore the flag,
+    /// is rejected with [`NoStore`](crate::store::Failure::NoStore). Needs format 3. The response is `Outcome`.
     Guard(bool),
     /// Lets this mount exceed the quota, so that the backup of a full store can be restored. It lasts
     /// until the leader changes or another mount asks. It needs format 3, and a leader with the feature
@@ -65,7 +66,7 @@ pub enum Extension<'a> {
 pub struct StoreStatus {
     /// Grows with each change of a private value or of the guard. `None` in a store of format 2.
     pub private_version: Option<u64>,
-    /// See [`Extension::Guard`].
+    /// Whether the etcd gateway's authentication is on. See [`Extension::Guard`].
     pub is_guarded: bool,
     /// A page that the background scrub or a request found corrupt.
     pub damaged: Option<BlockNo>,
