@@ -111,8 +111,6 @@
 #define OSTRAKON_DURABLE_FENCED_BYTES(fenced_clients, clients) \
     (2 + OSTRAKON_DURABLE_ENTRY_BYTES * ((size_t)(fenced_clients) + (clients)))
 #endif
-#define OSTRAKON_MOUNT_BYTES_8 OSTRAKON_MOUNT_BYTES(8)
-#define OSTRAKON_MOUNT_BYTES_64 OSTRAKON_MOUNT_BYTES(64)
 
 #ifdef __cplusplus
 extern "C" {

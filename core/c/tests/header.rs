@@ -59,7 +59,7 @@ fn header_is_up_to_date() {
 
 /// Uses a few names of the header.
 const SAMPLE_PROGRAM: &str = "#include \"ostrakon.h\"\n\
-    static uint64_t memory[OSTRAKON_MOUNT_BYTES_8 / 8];\n\
+    static uint64_t memory[OSTRAKON_MOUNT_BYTES(8) / 8];\n\
     int main(void) {\n\
         ostrakon_mount *mount = 0;\n\
         ostrakon_config config;\n\
