@@ -73,7 +73,7 @@ pub trait Driver {
     /// once. The override replaces `write`, so it must do all that `write` does, such as arbitration:
     ///
     /// ```
-    /// # use ostrakon_core::{DiskError, Duration};
+    /// # use ostrakon_kit::{DiskError, Duration};
     /// # struct Partition<D> { card: D, start: u64 }
     /// # impl<D: ostrakon_kit::Driver> Partition<D> {
     /// # fn acquire_bus(&mut self, _: Duration) -> Result<(), DiskError> { Ok(()) }

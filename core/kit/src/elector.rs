@@ -54,7 +54,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// Runs the elector until it ends. After [`Unmounted::Superseded`], start a new one. If the board is
     /// still leading at the end, it receives one final step-down request.
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     ///
     /// # Errors
     /// If the disk or the clock has failed. Reset the machine.
@@ -72,7 +72,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// the elector has ended, returns the result of [`run_elector`](Self::run_elector), after the same
     /// final step-down request.
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     #[doc(alias = "tick")]
     pub fn turn_elector(&mut self, elector: &mut Elector) -> Option<Result<Unmounted, Error>> {
         let how = elector.turn(self);
@@ -86,7 +86,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// `Continue` holds the maximum time until the next call. Call sooner if input arrives. `Break` holds
     /// the result of [`run_elector`](Self::run_elector).
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     pub fn poll_elector(&mut self, elector: &mut Elector) -> ControlFlow<Result<Unmounted, Error>, Duration> {
         self.deliver_elector_input(elector);
         if let Some(outcome) = self.turn_elector(elector) {

@@ -18,6 +18,39 @@ pub(crate) type StartEntropy = [[u8; 8]; 5];
 
 /// One controller's clock, disk, board and network, combined into a platform for core. It implements
 /// [`ElectorPlatform`](ostrakon_core::ElectorPlatform), or `Platform` if it has a network.
+///
+/// # Driving a node
+///
+/// Choose by who owns the main loop. All four ways run the same election, and end with the same result.
+///
+/// | your firmware | elector | mount | who sleeps |
+/// |---|---|---|---|
+/// | has a task or a main loop to spare. **Start with this** | [`Kit::run_elector`] | `run_mount` | the kit, in [`Board::sleep`] |
+/// | has a superloop with other work, and lets the kit wait | [`Kit::turn_elector`], then [`wait`](crate::ElectorPlatform::wait) | `turn_mount`, then `wait` | the kit, in [`Board::sleep`] |
+/// | has a superloop or a scheduler that sleeps by itself | [`Kit::poll_elector`] | `poll_mount` | you, for at most the returned time |
+/// | has an async executor | `run_elector_async`; on an FRAM `poll_elector_async` | `run_mount_async` | the executor |
+///
+/// Core's `Elector::run` and `Elector::turn`, and those of `Mount`, are for a port without the kit. Do not
+/// pass them a `Kit`: they do not detect a lost disk or clock. A `kv::Node` drives its own mount.
+///
+/// # Formatting the volume
+///
+/// A `kv::Node` formats a blank disk by itself, and a pair of electors calls [`Kit::open_or_format`].
+/// Otherwise, use one of these first:
+///
+/// - On Linux, run `ostrakon format DEVICE --clients-max 0 --quorum-count 1`.
+/// - In firmware, run an [`Opener`](crate::volume::Opener). It formats a blank disk, and is safe
+///   while the other controller does the same.
+///
+/// Electors need a volume for 0 clients. For mounts, give the maximum number of nodes, voters included.
+///
+/// # Terms
+///
+/// - A *mount* is a node with a network: a voter, or a plain client that does not vote. An *elector* is a
+///   voter without a network.
+/// - A *rid* is a node's random ID, new at every start.
+/// - A *turn* is one iteration of the event loop.
+/// - *W* is `Config::write_time_max`, the longest that a disk write may stay in flight (default 4 s).
 // Large fields come last, because small field offsets need less code.
 #[repr(C)]
 pub struct Kit<C, D, B, N = ()> {

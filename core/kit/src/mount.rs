@@ -170,7 +170,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// Runs the mount until it ends. After [`Unmounted::Evicted`] or [`Unmounted::Superseded`], start a
     /// new one.
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     ///
     /// # Errors
     /// If the disk, the clock or the network has failed. Reset the machine.
@@ -188,7 +188,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// mount has ended, returns the result of [`run_mount`](Self::run_mount). If the board is still
     /// leading then, it receives one final step-down request.
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     #[doc(alias = "tick")]
     pub fn turn_mount<M: Memory, S: Service>(
         &mut self,
@@ -210,7 +210,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// `Continue` holds the maximum time until the next call. Call sooner if input arrives. `Break` holds
     /// the result of [`run_mount`](Self::run_mount).
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     pub fn poll_mount<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,

@@ -6,9 +6,8 @@
 use core::panic::PanicInfo;
 
 use fdt::Fdt;
-use ostrakon_core::{Duration, Unmounted};
 use ostrakon_devices::{Devices, Exit};
-use ostrakon_kit::Error;
+use ostrakon_kit::{Duration, Error, Unmounted};
 
 use crate::line::write_line;
 use crate::uart::Uart;

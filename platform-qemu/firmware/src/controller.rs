@@ -3,12 +3,12 @@
 
 use core::net::SocketAddr;
 
-use ostrakon_core::{
-    Ballot, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains,
-};
 use ostrakon_devices::{Devices, Disk, Entropy, Exit};
 use ostrakon_kit::virtio::RequestMemory;
-use ostrakon_kit::{Board, Clock, CounterClock, Error, Kit, Order};
+use ostrakon_kit::{
+    Ballot, Board, Clock, CounterClock, Duration, Error, Event, FenceOutcome, FenceParam, FenceRequest,
+    Instant, Kit, Leadership, Order, Remains,
+};
 use static_cell::ConstStaticCell;
 
 use crate::board;

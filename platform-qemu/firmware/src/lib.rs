@@ -20,7 +20,7 @@ pub mod uart;
 
 // A simulator build of core can disable safety rules or use insecure keys, so firmware must not link it.
 const _: () = assert!(
-    !ostrakon_core::safety::FOR_TESTS_ONLY,
+    !ostrakon_kit::safety::FOR_TESTS_ONLY,
     "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): never use it on a real \
      device"
 );

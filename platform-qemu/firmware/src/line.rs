@@ -5,11 +5,7 @@
 
 use core::fmt::{self, Write};
 
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
-use ostrakon_kit::Order;
+use ostrakon_kit::{Ballot, Duration, Event, FenceOutcome, FenceRequest, Instant, Order, Rid, Term};
 
 use crate::board::CONTROL;
 
@@ -95,7 +91,7 @@ impl ControlLine {
 
     /// How long the board may sleep until the next fence times out.
     pub(crate) fn sleep_max(&self) -> Duration {
-        let due = earliest(&self.fences.map(|fence| fence.map(|(_, deadline)| deadline)));
+        let due = self.fences.iter().flatten().map(|&(_, deadline)| deadline).min();
         due.unwrap_or(Instant::NEVER).since(self.read_at)
     }
 

@@ -12,14 +12,12 @@
 
 mod settings;
 
-use ostrakon_core::format::ids::BootId;
-use ostrakon_core::{FixedMemory, Instant, Mount, NoService, Unmounted};
 use ostrakon_devices::{Devices, Entropy, Exit, Nic};
 use ostrakon_firmware::controller::{Controller, Identity};
 use ostrakon_firmware::{board, line, uart};
-use ostrakon_kit::Network;
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::tcp::TcpMemory;
+use ostrakon_kit::{BootId, FixedMemory, Instant, Mount, Network, NoService, Unmounted};
 use static_cell::{ConstStaticCell, StaticCell};
 
 use settings::Settings;

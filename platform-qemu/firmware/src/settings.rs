@@ -3,8 +3,8 @@
 
 use core::net::SocketAddr;
 
-use ostrakon_core::{Config, Duration};
 use ostrakon_devices::{Exit, NetConfig};
+use ostrakon_kit::{Config, Duration};
 
 /// Settings from the command line.
 pub(crate) struct Settings {

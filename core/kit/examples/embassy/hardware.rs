@@ -11,10 +11,9 @@ use embassy_sync::blocking_mutex::raw::CriticalSectionRawMutex;
 use embassy_sync::pipe::Pipe;
 use embassy_sync::signal::Signal;
 use embassy_time::Timer;
-use ostrakon_core::platform::checksum;
-use ostrakon_core::*;
 use ostrakon_kit::asynch::AsyncDriver;
 use ostrakon_kit::rand_core::{TryCryptoRng, TryRng, utils};
+use ostrakon_kit::*;
 
 type Wire = Pipe<CriticalSectionRawMutex, 1024>;
 

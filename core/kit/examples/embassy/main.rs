@@ -16,10 +16,9 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use embassy_executor::Spawner;
 use embassy_futures::select::select;
 use embassy_time::Timer;
-use ostrakon_core::*;
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{Board, Error, Kit, LinkState, StartError, WithRng};
+use ostrakon_kit::*;
 
 use hardware::{SLOTS, SharedDisk, Slot};
 

@@ -15,11 +15,10 @@ use embassy_sync::channel::Channel;
 use embassy_sync::pipe::Pipe;
 use embassy_sync::signal::Signal;
 use embassy_time::Timer;
-use ostrakon_core::*;
 use ostrakon_kit::asynch::{AsyncDisk, AsyncDriver, AsyncPort};
 use ostrakon_kit::kv::{self, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{Board, Kit, Order};
+use ostrakon_kit::*;
 use static_cell::ConstStaticCell;
 
 type Wire = Pipe<CriticalSectionRawMutex, 1024>;

@@ -12,8 +12,8 @@ use embassy_sync::blocking_mutex::raw::CriticalSectionRawMutex;
 use embassy_sync::channel::Channel;
 use embassy_sync::signal::Signal;
 use embassy_sync::waitqueue::AtomicWaker;
-use ostrakon_core::{DiskError, Duration};
 use ostrakon_kit::asynch::AsyncDriver;
+use ostrakon_kit::{DiskError, Duration};
 
 pub(crate) struct Bay {
     /// 1 or 2.

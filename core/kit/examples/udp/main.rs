@@ -17,11 +17,12 @@ use embassy_futures::select::{Either, select, select3};
 use embassy_net::udp::{PacketMetadata, UdpSocket};
 use embassy_net::{IpEndpoint, Ipv4Address, Ipv4Cidr, Runner, Stack, StackResources, StaticConfigV4};
 use embassy_time::Timer;
-use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains};
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
 use ostrakon_kit::kv::{self, Handle, Node, Options, Role, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{Board, Kit, Order};
+use ostrakon_kit::{
+    Board, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Kit, Leadership, Order, Remains,
+};
 
 use hardware::{BAYS, Bay, DISK_BYTES, Nic, SharedDisk};
 use line::UdpLine;

@@ -165,7 +165,7 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
     /// If you drop this future, a leading board receives one final step-down request, and the disk
     /// becomes unusable. To shut down cleanly, send [`Order::Unmount`](crate::Order::Unmount).
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     ///
     /// # Errors
     /// If the disk or the clock has failed. Reset the machine.

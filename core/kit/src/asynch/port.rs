@@ -187,7 +187,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     /// [`run_mount`](Self::run_mount) for an async task. `sleep` and cancellation work as in
     /// [`run_elector_async`](Kit::run_elector_async).
     ///
-    /// [Driving a node](crate#driving-a-node) compares the alternatives.
+    /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     ///
     /// # Errors
     /// If the disk or the clock has failed. Reset the machine.

@@ -5,9 +5,8 @@
 //! both the active controller and the standby, and continue across a failover.
 //!
 //! ```
-//! use ostrakon_core::Duration;
 //! use ostrakon_kit::kv::{self, Node, Options, Slot};
-//! use ostrakon_kit::{Board, Clock, Disk, Kit, Network};
+//! use ostrakon_kit::{Board, Clock, Disk, Duration, Kit, Network};
 //! use static_cell::ConstStaticCell;
 //!
 //! static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20)> =

@@ -3,7 +3,7 @@
 #![no_std]
 #![allow(missing_docs)]
 
-use ostrakon_core::{DiskError, Event};
+use ostrakon_kit::{DiskError, Event};
 
 pub fn sectors() -> u64 {
     4096

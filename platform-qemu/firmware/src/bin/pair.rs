@@ -6,10 +6,10 @@
 #![warn(missing_docs, unreachable_pub, rust_2018_idioms)]
 #![warn(clippy::undocumented_unsafe_blocks, clippy::missing_safety_doc)]
 
-use ostrakon_core::{Duration, Elector, FenceParam, Unmounted};
 use ostrakon_devices::{Entropy, Exit};
 use ostrakon_firmware::controller::{Controller, Identity};
 use ostrakon_firmware::{board, line};
+use ostrakon_kit::{Duration, Elector, FenceParam, Unmounted};
 use static_cell::StaticCell;
 
 /// Timeout for the power switch to confirm a fence.

@@ -1,9 +1,8 @@
 //! The application, which you replace: the leader counts button presses in the shared settings.
 
 use embassy_rp::gpio::Input;
-use ostrakon_core::{Duration, Elector, Instant};
 use ostrakon_kit::shared_memory::{Error, MemoryDisk, SharedMemory};
-use ostrakon_kit::{Board, Clock, Kit};
+use ostrakon_kit::{Board, Clock, Duration, Elector, Instant, Kit};
 
 pub struct Counter {
     button: Input<'static>,

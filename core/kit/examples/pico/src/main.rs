@@ -12,11 +12,10 @@ use core::ops::ControlFlow;
 use embassy_rp::gpio::{Input, Level, Output, OutputOpenDrain, Pull};
 use embassy_rp::i2c::I2c;
 use embassy_time::{Delay, Timer};
-use ostrakon_core::{Duration, Elector, Unmounted};
-use ostrakon_kit::Kit;
 use ostrakon_kit::fram::{I2cFram, clear_i2c_bus};
 use ostrakon_kit::pins::{Arbiter, Lines, PinBoard, ResetLine};
 use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Borrowed, Error, MemoryDisk};
+use ostrakon_kit::{Duration, Elector, Kit, Unmounted};
 use static_cell::{ConstStaticCell, StaticCell};
 
 use counter::Counter;

@@ -6,8 +6,8 @@ use embassy_rp::peripherals::{PIN_12, WATCHDOG};
 use embassy_rp::watchdog::Watchdog;
 use embassy_rp::{Peri, i2c, pac};
 use embassy_time::{Duration, block_for};
-use ostrakon_core::Instant;
-use ostrakon_core::volume::Slot;
+use ostrakon_kit::Instant;
+use ostrakon_kit::volume::Slot;
 
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(8);
 const SAMPLES_PER_BIT: u32 = 16;

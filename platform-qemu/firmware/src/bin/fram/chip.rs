@@ -5,12 +5,12 @@
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-use ostrakon_core::{DiskError, Duration};
 use ostrakon_firmware::board;
 use ostrakon_firmware::line::write_line;
 use ostrakon_kit::embedded_hal::delay::DelayNs;
 use ostrakon_kit::embedded_hal::{digital, i2c};
 use ostrakon_kit::pins::Lines;
+use ostrakon_kit::{DiskError, Duration};
 
 /// QEMU oversleeps by far, so shorter delays spin.
 const SLEEP_MIN: Duration = Duration(50);

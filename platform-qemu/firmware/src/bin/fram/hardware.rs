@@ -3,15 +3,14 @@
 use core::cell::RefCell;
 use core::sync::atomic::Ordering;
 
-use ostrakon_core::platform::checksum;
-use ostrakon_core::volume::Slot;
-use ostrakon_core::{Duration, Instant, Unmounted};
 use ostrakon_devices::{Entropy, Exit};
 use ostrakon_firmware::board;
 use ostrakon_firmware::line::{ControlLine, report_event, write_line};
 use ostrakon_kit::fram::I2cFram;
 use ostrakon_kit::pins::{Arbiter, PinBoard};
 use ostrakon_kit::shared_memory::Error;
+use ostrakon_kit::volume::Slot;
+use ostrakon_kit::{Duration, Instant, Unmounted, checksum};
 
 use crate::chip::{Bus, Delay, MUST_HANG, lines};
 

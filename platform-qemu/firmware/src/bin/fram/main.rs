@@ -10,10 +10,9 @@ mod hardware;
 use core::cell::RefCell;
 use core::ops::ControlFlow;
 
-use ostrakon_core::{Duration, Elector, Unmounted};
 use ostrakon_firmware::line::ControlLine;
 use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Error, MemoryDisk, SharedMemory};
-use ostrakon_kit::{Board, Kit};
+use ostrakon_kit::{Board, Duration, Elector, Kit, Unmounted};
 use static_cell::{ConstStaticCell, StaticCell};
 
 static BUFFER: ConstStaticCell<[u8; BUFFER_BYTES]> = ConstStaticCell::new([0; _]);

@@ -1,14 +1,13 @@
 //! Startup code and console for the settings application in `main.rs`. The kernel command line gives the
 //! controller's slot: `A` or `B`.
 
-use ostrakon_core::{Duration, FenceParam, Unmounted};
 use ostrakon_devices::{Disk, Entropy, Exit};
 use ostrakon_firmware::controller::{Controller, Identity};
 use ostrakon_firmware::line::write_line;
 use ostrakon_firmware::{board, uart};
-use ostrakon_kit::Kit;
 use ostrakon_kit::kv::{Error, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
+use ostrakon_kit::{Duration, FenceParam, Kit, Unmounted};
 use static_cell::ConstStaticCell;
 
 /// Timeout for the power switch to confirm a fence.

@@ -9,9 +9,8 @@ mod hardware;
 use core::convert::Infallible;
 
 use hardware::{BoardKit, Input};
-use ostrakon_core::Duration;
-use ostrakon_kit::Clock;
 use ostrakon_kit::kv::{self, Change, Node, Options, Slot};
+use ostrakon_kit::{Clock, Duration};
 use static_cell::ConstStaticCell;
 
 static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20)> = ConstStaticCell::new(kv::Memory::EMPTY);
