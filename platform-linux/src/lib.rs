@@ -20,9 +20,8 @@
 //!
 //! # Hidden items
 //!
-//! The command line, fence agents, service supervision and host-local locks belong to the `ostrakon` program,
-//! and are hidden from this documentation. `ARCHITECTURE.md` in the repository maps them. A hidden item stays
-//! compatible if any release has documented it. The others may change in any release.
+//! Items hidden from this documentation exist for the programs `ostrakon` and `ostrakon-etcd` and their tests,
+//! and may change in any release. `ARCHITECTURE.md` in the repository maps the private modules.
 
 // Denied and not forbidden, because sys/kernel.rs and fence/reservation/passthrough.rs need it.
 #![deny(unsafe_code)]
@@ -31,8 +30,7 @@ mod application;
 #[doc(hidden)]
 pub mod cli;
 pub mod durable;
-#[doc(hidden)]
-pub mod fence;
+mod fence;
 #[doc(hidden)]
 pub mod gateway_support;
 pub mod host;
@@ -41,11 +39,9 @@ mod leftovers;
 mod node;
 pub mod offline;
 pub mod placement;
-#[doc(hidden)]
-pub mod program;
+mod program;
 mod report;
-#[doc(hidden)]
-pub mod runtime;
+mod runtime;
 mod setup;
 mod shim;
 mod sys;
@@ -53,7 +49,7 @@ mod text_file;
 
 #[cfg(test)]
 use ostrakon_harness::aborts;
-#[doc(inline)]
+#[doc(no_inline)]
 pub use ostrakon_linux_shim::{clock, entropy};
 #[doc(hidden)]
 pub use setup::recovery::simulated_advice;

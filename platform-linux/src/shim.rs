@@ -1,41 +1,34 @@
-//! Re-exports `ostrakon-linux-shim` under this crate's released paths.
+//! Re-exports `ostrakon-linux-shim` for this crate.
 //!
-//! Public items are listed by name, so that the shim's hidden items stay private to this crate.
+//! Only the items that a user of this crate needs are public. The shim documents them.
 
 /// Direct I/O on a block device or image file. See [`ostrakon_linux_shim::disk`].
 pub mod disk {
     pub(crate) use ostrakon_linux_shim::disk::*;
-    #[doc(inline)]
+    #[doc(no_inline)]
     pub use ostrakon_linux_shim::disk::{
-        Access, AlignedBuffer, BlockIo, Caching, Completed, DeviceFile, DeviceKind, Disk, Hold, IoError,
-        OpenError, Outcome, Plain, Pool, Stack, Writing, is_block_device,
+        Access, AlignedBuffer, Caching, DeviceFile, DeviceKind, Hold, IoError, OpenError,
     };
 }
 
 /// Host and boot identifiers. See [`ostrakon_linux_shim::machine`].
 pub mod machine {
     pub(crate) use ostrakon_linux_shim::machine::*;
-    #[doc(inline)]
+    #[doc(no_inline)]
     pub use ostrakon_linux_shim::machine::{boot_id, host_id};
 }
 
 /// Non-blocking TCP. See [`ostrakon_linux_shim::net`].
 pub mod net {
-    #[doc(inline)]
-    pub use ostrakon_linux_shim::net::{NET_TOKENS, Net, reporter};
-
-    /// Reserves a standby voter's port. See [`ostrakon_linux_shim::net::port`].
-    pub mod port {
-        #[doc(inline)]
-        pub use ostrakon_linux_shim::net::port::hold;
-        pub(crate) use ostrakon_linux_shim::net::port::*;
-    }
+    #[doc(no_inline)]
+    pub use ostrakon_linux_shim::net::reporter;
+    pub(crate) use ostrakon_linux_shim::net::{NET_TOKENS, Net, port};
 }
 
 /// Escapes untrusted text for printing. See [`ostrakon_linux_shim::untrusted`].
 pub mod untrusted {
     pub(crate) use ostrakon_linux_shim::untrusted::*;
-    #[doc(inline)]
+    #[doc(no_inline)]
     pub use ostrakon_linux_shim::untrusted::{printable, printable_json};
 }
 

@@ -105,11 +105,9 @@ impl Alarms {
         });
     }
 
-    pub(super) fn note_status(&self, status: Option<StoreStatus>) {
-        self.update_space_alarm(|causes| {
-            causes.has_leader_refused = status.is_some_and(|status| status.is_full)
-        });
-        if let Some(block) = status.and_then(|status| status.damaged)
+    pub(super) fn note_status(&self, status: StoreStatus) {
+        self.update_space_alarm(|causes| causes.has_leader_refused = status.is_full);
+        if let Some(block) = status.damaged
             && self.causes().corrupt_block.replace(block) != Some(block)
         {
             self.note_corruption(format_args!(

@@ -385,17 +385,17 @@ impl Store {
         Ok(usage)
     }
 
-    /// Queries the leader, and updates the usage and alarms. `None` if the leader's release predates 0.4.0.
-    async fn status(&self, requester: Requester<'_>) -> Result<Option<StoreStatus>> {
-        let reply = match self.extension(requester, Lanes::Urgent, Extension::Status).await {
-            Err(Error::Invalid(_)) => self.control(requester, Lanes::Urgent, Control::Usage).await,
-            reply => reply,
-        }?;
-        let decode = |entry: &Entry| StoreStatus::decode(&entry.value).ok_or(kv::Error::BadAnswer);
-        let status = reply.pending_entries.first().map(decode).transpose()?;
+    /// Queries the leader, and updates the usage and alarms.
+    async fn status(&self, requester: Requester<'_>) -> Result<StoreStatus> {
+        let reply = self
+            .extension(requester, Lanes::Urgent, Extension::Status)
+            .await?;
+        let entry = reply.pending_entries.first().ok_or(kv::Error::BadAnswer)?;
+        let status = StoreStatus::decode(&entry.value).ok_or(kv::Error::BadAnswer)?;
+
         self.link.alarms.note_status(status);
-        let dropped = status.map_or(0, |status| status.young_revisions_dropped);
-        self.young_revisions_dropped.store(dropped, Ordering::Relaxed);
+        self.young_revisions_dropped
+            .store(status.young_revisions_dropped, Ordering::Relaxed);
         self.note_usage(&reply).map(|_| status)
     }
 

@@ -54,11 +54,8 @@ impl Store {
             stamp: Some(MetadataStamp { mount, version: None }),
         };
         let status = self.status(requester).await?;
-        let version = status.and_then(|status| status.private_version);
-        Ok((
-            MetadataStamp { mount, version },
-            status.is_some_and(|status| status.is_guarded),
-        ))
+        let version = status.private_version;
+        Ok((MetadataStamp { mount, version }, status.is_guarded))
     }
 
     /// Reads all values at `stamp`. Fails with `Outdated` if they have changed.

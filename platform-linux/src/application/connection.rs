@@ -100,7 +100,7 @@ impl Connection {
     /// Joins as a [fenced client](Spec::with_fenced_clients), and waits until the leader has registered it.
     /// `address` is this host's, as the voters' fence maps list it. This also reports the earlier clients
     /// that have closed or died on this host, so that they need no fence. All of them must use the same
-    /// [runtime directory](RuntimeDir::candidates).
+    /// runtime directory.
     ///
     /// Fenced clients are **experimental** until a release passes without a loss in them.
     ///

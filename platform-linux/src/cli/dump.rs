@@ -230,7 +230,7 @@ fn block_lines(block: &Value) -> Vec<String> {
     let nested = ["log", "records"];
     let mut lines = vec![format!(
         "  block {at}: {}",
-        fields(block, &[&["block"][..], &nested, &show::LEGACY_NAMES].concat())
+        fields(block, &[&["block"][..], &nested].concat())
     )];
     for list in nested.iter().filter_map(|name| block[name].as_array()) {
         lines.extend(list.iter().map(|item| format!("    {}", fields(item, &[]))));

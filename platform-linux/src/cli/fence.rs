@@ -200,7 +200,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
         volume: volume.state().volume,
         runtime: runtime.clone(),
         on_deposed: None,
-        disks: crate::program::Disks::All,
+        disks: crate::leftovers::Disks::All,
     };
     let wake = move || {
         // The receiver is dropped once the result is known.

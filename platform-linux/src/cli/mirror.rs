@@ -177,14 +177,14 @@ impl Paths {
         if done.has_lost_data {
             lines.push(String::from(
         "Warning: corrupt data was discarded, as listed above or by an interrupted run of this command. The \
-         other replica may still have it, so do not erase that replica. If its host runs release 0.9.0 or \
-         later, it exports its keys before the resync: see docs/two-copies.md#abandoned-writes",
+         other replica may still have it, so do not erase that replica. Its host exports its keys \
+         before the resync: see docs/two-copies.md#abandoned-writes",
     ));
         }
         lines.extend(done.abandoned_revision.map(|revision| {
             format!(
-                "The other replica will be overwritten when it reconnects, unless it serves again first. A \
-                 host of release 0.9.0 or later first exports its keys. That replica was last seen at \
+                "The other replica will be overwritten when it reconnects, unless it serves again first. Its \
+                 host first exports its keys. That replica was last seen at \
                  revision {revision}, and may have acknowledged later writes"
             )
         }));

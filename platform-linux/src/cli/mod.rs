@@ -56,7 +56,6 @@ use daemon::Daemon;
 use service::file::ServiceFile;
 use target::advice;
 
-pub use crate::report::{Description, Narrator};
 #[doc(hidden)]
 pub use etcd::gateway as front;
 pub use exit::Exit;

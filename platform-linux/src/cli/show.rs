@@ -16,9 +16,6 @@ use crate::offline::seats::SeatOwner;
 use crate::report::ballot;
 use crate::untrusted::printable;
 
-/// Legacy names of `silent_up_to` and `unreachable`, which the JSON output keeps for existing scripts.
-pub(super) const LEGACY_NAMES: [&str; 2] = ["fenced", "barren"];
-
 /// Wraps text in escape codes that redraw the terminal. Clearing only what follows the text avoids flicker.
 pub(super) fn redraw_screen(text: &str) -> String {
     format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
@@ -41,7 +38,6 @@ pub(super) fn superblock(state: &SuperBlock) -> Value {
         "seq": state.seq,
         "quorum_count": state.quorum_count,
         "silent_up_to": mark(state.silent_up_to),
-        "fenced": mark(state.silent_up_to),
         "server": state.server.map(ballot),
         "server_addr": state.server_addr.map(|addr| addr.to_string()),
         "unmount_barrier": state.unmount_barrier,
@@ -141,7 +137,6 @@ pub(super) fn quorum_head(head: &QuorumHead) -> Value {
         "won": head.won,
         "sealed": head.sealed,
         "unreachable": head.unreachable,
-        "barren": head.unreachable,
         "round": head.round,
         "answer": head.answer.map(|answer| json!({
             "voters": answer.voters,

@@ -8,25 +8,13 @@ use std::time::{Duration, Instant};
 use ostrakon_core::platform::fence::FenceStatus;
 use ostrakon_core::platform::time;
 
-use super::{FenceAgent, FenceReport};
+use super::FenceAgent;
 use crate::clock;
 use crate::stderr_log::log_error;
 
 const VICTIM_STOPPED: &str = "the former leader has stopped by itself";
 const WITHDRAWN: &str = "this node has withdrawn from the election";
 const LEAVING: &str = "this node is leaving";
-
-impl FenceReport {
-    /// Whether the fence was skipped or cancelled, because it was no longer needed. The released fields can
-    /// say that only in their text.
-    pub(crate) fn was_skipped(&self) -> bool {
-        let has_reason = |reason: &str| {
-            let clause = format!(", because {reason}");
-            self.failures.iter().any(|failure| failure.contains(&clause))
-        };
-        self.how.is_none() && [VICTIM_STOPPED, WITHDRAWN, LEAVING].into_iter().any(has_reason)
-    }
-}
 
 /// Who decides whether an attempt continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +44,8 @@ struct State {
     is_rebooting: bool,
     /// An agent could not be killed.
     has_survivor: bool,
+    /// An agent was not started, or was cancelled, because the fence was no longer needed.
+    was_skipped: bool,
 }
 
 impl State {
@@ -89,6 +79,7 @@ impl Attempt {
                 has_started_agent: false,
                 is_rebooting: false,
                 has_survivor: false,
+                was_skipped: false,
             }),
             changed: Condvar::new(),
         }
@@ -126,6 +117,7 @@ impl Attempt {
             let left = limit.saturating_sub(begun.elapsed());
             state = self.wait_while(state, left, |state| state.status == FenceStatus::Unchecked);
         }
+        state.was_skipped |= state.obstacle().is_some();
         match state.obstacle() {
             Some(why) => Err(why),
             None if begun.elapsed() < limit => Ok(()),
@@ -157,6 +149,7 @@ impl Attempt {
     /// Waits until the timeout after an agent was cancelled, because its device may still act. The node keeps its
     /// ballot meanwhile, so its successor waits too. A node that leaves must void its ballot instead.
     pub(super) fn await_timeout(&self, agent: &FenceAgent) {
+        self.state().was_skipped = true;
         if self.state().status != FenceStatus::Leaving {
             log_error(format_args!(
                 "{agent} was cancelled, but its fence device may still act. So the next leader waits {} s more",
@@ -166,6 +159,10 @@ impl Attempt {
         drop(self.wait_while(self.state(), self.time_left(), |state| {
             state.status != FenceStatus::Leaving
         }));
+    }
+
+    pub(super) fn was_skipped(&self) -> bool {
+        self.state().was_skipped
     }
 
     pub(super) fn note_survivor(&self) {

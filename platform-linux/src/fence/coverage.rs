@@ -21,7 +21,7 @@ pub struct Silencing {
 
 /// A failure of a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The process ends.
     Crash,
     /// The network to the leader is cut.
@@ -45,7 +45,7 @@ pub enum Failure {
 
 /// Whether there is still only one writer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Survives {
+pub(crate) enum Survives {
     /// Always.
     Yes,
     /// Not always.
@@ -55,7 +55,7 @@ pub enum Survives {
 }
 
 /// All failures, in the order of the table.
-pub const FAILURES: [Failure; 9] = [
+pub(crate) const FAILURES: [Failure; 9] = [
     Failure::Crash,
     Failure::SeveredNetwork,
     Failure::SeveredDisk,
@@ -77,7 +77,7 @@ const NONE: Silencing = Silencing {
 };
 
 /// The combinations that `--help` lists.
-pub const COMBINATIONS: [Silencing; 7] = [
+pub(crate) const COMBINATIONS: [Silencing; 7] = [
     Silencing { agent: true, ..NONE },
     Silencing {
         agent: true,
@@ -111,7 +111,7 @@ const IF_CONFIRMED: Survives =
 
 impl Silencing {
     /// Whether only one writer is left after this failure of a leader.
-    pub const fn survives(self, failure: Failure) -> Survives {
+    pub(crate) const fn survives(self, failure: Failure) -> Survives {
         if self.kill && !self.lease {
             return match failure {
                 Failure::Crash
@@ -175,18 +175,18 @@ impl Silencing {
     }
 
     /// The failures that this combination covers.
-    pub fn row(self) -> Row {
+    pub(crate) fn row(self) -> Row {
         Row(FAILURES.map(|failure| (failure, self.survives(failure))))
     }
 }
 
 /// The result for each failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Row(pub [(Failure, Survives); FAILURES.len()]);
+pub(crate) struct Row(pub(crate) [(Failure, Survives); FAILURES.len()]);
 
 impl Row {
     /// Names of the failures with this result.
-    pub fn with(&self, wanted: impl Fn(Survives) -> bool) -> Vec<&'static str> {
+    pub(crate) fn with(&self, wanted: impl Fn(Survives) -> bool) -> Vec<&'static str> {
         let chosen = self.0.iter().filter(|(_, survives)| wanted(*survives));
         chosen.map(|(failure, _)| failure.name()).collect()
     }
@@ -213,7 +213,7 @@ impl fmt::Display for Row {
 
 impl Failure {
     /// Human-readable name.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Crash => "a crash",
             Self::SeveredNetwork => "a cut network",
@@ -263,7 +263,7 @@ const LIMITS: &str = "\nA leader is not fenced after a clean stop. The stop wait
     docs/storage.md#lost-paths.";
 
 /// The whole table, for `--help`.
-pub fn table() -> String {
+pub(crate) fn table() -> String {
     let mut text = String::from(
         "Leader failures after which another host can take over safely, if all voters use the same --fence:",
     );

@@ -25,7 +25,7 @@ const SUPERVISOR_TIME: Duration = Duration::from_millis(300);
 
 /// Result of a kill.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Killed {
+pub(crate) enum Killed {
     /// The victim was gone already.
     Before,
     /// This process was killed, and all its threads are gone.
@@ -34,7 +34,7 @@ pub enum Killed {
 
 /// Why the victim may still be alive.
 #[derive(Debug)]
-pub enum KillError {
+pub(crate) enum KillError {
     /// The victim has no trusted lock file on this host.
     Unknown {
         /// The victim.
@@ -92,7 +92,7 @@ impl std::error::Error for KillError {}
 /// Looks up whether the local node `rid` is alive, in any of these runtime directories. If `volume` is
 /// `None`, searches all volumes.
 #[doc(alias = "lookup")]
-pub fn look(dirs: &[RuntimeDir], volume: Option<VolumeId>, rid: Rid) -> Found {
+pub(crate) fn look(dirs: &[RuntimeDir], volume: Option<VolumeId>, rid: Rid) -> Found {
     dirs.iter()
         .map(|dir| volume.map_or_else(|| dir.look_everywhere(rid), |volume| dir.look(volume, rid)))
         .find(|found| !matches!(found, Found::Unknown))
@@ -106,7 +106,7 @@ fn unknown(dirs: &[RuntimeDir], rid: Rid) -> KillError {
 
 /// Kills the process that holds the lock of `rid`. Waits until the lock is free, and so its last
 /// I/O has ended.
-pub fn kill(
+pub(crate) fn kill(
     dirs: &[RuntimeDir],
     volume: Option<VolumeId>,
     rid: Rid,

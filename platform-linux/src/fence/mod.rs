@@ -18,28 +18,27 @@ mod agent;
 mod attempt;
 mod chain;
 mod clients;
-pub mod coverage;
+pub(crate) mod coverage;
 mod fencer;
 #[cfg(test)]
 mod fixtures;
 mod keys;
-pub mod kill;
+pub(crate) mod kill;
 mod local_victim;
 mod map;
 mod params;
 mod reservation;
 mod trial;
 
-pub use agent::{AgentError, FenceAgent};
+pub(crate) use agent::FenceAgent;
 pub(crate) use agent::{FenceEffect, Power};
 pub(crate) use chain::{Chain, HostStatus, Slowness, TIME_DEFAULT, host_at};
 pub(crate) use clients::{ClientHosts, client_as_victim, is_address_of_this_host};
 /// The released name of [`FenceConfig`].
-pub use fencer::FenceConfig as Means;
-pub use fencer::{FenceConfig, FenceReport, Fencer, How};
-pub use map::FenceMap;
-pub use params::{fence_param, published};
+pub(crate) use fencer::{FenceConfig, FenceReport, Fencer, How};
+pub(crate) use map::FenceMap;
+pub(crate) use params::{fence_param, published};
 pub(crate) use reservation::stall::check as check_stall;
-pub use reservation::{Covered, Reservation, Victims, Volatile};
+pub(crate) use reservation::{Covered, Reservation, Victims, Volatile};
 pub(crate) use trial::Fenceability;
-pub use trial::Trial;
+pub(crate) use trial::Trial;

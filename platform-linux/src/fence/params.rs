@@ -29,7 +29,7 @@ const OFF_THEN_ON: &str = "onoff";
 ///
 /// # Errors
 /// The parts that other hosts would ignore, and where to put them instead.
-pub fn fence_param(text: &str) -> Result<FenceParam, String> {
+pub(crate) fn fence_param(text: &str) -> Result<FenceParam, String> {
     if text.len() > FENCE_PARAM_BYTES {
         return Err(format!(
             "{} bytes long, expected at most {FENCE_PARAM_BYTES}",
@@ -48,7 +48,7 @@ pub fn fence_param(text: &str) -> Result<FenceParam, String> {
 }
 
 /// The fence parameter that a node published, without trailing zeros. The bytes are untrusted.
-pub fn published(param: &FenceParam) -> &[u8] {
+pub(crate) fn published(param: &FenceParam) -> &[u8] {
     let end = param.0.iter().rposition(|&byte| byte != 0);
     &param.0[..end.map_or(0, |last| last + 1)]
 }

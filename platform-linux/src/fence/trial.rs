@@ -53,7 +53,7 @@ impl Problems {
 
 /// A fence agent self-test that repeats in its own thread, until it is dropped.
 #[doc(alias = "self-test")]
-pub struct Trial {
+pub(crate) struct Trial {
     changes: mpsc::Receiver<Fenceability>,
     /// Its disconnection ends the thread.
     _alive: mpsc::Sender<()>,
@@ -61,7 +61,7 @@ pub struct Trial {
 
 impl Trial {
     /// Starts the test, which repeats about once a minute. Calls `wake` when its result changes.
-    pub fn start(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+    pub(crate) fn start(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         Self::with_interval(config, wake, INTERVAL)
     }
 
@@ -118,15 +118,6 @@ impl Trial {
             changes,
             _alive: alive,
         }
-    }
-
-    /// Why other hosts may be unable to fence this host. Each problem is returned once, and again if it recurs.
-    pub fn trouble(&self) -> Option<String> {
-        self.changes.try_iter().find_map(|change| match change {
-            Fenceability::Failing(why) => Some(why),
-            Fenceability::Unanswered(why) => why,
-            Fenceability::Restored | Fenceability::NotInMap(_) => None,
-        })
     }
 
     pub(crate) fn next_change(&self) -> Option<Fenceability> {

@@ -61,7 +61,7 @@ impl Part {
         docs/faults.md#a-copied-disk";
 
     /// The name in events and metrics.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Link => "link",
             Self::Address => "address",

@@ -42,7 +42,7 @@ use crate::{clock, entropy};
 const BEAT_RETRY: Duration = Duration::from_millis(10);
 
 /// A liveness callback and its interval. If it returns `false`, it is retried shortly.
-pub type Heartbeat = (Duration, Box<dyn FnMut() -> bool>);
+pub(crate) type Heartbeat = (Duration, Box<dyn FnMut() -> bool>);
 
 /// Why a host could not start.
 #[derive(Debug)]
@@ -242,8 +242,7 @@ impl<S: Service> Host<S> {
     ///
     /// # Errors
     /// As [`run`](Self::run).
-    #[doc(hidden)]
-    pub fn run_steered(
+    pub(crate) fn run_steered(
         &mut self,
         extension: &mut impl LoopExtension<S>,
         on_event: impl FnMut(HostEvent),
@@ -279,8 +278,7 @@ impl<S: Service> Host<S> {
     }
 
     /// How the program ended, if this host leaves for that reason.
-    #[doc(hidden)]
-    pub const fn program_ending(&self) -> Option<Ending> {
+    pub(crate) const fn program_ending(&self) -> Option<Ending> {
         self.system.tasks.program_ending()
     }
 }

@@ -82,7 +82,7 @@ pub enum Notice {
     ServiceFailed(String),
     /// Why this host may not run the service, or `None` if it may again.
     Eligibility(Option<String>),
-    /// The longest `io-timeout` of all voters has changed. A [`LoopExtension`](super::LoopExtension) that
+    /// The longest `io-timeout` of all voters has changed. A `LoopExtension` that
     /// reports this makes its host wait that long after a fence.
     WriteTime {
         /// This host's timeout.

@@ -9,7 +9,7 @@ use super::{HeapMemory, HostEvent, Notice};
 
 /// Whether a leader runs its hooks and its program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ServicePolicy {
+pub(crate) enum ServicePolicy {
     /// Starts them, and handles their failures.
     #[default]
     Run,
@@ -21,7 +21,7 @@ pub enum ServicePolicy {
 
 /// What a [`LoopExtension`] has decided in one loop iteration.
 #[derive(Debug, Default)]
-pub struct Steering {
+pub(crate) struct Steering {
     /// Applies until the next turn.
     pub course: ServicePolicy,
     /// Events to report.
@@ -32,7 +32,7 @@ pub struct Steering {
 
 /// An event loop extension, which can send requests through the mount and chooses the [`ServicePolicy`]. No
 /// method may block.
-pub trait LoopExtension<S> {
+pub(crate) trait LoopExtension<S> {
     /// Handles an event. Returns `true` to consume it, so that it is not reported.
     #[doc(alias = "handle_event")]
     fn hear(&mut self, event: &HostEvent) -> bool;

@@ -124,6 +124,7 @@ mod tests {
                 victim,
                 how,
                 failures,
+                was_skipped: false,
             }))
         };
         let failure = [

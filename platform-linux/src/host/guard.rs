@@ -34,7 +34,7 @@ const NONE: u64 = 0;
 
 /// Enforces a leader's lease. It is reused when the process remounts.
 #[derive(Clone)]
-pub struct Guard {
+pub(crate) struct Guard {
     shared: Arc<Shared>,
 }
 
@@ -51,7 +51,7 @@ struct Shared {
 }
 
 /// Tracks one in-flight write of the leader until dropped: in a queue, in a thread or in the kernel.
-pub struct Writing {
+pub(crate) struct Writing {
     shared: Arc<Shared>,
     number: u64,
 }
@@ -67,7 +67,11 @@ impl Guard {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(lease: Duration, write_time_max: Duration, watchdog: Option<Watchdog>) -> io::Result<Self> {
+    pub(crate) fn start(
+        lease: Duration,
+        write_time_max: Duration,
+        watchdog: Option<Watchdog>,
+    ) -> io::Result<Self> {
         Self::start_with(lease, write_time_max, watchdog, |why| stderr_log::abort(why))
     }
 
@@ -108,7 +112,7 @@ impl Guard {
 
     /// Disarms the watchdog, unless this host acts as leader or has a program or write left over. With a
     /// watchdog, it cannot start acting while the returned lock is held.
-    pub fn release_watchdog(&self) -> impl Sized {
+    pub(crate) fn release_watchdog(&self) -> impl Sized {
         let mut watchdog = self.shared.watchdog();
         if let (Some(watchdog), true) = (&mut watchdog, self.is_quiesced()) {
             watchdog.disarm();
@@ -117,7 +121,7 @@ impl Guard {
     }
 
     /// Call this when the loop begins a round.
-    pub fn begin_round(&self) {
+    pub(crate) fn begin_round(&self) {
         let until = self.shared.acting_until.load(Ordering::SeqCst);
         // Without a valid lease, the round issues no write that could be late. It only stops the service.
         let has_lease = clock::now() < Instant(until);
@@ -126,12 +130,12 @@ impl Guard {
     }
 
     /// Call this when the loop ends its round. It then waits, and decides nothing.
-    pub fn end_round(&self) {
+    pub(crate) fn end_round(&self) {
         self.shared.round_until.store(NONE, Ordering::SeqCst);
     }
 
     /// Sets the lease expiry. `None` means that this host does not lead, and has nothing left running.
-    pub fn acting(&self, until: Option<Instant>) {
+    pub(crate) fn acting(&self, until: Option<Instant>) {
         // Locked until the return, so that nobody stops the watchdog in between.
         let mut watchdog = self.shared.watchdog();
         if let Some(watchdog) = &mut watchdog {
@@ -151,7 +155,7 @@ impl Guard {
     }
 
     /// Registers a write; hold the result while it is in flight. `None` if this host is not acting as leader.
-    pub fn writing(&self) -> Option<Writing> {
+    pub(crate) fn writing(&self) -> Option<Writing> {
         if self.shared.acting_until.load(Ordering::SeqCst) == NONE {
             return None;
         }

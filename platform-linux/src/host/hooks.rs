@@ -20,7 +20,7 @@ use crate::leftovers::{
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct HookCommands {
+pub(crate) struct HookCommands {
     /// Runs when this node begins to serve as leader, before the program.
     pub elected: Option<String>,
     /// Runs when this node no longer leads or stops its service, after the program.
@@ -47,7 +47,7 @@ pub enum Occasion {
 
 impl Occasion {
     /// Name of the event.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Elected => "elected",
             Self::Deposed => "deposed",
@@ -96,7 +96,7 @@ struct ElectedEffects {
 }
 
 /// Runs the hooks of one node.
-pub struct Hooks {
+pub(crate) struct Hooks {
     commands: HookCommands,
     environment: Vec<(&'static str, String)>,
     /// For the elected and the deposed hook, one after the other.
@@ -114,7 +114,7 @@ impl Hooks {
     ///
     /// # Errors
     /// If a thread cannot be spawned.
-    pub fn start(
+    pub(crate) fn start(
         commands: HookCommands,
         environment: Vec<(&'static str, String)>,
         hooked: Option<PathBuf>,
@@ -165,7 +165,7 @@ impl Hooks {
     }
 
     /// The command for this event.
-    pub const fn command(&self, occasion: Occasion) -> Option<&String> {
+    pub(crate) const fn command(&self, occasion: Occasion) -> Option<&String> {
         match occasion {
             Occasion::Elected => self.commands.elected.as_ref(),
             Occasion::Deposed => self.commands.deposed.as_ref(),
@@ -175,7 +175,7 @@ impl Hooks {
 
     /// Queues the hook for this event, and returns whether a report will follow. With a deposed
     /// hook, an election has a report even without a command.
-    pub fn begin(&mut self, occasion: Occasion, ballot: Ballot) -> bool {
+    pub(crate) fn begin(&mut self, occasion: Occasion, ballot: Ballot) -> bool {
         let command = self.command(occasion).cloned();
         let needs_note = occasion == Occasion::Elected && self.commands.deposed.is_some();
         if command.is_none() && !needs_note {
@@ -199,7 +199,7 @@ impl Hooks {
     }
 
     /// The next hook that has ended.
-    pub fn next_report(&mut self) -> Option<HookReport> {
+    pub(crate) fn next_report(&mut self) -> Option<HookReport> {
         self.ended.try_recv().ok()
     }
 }

@@ -41,34 +41,23 @@ mod waits;
 mod watchdog;
 
 pub use commands::{Order, Orders};
-#[doc(hidden)]
-pub use component::{Copies, CopyStanding, Fill, Part};
-#[doc(hidden)]
-pub use driver::Heartbeat;
+pub(crate) use component::{Copies, CopyStanding, Fill, Part};
+pub(crate) use driver::Heartbeat;
 pub use driver::{Host, StartError};
 pub(crate) use embedded::EmbeddedClient;
 pub use events::HostEvent;
-#[doc(hidden)]
-pub use events::Notice;
+pub(crate) use events::Notice;
 pub(crate) use extension::ExtensionPair;
 /// The released names of these two.
-#[doc(hidden)]
-pub use extension::{LoopExtension as Steer, ServicePolicy as Course};
-#[doc(hidden)]
-pub use extension::{LoopExtension, ServicePolicy, Steering};
+pub(crate) use extension::{LoopExtension, ServicePolicy, Steering};
 pub(crate) use fence_log::CANDIDATE_REPORT_DELAY;
-#[doc(hidden)]
-pub use guard::Guard;
-#[doc(hidden)]
-pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
+pub(crate) use guard::Guard;
+pub(crate) use hooks::{HookCommands, HookReport, Hooks, Occasion};
 #[doc(hidden)]
 pub use memory::HeapMemory;
 pub(crate) use mirror::{MirrorHealthChannel, MirrorOptions};
 pub use options::HostOptions;
 pub(crate) use store::CacheSize;
-#[doc(hidden)]
-pub use store::{StoreHeap, StoreNews, WithStore, with_store};
-#[doc(hidden)]
-pub use waits::{Wait, Waiting};
-#[doc(hidden)]
-pub use watchdog::{Watchdog, WatchdogError};
+pub(crate) use store::{StoreHeap, StoreNews, WithStore, with_store};
+pub(crate) use waits::{Wait, Waiting};
+pub(crate) use watchdog::{Watchdog, WatchdogError};

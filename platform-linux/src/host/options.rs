@@ -21,34 +21,27 @@ pub struct HostOptions {
     /// The lock that shows other nodes on this host that this one is alive. It is released when the last
     /// disk request completes, even if that outlives the `Host`. A plain client writes nothing, and needs
     /// none. Without a lock, no program runs.
-    #[doc(hidden)]
-    pub lock: Option<MountLock>,
+    pub(crate) lock: Option<MountLock>,
     /// An exclusive open of the device. It is closed together with the lock.
-    #[doc(hidden)]
-    pub claim: Option<DeviceFile>,
+    pub(crate) claim: Option<DeviceFile>,
     /// Memory for the clients, if this mount is a voter.
     #[doc(hidden)]
     pub memory: HeapMemory,
     /// A voter's fencing configuration.
-    #[doc(hidden)]
-    pub means: Option<FenceConfig>,
+    pub(crate) means: Option<FenceConfig>,
     /// Commands from other threads.
     pub orders: Orders,
     /// A program to run while this mount leads. Setting it opts in to running this executable again as the
     /// program's helpers. `main` must then call `cli::main` if its first argument is
     /// [`SUPERVISOR_ARGUMENT`](crate::program::SUPERVISOR_ARGUMENT) or
     /// [`STEWARD_ARGUMENT`](crate::program::service::STEWARD_ARGUMENT).
-    #[doc(hidden)]
-    pub program: Option<ProgramOptions>,
+    pub(crate) program: Option<ProgramOptions>,
     /// Aborts this process before it acts on an expired lease, if leadership is leased.
-    #[doc(hidden)]
-    pub guard: Option<Guard>,
+    pub(crate) guard: Option<Guard>,
     /// Shell commands that run on election, step-down and connection.
-    #[doc(hidden)]
-    pub hooks: HookCommands,
+    pub(crate) hooks: HookCommands,
     /// A liveness callback, for example for the service manager's watchdog.
-    #[doc(hidden)]
-    pub heartbeat: Option<Heartbeat>,
+    pub(crate) heartbeat: Option<Heartbeat>,
 }
 
 impl HostOptions {

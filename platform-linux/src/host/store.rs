@@ -39,10 +39,10 @@ const PARALLEL: Parallel = Parallel {
 pub(super) const DISK_REQUESTS_MAX: usize = PARALLEL.reads + PARALLEL.writes + 5;
 
 /// A service, and the store beside it.
-pub type WithStore<S> = WithStreams<S, Store<StoreHeap>, ()>;
+pub(crate) type WithStore<S> = WithStreams<S, Store<StoreHeap>, ()>;
 
 /// Adds the store to a service. It runs while the node leads a volume that has a store.
-pub fn with_store<S>(service: S) -> WithStore<S> {
+pub(crate) fn with_store<S>(service: S) -> WithStore<S> {
     WithStreams {
         service,
         backend: Store::new(StoreHeap::default(), PARALLEL),
@@ -78,7 +78,7 @@ impl CacheSize {
 
 /// The memory of the store: its cache and buffers while it runs, and none otherwise.
 #[derive(Debug, Default)]
-pub struct StoreHeap {
+pub(crate) struct StoreHeap {
     pub(crate) cache_size: CacheSize,
     store_bytes: u64,
     /// Cache, log, requests and maps. The kernel provides each page at its first use, also in a
@@ -157,7 +157,7 @@ impl StoreMemory for StoreHeap {
 /// Reports the store's events, and delegates everything else to another [`LoopExtension`].
 #[doc(alias = "store events")]
 #[derive(Debug)]
-pub struct StoreNews<'a, T> {
+pub(crate) struct StoreNews<'a, T> {
     pub(crate) other: &'a mut T,
     /// When this leader began to open the store.
     opened: Option<Instant>,
@@ -165,7 +165,7 @@ pub struct StoreNews<'a, T> {
 
 impl<'a, T> StoreNews<'a, T> {
     /// Wraps the `other` one.
-    pub const fn new(other: &'a mut T) -> Self {
+    pub(crate) const fn new(other: &'a mut T) -> Self {
         Self { other, opened: None }
     }
 

@@ -54,7 +54,7 @@ const TRIED_SECONDS_MAX: i32 = 60;
 
 /// Why a watchdog cannot be used.
 #[derive(Debug)]
-pub enum WatchdogError {
+pub(crate) enum WatchdogError {
     /// The device cannot be opened.
     Open(PathBuf, io::Error),
     /// The device is not a watchdog, or does not report its timeout.
@@ -141,7 +141,7 @@ impl std::error::Error for WatchdogError {}
 /// A running watchdog. If this process ends without [`disarm`](Self::disarm), the watchdog resets
 /// the host.
 #[derive(Debug)]
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     /// `None` once the watchdog was stopped.
     device: Option<File>,
     keeper: Option<Keeper>,
@@ -157,7 +157,7 @@ impl Watchdog {
     ///
     /// # Errors
     /// If there is no watchdog, its timeout is too long, a reboot would stop it, or a reset may be due.
-    pub fn start(
+    pub(crate) fn start(
         path: &Path,
         runtime: &RuntimeDir,
         lease: Duration,
@@ -228,7 +228,7 @@ impl Watchdog {
     ///
     /// # Errors
     /// As [`start`](Self::start).
-    pub fn pretend(
+    pub(crate) fn pretend(
         path: &Path,
         runtime: &RuntimeDir,
         timeout: Duration,
@@ -276,7 +276,7 @@ impl Watchdog {
     }
 
     /// Longest time from the end of the lease until the reset.
-    pub const fn linger(&self) -> Duration {
+    pub(crate) const fn linger(&self) -> Duration {
         self.reset_time.times(1 + LATE_FEEDINGS_MAX)
     }
 
@@ -299,7 +299,7 @@ impl Watchdog {
 
     /// Stops the watchdog, because this host does not act any more. Some kernels do not allow that,
     /// and the host is then reset.
-    pub fn disarm(&mut self) {
+    pub(crate) fn disarm(&mut self) {
         if let Some(mut device) = self.device.take() {
             let _ = device.write_all(b"V");
             self.note.set(false);

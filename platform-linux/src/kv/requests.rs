@@ -141,7 +141,7 @@ impl Connection {
         self.extension(&Extension::SetPrivate { slot, value }).map(drop)
     }
 
-    /// See [`Extension::Guard`].
+    /// Enables or disables authentication in the etcd gateways. See [`Extension::Guard`].
     pub fn set_guard(&self, is_guarded: bool) -> Result<(), Error> {
         self.extension(&Extension::Guard(is_guarded)).map(drop)
     }

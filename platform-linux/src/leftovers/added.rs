@@ -14,7 +14,7 @@ use crate::sys::{inspect, mounted};
 
 /// What appeared while an --on-elected command ran. The kernel does not tell who added it.
 #[derive(Debug, Default)]
-pub struct Added {
+pub(crate) struct Added {
     pub(super) devices: BTreeSet<Device>,
     addresses: BTreeSet<IpAddr>,
 }
@@ -22,7 +22,7 @@ pub struct Added {
 impl Added {
     /// Runs an --on-elected command, and returns its error. Records what it has added, even if it failed,
     /// and saves that next to the marker file `hooked` for later nodes.
-    pub fn watch(
+    pub(crate) fn watch(
         &mut self,
         hooked: Option<&Path>,
         command: impl FnOnce() -> Option<String>,
@@ -53,7 +53,7 @@ impl Added {
     }
 
     /// Reads what a dead node has saved. Empty if it died while the command ran.
-    pub fn read(hooked: &Path) -> Self {
+    pub(crate) fn read(hooked: &Path) -> Self {
         let note = inspect::read_to_string(Self::note(hooked)).unwrap_or_default();
         Self {
             devices: note.lines().filter_map(devices::number).collect(),

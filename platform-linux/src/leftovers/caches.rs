@@ -93,7 +93,7 @@ static THREADS: Mutex<BTreeMap<(PathBuf, &str), Weak<()>>> = Mutex::new(BTreeMap
 
 /// The disks that a service may write to.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Disks {
+pub(crate) enum Disks {
     /// The operator has not named them, so every disk of this host counts.
     #[default]
     All,
@@ -103,7 +103,7 @@ pub enum Disks {
 
 /// Why a service cannot start.
 #[derive(Debug)]
-pub enum NoStart {
+pub(crate) enum NoStart {
     /// A disk is held exclusively, for example by a filesystem in any mount namespace. A new mount would
     /// share that filesystem's stale cache. It may also write while another host leads, so no stop is
     /// clean.
@@ -121,7 +121,7 @@ impl From<String> for NoStart {
 impl Disks {
     /// These disks and some more.
     #[must_use]
-    pub fn and(&self, more: impl IntoIterator<Item = PathBuf>) -> Self {
+    pub(crate) fn and(&self, more: impl IntoIterator<Item = PathBuf>) -> Self {
         match self {
             Self::All => Self::All,
             Self::Named(named) => Self::Named(named.iter().cloned().chain(more).collect()),
@@ -135,7 +135,7 @@ impl Disks {
     /// # Errors
     /// If a read of a disk does not end in time, or if a disk does not count its reads. The kernel
     /// does not drop a page while it reads it.
-    pub fn refresh(&self) -> Result<(), String> {
+    pub(crate) fn refresh(&self) -> Result<(), String> {
         self.restore_links();
         let disks = FreeDisks::among(self);
         disks.uncounted().map_or(Ok(()), Err)?;
@@ -155,7 +155,7 @@ impl Disks {
     ///
     /// # Errors
     /// As for `refresh`, or if a named disk, partition or stacked device other than `volume` is in use.
-    pub fn purge(&self, volume: &Path) -> Result<(), NoStart> {
+    pub(crate) fn purge(&self, volume: &Path) -> Result<(), NoStart> {
         self.refresh()?;
         let uppermost = self.parts(volume, BlockDevice::uppermost);
         check_free(&uppermost)?;
@@ -173,7 +173,7 @@ impl Disks {
     /// Flushes the caches of these disks and of all network filesystems, and waits for in-flight writes.
     /// Describes a disk or filesystem that takes too long.
     #[doc(alias = "flush")]
-    pub fn write_out(&self) -> Option<String> {
+    pub(crate) fn write_out(&self) -> Option<String> {
         let deadline = Instant::now() + WRITE_TIME;
         self.write_out_by(deadline)
             .or_else(|| run_all(&mounted::shares(), FLUSH_SHARE, deadline))
@@ -207,19 +207,19 @@ impl Disks {
     }
 
     /// Whether a named disk has a partition, or another device is stacked on it.
-    pub fn carries_other_devices(&self) -> bool {
+    pub(crate) fn carries_other_devices(&self) -> bool {
         let carries = |disk| BlockDevice::of(disk).numbers_upward().len() > 1;
         self.resolve().into_iter().any(carries)
     }
 
     /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         matches!(self, Self::Named(named) if named.iter().any(|disk| in_flight::fails(disk)))
     }
 
     /// Describes a named disk, or a device on it, that is in use, has a writer, or cannot be opened. This
     /// also finds a filesystem that `umount --lazy` has removed from all mount tables.
-    pub fn busy(&self, volume: &Path) -> Option<String> {
+    pub(crate) fn busy(&self, volume: &Path) -> Option<String> {
         held(&self.parts(volume, BlockDevice::uppermost)).or_else(|| self.writer(volume))
     }
 
@@ -234,7 +234,7 @@ impl Disks {
     }
 
     /// A warning if this process lacks the privileges to find every writer.
-    pub fn blind_spot(&self) -> Option<&'static str> {
+    pub(crate) fn blind_spot(&self) -> Option<&'static str> {
         let has_any = matches!(self, Self::Named(named) if !named.is_empty());
         (has_any && !writers::may_inspect_all()).then_some(
             "ostrakon is not permitted to inspect other processes, so a stop cannot detect those that have a \
@@ -256,7 +256,7 @@ impl Disks {
     }
 
     /// Calls [`restore_link`](super::restore_link) for each named disk.
-    pub fn restore_links(&self) {
+    pub(crate) fn restore_links(&self) {
         if let Self::Named(named) = self {
             for name in named {
                 names::restore_link(name);
@@ -265,7 +265,7 @@ impl Disks {
     }
 
     /// Remembers the devices of these disks and of the `volume`, because their names may vanish.
-    pub fn remember(&self, volume: &Path) {
+    pub(crate) fn remember(&self, volume: &Path) {
         self.resolve();
         names::devices_of(volume);
     }

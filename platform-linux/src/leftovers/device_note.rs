@@ -3,9 +3,7 @@
 //! must not change.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
-use super::claims::held;
 use crate::sys::devices::{self, Device};
 
 const FIRST_WORD: &str = "mounted";
@@ -22,15 +20,4 @@ pub(super) fn parse(notes: &str) -> BTreeSet<Device> {
         .flat_map(str::split_whitespace)
         .filter_map(devices::number)
         .collect()
-}
-
-/// Describes a device that a dead node's program had mounted, and that is still in use. `note` is the
-/// device list that the node saved in the runtime directory.
-pub fn still_in_use(note: &str) -> Option<String> {
-    held(&parse(note))
-}
-
-/// The paths of the devices in such a note.
-pub fn noted_disks(note: &str) -> impl Iterator<Item = PathBuf> + use<> {
-    parse(note).into_iter().filter_map(devices::name)
 }

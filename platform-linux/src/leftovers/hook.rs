@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::probes::{Probes, ThisHost};
+use super::probes::Probes;
 use super::{Added, Leftover, device_note};
 use crate::runtime::{self, Note, write_note};
 use crate::sys::environment::inherited_environment;
@@ -44,7 +44,7 @@ impl DueHook<'_> {
                 Some(command) => run(command, self.environment.clone(), hooked, true),
                 None => Some("not given".to_owned()),
             };
-            unmount_with(host, hooked, added, command).map(Leftover::HookFailed)
+            unmount(host, hooked, added, command).map(Leftover::HookFailed)
         };
         match self.owner {
             HookOwner::ThisNode { hooked, added } => undo(hooked, added),
@@ -117,15 +117,7 @@ pub(crate) fn run(
 ///
 /// The file `hooked` exists until the command has succeeded. A second file then lists the unmounted
 /// devices, so that a later node can check them without rerunning the command, which would fail.
-pub fn unmount(
-    hooked: Option<&Path>,
-    added: &Added,
-    command: impl FnOnce() -> Option<String>,
-) -> Option<String> {
-    unmount_with(&ThisHost, hooked, added, command)
-}
-
-fn unmount_with(
+fn unmount(
     host: &dyn Probes,
     hooked: Option<&Path>,
     added: &Added,
@@ -161,6 +153,7 @@ fn unmount_with(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leftovers::probes::ThisHost;
 
     #[test]
     fn only_cleanup_hook_runs_without_state_file() {
@@ -177,7 +170,7 @@ mod tests {
         fs::write(&of_program, "mounted 4095:2").unwrap();
         let mut added = Added::default();
         added.devices.insert((4095, 1));
-        assert_eq!(unmount(Some(&hooked), &added, || None), None);
+        assert_eq!(unmount(&ThisHost, Some(&hooked), &added, || None), None);
         assert_eq!(fs::read_to_string(of_program).unwrap(), "mounted 4095:2");
     }
 }

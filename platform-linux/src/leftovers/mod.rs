@@ -36,18 +36,16 @@ mod proof;
 mod tests;
 mod writers;
 
-pub use added::Added;
+pub(crate) use added::Added;
 pub(crate) use addresses::{Addresses, AddressesBefore, exempt_own_address};
 pub(crate) use caches::write_out_shares;
-pub use caches::{Disks, NoStart};
-pub use device_note::{noted_disks, still_in_use};
+pub(crate) use caches::{Disks, NoStart};
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use footprint::{Footprint, MountTracking, OpenDevice, Units};
-pub use hook::unmount;
 pub(crate) use hook::{DueHook, HookOwner};
 pub(crate) use in_flight::stop_obstacle;
 pub(crate) use leftover::Leftover;
-pub use names::restore_link;
+pub(crate) use names::restore_link;
 pub(crate) use proof::{Occasion, prove, user_of_units};
 
 /// The reason why an OCF resource may still run.

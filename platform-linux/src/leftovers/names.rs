@@ -37,7 +37,7 @@ pub(super) fn devices_of(name: &Path) -> BTreeSet<Device> {
 
 /// Notes the device of this name for later processes. If the name has vanished, asks udev to
 /// examine the noted device again, and waits a moment. Only udev decides where the name leads.
-pub fn restore_link(name: &Path) {
+pub(crate) fn restore_link(name: &Path) {
     // The caller reports a name that is still missing.
     let _ = match devices::block_device(name) {
         Some(device) => note_of(name).and_then(|note| fs::write(note, describe(device)).ok()),

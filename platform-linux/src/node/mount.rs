@@ -233,8 +233,7 @@ impl Node {
             let state = StateDir::of(volume, &service.policy.node);
             let orders = self.orders.clone();
             let network = health.network.clone();
-            let member =
-                Member::with_network(policy, &service.parts, state, orders, network, profile(options));
+            let member = Member::new(policy, &service.parts, state, orders, network, profile(options));
             self.carried.member = Some(member.map_err(failed("cannot monitor the service"))?);
         }
         Ok(())

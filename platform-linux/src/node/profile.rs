@@ -51,7 +51,6 @@ pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
         None => (machine::name(), Role::Server),
     };
     Voter {
-        release: Some(env!("CARGO_PKG_VERSION").to_owned()),
         settings: voter_settings(options),
         gateway: options.gateway_settings.clone(),
         client_addr: options.client_addr,

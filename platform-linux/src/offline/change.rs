@@ -17,7 +17,7 @@ use crate::entropy;
 
 /// Why an offline change has failed. `Volume` and `Changed` can occur after some of its writes.
 #[derive(Debug)]
-pub enum ChangeError {
+pub(crate) enum ChangeError {
     /// The volume cannot be read or written.
     Volume(OfflineError),
     /// A node on this host has locked the device.
@@ -81,7 +81,7 @@ impl From<OfflineError> for ChangeError {
 ///
 /// # Panics
 /// If `count` is 0.
-pub fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> {
+pub(crate) fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> {
     assert!(count > 0, "the quorum count must be at least 1");
     Ok(change(path, |state| state.quorum_count = count)?.quorum_count)
 }

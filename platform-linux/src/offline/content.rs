@@ -22,7 +22,7 @@ const END_BLOCKS: u64 = 512;
 
 /// Position of the first byte at either end of the device that is not zero. `None` if both ends are all
 /// zeros. Data between them goes unnoticed.
-pub fn first_byte(device: &DeviceFile) -> Result<Option<u64>, IoError> {
+pub(crate) fn first_byte(device: &DeviceFile) -> Result<Option<u64>, IoError> {
     let mut buffer = AlignedBuffer::blocks(END_BLOCKS as usize);
     for end in ends(device)? {
         let bytes = &mut buffer.bytes_mut()[..bytes_of(&end)];
@@ -36,7 +36,7 @@ pub fn first_byte(device: &DeviceFile) -> Result<Option<u64>, IoError> {
 
 /// The signatures that `wipefs` finds on a device. Empty if that program is missing, or hangs.
 #[doc(alias = "signatures")]
-pub fn names(path: &Path) -> Vec<String> {
+pub(crate) fn names(path: &Path) -> Vec<String> {
     let mut wipefs = Command::new("wipefs");
     wipefs
         .args(["--noheadings", "--output", "TYPE,OFFSET", "--"])
@@ -51,7 +51,7 @@ pub fn names(path: &Path) -> Vec<String> {
 
 /// Erases both ends of a device. The superblocks go first, so that an interruption leaves no half-erased
 /// volume.
-pub fn erase(device: &DeviceFile) -> Result<(), IoError> {
+pub(crate) fn erase(device: &DeviceFile) -> Result<(), IoError> {
     super::writes::note(device.path());
     let buffer = AlignedBuffer::blocks(END_BLOCKS as usize);
     for at in SUPER_COPIES {

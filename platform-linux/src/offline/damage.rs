@@ -10,7 +10,7 @@ use crate::disk::IoError;
 
 /// Why a block has no valid content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Damage {
+pub(crate) enum Damage {
     /// The block was read, but is not valid.
     Invalid(BlockError),
     /// The block could not be read.

@@ -141,7 +141,7 @@ fn super_error(error: SuperError, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 }
 
 /// A message that explains why the superblock could not be read.
-pub fn super_error_text(error: SuperError) -> String {
+pub(crate) fn super_error_text(error: SuperError) -> String {
     struct Message(SuperError);
     impl fmt::Display for Message {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

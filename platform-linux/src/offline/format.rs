@@ -269,15 +269,6 @@ impl From<OfflineError> for FormatError {
     }
 }
 
-/// Creates a volume without a store on `path`.
-///
-/// # Panics
-/// If `quorum_count` is 0.
-#[doc(hidden)]
-pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatError> {
-    format_with(path, options, None)
-}
-
 /// Creates a volume on `path`, with a store if `store` is given.
 ///
 /// A store of up to 128 MiB for at most 64 clients gets format 3, so that firmware can lead it.

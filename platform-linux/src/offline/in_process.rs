@@ -51,24 +51,18 @@ fn with_write_limit<T, E: Display>(
     })
 }
 
-/// `ostrakon mirror promote --accept-loss`. Returns the store's revision before and after the promotion,
-/// which skips ahead so that it does not reuse the abandoned replica's revisions. They are equal if the
-/// replica needed no promotion.
-pub fn promote(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<[u64; 2], Failure> {
-    promote_with_report(witness, replica, limit).map(|promoted| promoted.revisions)
-}
-
 /// What a promotion reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Promoted {
-    /// The result of [`promote`].
+    /// The store's revision before and after the promotion, which skips ahead so that it does not reuse the
+    /// abandoned replica's revisions. They are equal if the replica needed no promotion.
     pub revisions: [u64; 2],
     /// Whether corruption has cost data, so that the command exits with 10.
     pub has_lost_data: bool,
 }
 
-/// [`promote`], with all that it reports.
+/// `ostrakon mirror promote --accept-loss`.
 pub fn promote_with_report(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<Promoted, Failure> {
     let completed = with_write_limit(limit, |write| mirror::promote_stopped(witness, replica, write))?;
     Ok(match completed.outcome {

@@ -21,11 +21,9 @@
 
 pub(crate) mod allocation;
 pub(crate) mod archive;
-#[doc(hidden)]
-pub mod change;
+pub(crate) mod change;
 pub(crate) mod compression;
-#[doc(hidden)]
-pub mod content;
+pub(crate) mod content;
 mod damage;
 mod error;
 pub(crate) mod exclusive;
@@ -46,17 +44,13 @@ mod volume;
 pub(crate) mod witness;
 pub(crate) mod writes;
 
-#[doc(hidden)]
-pub use damage::Damage;
+pub(crate) use damage::Damage;
 pub use error::OfflineError;
-#[doc(hidden)]
-pub use error::super_error_text;
-#[doc(hidden)]
-pub use region::{Region, RegionState};
+pub(crate) use error::super_error_text;
+pub(crate) use region::{Region, RegionState};
 #[doc(hidden)]
 pub use store::StoreHead;
-#[doc(hidden)]
-pub use table::{CopyState, Table, TableState};
+pub(crate) use table::{CopyState, Table, TableState};
 pub use volume::Volume;
 
 /// CRC-32C, hardware-accelerated where the CPU supports it.

@@ -13,7 +13,7 @@ use super::{Damage, Volume, checksum};
 
 /// State of a block of the quorum region.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RegionState {
+pub(crate) enum RegionState {
     /// The block was formatted, but never written since.
     Empty,
     /// A voter's vote and log.
@@ -24,7 +24,7 @@ pub enum RegionState {
 
 /// All blocks of the quorum region, in order.
 #[derive(Clone, Debug)]
-pub struct Region {
+pub(crate) struct Region {
     /// Number of the first block.
     pub first: BlockNo,
     /// States of the blocks.
@@ -33,7 +33,7 @@ pub struct Region {
 
 impl Region {
     /// Reads the region. A corrupt block is recorded, and is not an error.
-    pub fn read(volume: &Volume) -> Self {
+    pub(crate) fn read(volume: &Volume) -> Self {
         let first = volume.state().geometry.region;
         let id = volume.state().volume;
         let decoded = volume.read_with_retries(first, REGION_BLOCKS, |at, bytes| decode(bytes, at, id));
@@ -47,7 +47,7 @@ impl Region {
     }
 
     /// Damaged blocks, with the reason.
-    pub fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
+    pub(crate) fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
         let numbered = (self.first.0..).map(BlockNo).zip(&self.blocks);
         numbered.filter_map(|(at, state)| match state {
             RegionState::Damaged(damage) => Some((at, damage)),
@@ -63,7 +63,7 @@ impl Region {
     }
 
     /// Every voter that has a block in the region, with its newest block header. The writes may be old.
-    pub fn voters(&self) -> BTreeMap<Rid, QuorumHead> {
+    pub(crate) fn voters(&self) -> BTreeMap<Rid, QuorumHead> {
         let mut voters: BTreeMap<Rid, QuorumHead> = BTreeMap::new();
         for (head, _) in self.written() {
             let newest = voters.entry(head.writer).or_insert(*head);
@@ -75,14 +75,14 @@ impl Region {
     }
 
     /// Number of blocks that carry this ballot in their log (rule R4). 0 for `None`.
-    pub fn carriers(&self, ballot: Option<Ballot>) -> usize {
+    pub(crate) fn carriers(&self, ballot: Option<Ballot>) -> usize {
         let carries = |log: &&Vec<LogEntry>| log.iter().any(|entry| Some(entry.ballot) == ballot);
         self.written().map(|(_, log)| log).filter(carries).count()
     }
 
     /// The merged log (rule R1): the union of all entries, except those that `fenced` covers or that
     /// their own candidate has voided.
-    pub fn live_entries(&self, fenced: Mark) -> BTreeMap<Ballot, LogEntry> {
+    pub(crate) fn live_entries(&self, fenced: Mark) -> BTreeMap<Ballot, LogEntry> {
         let mut voids: BTreeMap<Rid, Term> = BTreeMap::new();
         for (head, _) in self.written() {
             let void = voids.entry(head.writer).or_default();

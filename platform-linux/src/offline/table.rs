@@ -10,7 +10,7 @@ use super::{Damage, Volume, checksum};
 
 /// State of one copy of a table block.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CopyState {
+pub(crate) enum CopyState {
     /// Valid.
     Valid {
         /// Sequence number.
@@ -24,7 +24,7 @@ pub enum CopyState {
 
 /// One block of the table, in two copies.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TableState {
+pub(crate) struct TableState {
     /// Positions of the copies.
     pub at: [BlockNo; 2],
     /// States of the copies.
@@ -33,7 +33,7 @@ pub struct TableState {
 
 /// The whole table.
 #[derive(Clone, Debug)]
-pub struct Table {
+pub(crate) struct Table {
     /// Blocks of the table.
     pub blocks: Vec<TableState>,
 }
@@ -53,7 +53,7 @@ impl TableState {
 
 impl Table {
     /// Reads the table. A corrupt copy is recorded, and is not an error.
-    pub fn read(volume: &Volume) -> Self {
+    pub(crate) fn read(volume: &Volume) -> Self {
         Self::translated(volume, <[u8]>::to_vec)
     }
 
@@ -80,7 +80,7 @@ impl Table {
     }
 
     /// The live records. Those below the superblock's `unmount_barrier` count as deleted.
-    pub fn records(&self, unmount_barrier: u64) -> impl Iterator<Item = ClientRecord> {
+    pub(crate) fn records(&self, unmount_barrier: u64) -> impl Iterator<Item = ClientRecord> {
         self.blocks
             .iter()
             .filter_map(TableState::newest)
@@ -91,7 +91,7 @@ impl Table {
     }
 
     /// Damaged copies, with the reason.
-    pub fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
+    pub(crate) fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
         let copies = self
             .blocks
             .iter()
@@ -103,7 +103,7 @@ impl Table {
     }
 
     /// Blocks without a valid copy. Their records are unknown.
-    pub fn lost(&self) -> impl Iterator<Item = &TableState> {
+    pub(crate) fn lost(&self) -> impl Iterator<Item = &TableState> {
         self.blocks.iter().filter(|block| block.newest().is_none())
     }
 }

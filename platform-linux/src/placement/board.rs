@@ -195,7 +195,6 @@ impl Board {
         let BulletinExtras {
             profiles,
             standby_commands,
-            mere_voters,
         } = &mut self.extras;
         profiles.retain(|id, _| hosts.contains_key(id));
         standby_commands.retain(|id, command| {
@@ -203,14 +202,10 @@ impl Board {
                 |host| !matches!(host.last_executed, Some((number, _)) if number == command.number),
             )
         });
-        for &id in hosts.keys() {
-            self.write_times.unmark_plain_voter(id);
-        }
-        *mere_voters = self.write_times.plain_voters();
         let bulletin = self.bulletin.clone();
         let extras = self.extras.clone();
         let mut snapshot = ServiceSnapshot { bulletin, extras };
-        // The bulletin's own choice ignores health. Hosts of every release obey an explicit target.
+        // The bulletin's own choice ignores health. All hosts obey an explicit target.
         if let (None, Some(default)) = (self.bulletin.target, self.bulletin.heir()) {
             self.bulletin.target = ClusterView::new(0, None, Some(&snapshot))
                 .best_successor()
@@ -247,10 +242,7 @@ impl Service for Board {
                 .map(|()| Vec::new()),
             get if get == roster::COMMANDS.get => self.roster_server.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
-            WRITE_TIME => self
-                .write_times
-                .answer(from, request.body)
-                .inspect(|_| self.publish()),
+            WRITE_TIME => self.write_times.answer(request.body),
             _ => return Reply::Unknown,
         };
         let Some(bytes) = answered else {
@@ -272,10 +264,6 @@ impl Service for Board {
         self.inbox.0.remove(&client.value());
         self.roster_server.client_gone(client.value());
         self.keep_hosts(|id, _| id != client.value());
-        self.write_times.unmark_plain_voter(client.value());
-        if self.extras.mere_voters != self.write_times.plain_voters() {
-            self.publish();
-        }
     }
 }
 

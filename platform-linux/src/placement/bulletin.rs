@@ -9,14 +9,14 @@ use ostrakon_core::mount::Eagerness;
 use serde::{Deserialize, Serialize};
 
 /// A node's rid: its random id, which is new each time it joins the cluster.
-pub type MountId = u64;
+pub(crate) type MountId = u64;
 
 /// Orders directives: the term of the leader that accepted one, and a counter.
-pub type Version = (u64, u64);
+pub(crate) type Version = (u64, u64);
 
 /// The operator's cluster-wide settings. Each host keeps a copy, and the newest version wins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Directives {
+pub(crate) struct Directives {
     pub(super) version: Version,
     /// No host starts, stops or moves the service.
     pub maintenance: bool,
@@ -27,7 +27,7 @@ pub struct Directives {
 /// Whether a host has persisted its directives. It applies them either way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Saving {
+pub(crate) enum Saving {
     /// The directives outlast a restart.
     #[default]
     Done,
@@ -40,7 +40,7 @@ pub enum Saving {
 /// Why a host may not run the service.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Obstacle {
+pub(crate) enum Obstacle {
     /// This network interface has no carrier.
     NoLink(String),
     /// The operator has put the host on standby.
@@ -52,7 +52,7 @@ pub enum Obstacle {
 /// The state of the service on a host.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Activity {
+pub(crate) enum Activity {
     /// Nothing of the service runs.
     #[default]
     Idle,
@@ -72,7 +72,7 @@ pub enum Activity {
 
 /// The state of one host.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct HostReport {
+pub(crate) struct HostReport {
     /// The name of the host.
     pub node: String,
     /// The host's position in the list of preferred nodes. The best is 0.
@@ -107,7 +107,7 @@ pub struct HostReport {
 
 /// A message to the server.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Message {
+pub(crate) enum Message {
     /// The state of the sender.
     Report(HostReport),
     /// Hand the service over to this host.
@@ -121,7 +121,7 @@ pub enum Message {
 /// The service status of all hosts, as the leader knows it.
 #[doc(alias = "service status")]
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Bulletin {
+pub(crate) struct Bulletin {
     /// The leader's id.
     pub leader: MountId,
     /// The newest directives.
@@ -134,14 +134,14 @@ pub struct Bulletin {
 
 impl Activity {
     /// Whether the service is ready, and not known to fail.
-    pub const fn works(&self) -> bool {
+    pub(crate) const fn works(&self) -> bool {
         matches!(self, Self::Running | Self::Healthy)
     }
 }
 
 impl Bulletin {
     /// The report of the host that leads.
-    pub fn leading(&self) -> Option<&HostReport> {
+    pub(crate) fn leading(&self) -> Option<&HostReport> {
         self.hosts.get(&self.leader)
     }
 
@@ -150,12 +150,12 @@ impl Bulletin {
     }
 
     /// A host that has mounted a filesystem of the service outside the service.
-    pub fn mounted_by_hand(&self) -> Option<&HostReport> {
+    pub(crate) fn mounted_by_hand(&self) -> Option<&HostReport> {
         self.hosts.values().find(|host| host.mounted_by_hand)
     }
 
     /// The best host, other than the leader, that may run the service.
-    pub fn best_other(&self) -> Option<MountId> {
+    pub(crate) fn best_other(&self) -> Option<MountId> {
         let others = self.hosts.iter().filter(|&(&id, _)| id != self.leader);
         let eligible = others.filter(|(_, host)| host.obstacle.is_none());
         eligible.min_by_key(|(_, host)| host.rank).map(|(&id, _)| id)
@@ -163,13 +163,13 @@ impl Bulletin {
 
     /// Whether another host could take over now. False while a host has the data mounted manually,
     /// because a new leader would start the service before it learns of that.
-    pub fn has_successor(&self) -> bool {
+    pub(crate) fn has_successor(&self) -> bool {
         self.best_other().is_some() && self.mounted_by_hand().is_none()
     }
 
     /// The host to which the leader should hand over now.
     #[doc(alias = "switchover target")]
-    pub fn heir(&self) -> Option<MountId> {
+    pub(crate) fn heir(&self) -> Option<MountId> {
         if self.directives.maintenance || !self.has_successor() {
             return None;
         }

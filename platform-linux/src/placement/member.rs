@@ -6,9 +6,9 @@
 
 use std::io;
 
-use ostrakon_core::mount::{Leadership, Mount};
+use ostrakon_core::mount::Leadership;
 use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::bulletin::eagerness;
 use super::chunks::MESSAGE_BYTES_MAX;
@@ -16,17 +16,15 @@ use super::clients::ConnectionTracker;
 use super::exchange::Exchange;
 use super::local_monitor::LocalMonitor;
 use super::network::{Loss, Network};
-use super::node_service::HasBoard;
 use super::profile::ProfileReporter;
 use super::roster::Roster;
 use super::snapshot::ExtendedMessage;
-use super::successors::SuccessorWatch;
 use super::{
     Activity, Board, Bulletin, ClusterView, HostReport, Message, MountId, Obstacle, Profile, ServiceSnapshot,
-    StateDir,
+    StateDir, VoterMount,
 };
 use crate::clock;
-use crate::host::{HeapMemory, HostEvent, LoopExtension, Notice, Orders, ServicePolicy, Steering, WithStore};
+use crate::host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
 use crate::program::service::Service;
 use crate::program::{Condition, RunnerEvent};
 use crate::untrusted::shorten;
@@ -39,7 +37,7 @@ const REASON_CHARS_MAX: usize = 120;
 
 /// Where the operator wants a service, and how often it may fail.
 #[derive(Clone, Debug)]
-pub struct Policy {
+pub(crate) struct Policy {
     /// The name of this host.
     pub node: String,
     /// A hash of the service file, if there is one.
@@ -54,7 +52,7 @@ pub struct Policy {
 
 /// One host's role in service placement. It survives remounts.
 #[derive(Debug)]
-pub struct Member {
+pub(crate) struct Member {
     policy: Policy,
     service: Service,
     local_monitor: LocalMonitor,
@@ -64,8 +62,6 @@ pub struct Member {
     own: HostReport,
     pub(super) reporter: ProfileReporter,
     network: Network,
-    /// Only for a member that runs without a `HealthMonitor`.
-    successors: SuccessorWatch,
     /// Set by `ostrakon cleanup`, which repeats the self-check.
     pub(super) wants_recheck: bool,
     has_asked_to_move: bool,
@@ -82,17 +78,9 @@ pub struct Member {
 }
 
 impl Member {
-    /// Starts monitoring this host. `orders` is used to wake its event loop.
-    ///
-    /// # Errors
-    /// If a thread or socket cannot be created.
-    pub fn new(policy: Policy, service: &Service, state: StateDir, orders: Orders) -> io::Result<Self> {
-        let network = Network::watch_floating(service.addresses.clone(), orders.clone())?;
-        Self::with_network(policy, service, state, orders, network, Profile::default())
-    }
-
-    /// Shares the voter's network monitor. `profile` has the settings for the other hosts to compare.
-    pub(crate) fn with_network(
+    /// Starts monitoring this host. `orders` wakes its event loop, and `network` is the voter's monitor.
+    /// `profile` has the settings for the other hosts to compare.
+    pub(crate) fn new(
         policy: Policy,
         service: &Service,
         state: StateDir,
@@ -104,7 +92,6 @@ impl Member {
         Ok(Self {
             reporter: ProfileReporter::new(profile, state.clone(), orders.clone()),
             network,
-            successors: SuccessorWatch::default(),
             wants_recheck: false,
             has_asked_to_move: false,
             best_standby: None,
@@ -290,7 +277,7 @@ impl Member {
     }
 
     /// Resigns if another host should run the service.
-    fn hand_over(&self, now: Instant, mount: &mut Mount<HeapMemory, impl HasBoard>) -> Option<Notice> {
+    fn hand_over(&self, now: Instant, mount: &mut VoterMount) -> Option<Notice> {
         // Without a link, this host may know of no other host, so it resigns without a target.
         let is_cut_off = matches!(self.own.obstacle, Some(Obstacle::NoLink(_)));
         let target = mount
@@ -305,11 +292,7 @@ impl Member {
 
     /// Moves the service off a flapping link. Without a healthy host it stays, because intermittent
     /// service is better than none.
-    fn leave_flapping_link(
-        &mut self,
-        mount: &Mount<HeapMemory, impl HasBoard>,
-        roster: Option<&Roster>,
-    ) -> Option<()> {
+    fn leave_flapping_link(&mut self, mount: &VoterMount, roster: Option<&Roster>) -> Option<()> {
         self.network
             .state()
             .floating
@@ -327,7 +310,7 @@ impl Member {
     pub(super) fn decide(
         &mut self,
         now: Instant,
-        mount: &mut Mount<HeapMemory, impl HasBoard>,
+        mount: &mut VoterMount,
         is_active: bool,
         roster: Option<&Roster>,
     ) -> Steering {
@@ -369,11 +352,7 @@ impl Member {
     }
 
     /// The second half: sends this host's report. Returns the next deadline.
-    pub(super) fn send_report(
-        &mut self,
-        now: Instant,
-        mount: &mut Mount<HeapMemory, impl HasBoard>,
-    ) -> Option<Instant> {
+    pub(super) fn send_report(&mut self, now: Instant, mount: &mut VoterMount) -> Option<Instant> {
         self.reporter.collect_result();
         if mount.is_unmounting() {
             let id = mount.rid().value();
@@ -382,14 +361,9 @@ impl Member {
         self.post();
         self.exchange.send(now, mount)
     }
-}
 
-fn truncate_reason(why: &str) -> String {
-    shorten(why, REASON_CHARS_MAX)
-}
-
-impl LoopExtension<WithStore<Board>> for Member {
-    fn hear(&mut self, event: &HostEvent) -> bool {
+    /// Returns whether the event was a response to this member.
+    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Started) => {
                 self.exchange = Exchange::new(POLL_INTERVAL);
@@ -435,18 +409,8 @@ impl LoopExtension<WithStore<Board>> for Member {
             .is_some_and(|clients| clients.handle_event(event))
             || self.exchange.handle_event(event)
     }
+}
 
-    fn turn(
-        &mut self,
-        now: Instant,
-        mount: &mut Mount<HeapMemory, WithStore<Board>>,
-        acts: bool,
-    ) -> Steering {
-        let mut steering = self.decide(now, mount, acts, None);
-        steering
-            .notices
-            .extend(self.successors.poll(now, mount, None, self.snapshot.as_ref()));
-        steering.next_turn = earliest(&[steering.next_turn, self.send_report(now, mount)]);
-        steering
-    }
+fn truncate_reason(why: &str) -> String {
+    shorten(why, REASON_CHARS_MAX)
 }

@@ -11,7 +11,7 @@
 //!
 //! - `view`: decides who can take over, and why not. `successors` reports its changes.
 //! - `bulletin`: the service status, and the rules derived from it.
-//! - `snapshot`, `profile`: fields added to the bulletin after 0.1.0, and how a host maintains its own.
+//! - `snapshot`, `profile`: each host's settings and health in the bulletin, and how a host maintains its own.
 //! - `self_check`: a follower's periodic check that it could take over.
 //! - `health`: monitors a voter's components, and reacts to their failures.
 //! - `roster`: all voters and their health, with or without a service.
@@ -19,7 +19,7 @@
 //! - [`Board`]: the leader's side.
 //! - `exchange`, `chunks`: the transport for reports, the bulletin and the roster.
 //! - `Member`: a host that may run the service.
-//! - `poller`, `Visitor`: the event loop side of an operator command.
+//! - `poller`: the event loop side of an operator command.
 //! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
 //! - `local_monitor`: monitors a host's mount table and standby flag.
@@ -48,21 +48,17 @@ mod view;
 mod write_times;
 
 pub use board::Board;
-#[doc(hidden)]
-pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving, Version};
+pub(crate) use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving};
 pub(crate) use clone_record::CloneRecord;
 pub(crate) use health::{GatewayFault, GatewayHealth, GatewayReport, Grower, HealthMonitor, VoterExtension};
-#[doc(hidden)]
-pub use member::{Member, Policy};
+pub(crate) use member::{Member, Policy};
 pub(crate) use network::{Network, NetworkNeeds};
 pub(crate) use node_service::{ApplicationServer, NodeService};
+pub(crate) use poller::Progress;
 pub(crate) use poller::{LeaderReply, Subject};
-#[doc(hidden)]
-pub use poller::{Progress, Visitor};
 pub(crate) use self_check::{CheckScope, Effect, Reason, SelfCheckFn};
 pub(crate) use snapshot::{Profile, ServiceSnapshot, StandbyCommand};
-#[doc(hidden)]
-pub use state::StateDir;
+pub(crate) use state::StateDir;
 pub(crate) use view::{Blocker, ClusterView, HostView};
 pub(crate) use write_times::WriteTimes;
 

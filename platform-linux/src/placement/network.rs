@@ -3,7 +3,7 @@
 //! `Member` read the latest `NetworkState`.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::{io, thread};
 
@@ -147,22 +147,6 @@ const fn core_duration(time: std::time::Duration) -> Duration {
 }
 
 impl Network {
-    /// Monitors only the links of these floating IPs.
-    pub(super) fn watch_floating(floating: Vec<Address>, orders: Orders) -> io::Result<Self> {
-        let own = Ipv4Addr::LOCALHOST.into();
-        let must_reach = Vec::new();
-        let grace = Address::CARRIER_DELAY;
-        Self::watch(
-            NetworkNeeds {
-                own,
-                must_reach,
-                grace,
-                floating,
-            },
-            orders,
-        )
-    }
-
     /// `orders` wakes the loop after a change.
     pub(crate) fn watch(needs: NetworkNeeds, orders: Orders) -> io::Result<Self> {
         if needs.own.is_loopback() && needs.must_reach.is_empty() && needs.floating.is_empty() {

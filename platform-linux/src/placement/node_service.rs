@@ -27,23 +27,6 @@ impl NodeService {
     }
 }
 
-/// A service with a board. The public `Member` also runs on a plain `WithStore<Board>`.
-pub(super) trait HasBoard: Service {
-    fn board(&mut self) -> &mut Board;
-}
-
-impl HasBoard for NodeService {
-    fn board(&mut self) -> &mut Board {
-        Self::board(self)
-    }
-}
-
-impl HasBoard for WithStore<Board> {
-    fn board(&mut self) -> &mut Board {
-        &mut self.service
-    }
-}
-
 impl<T: LoopExtension<NodeService>> LoopExtension<NodeService> for StoreNews<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.other.hear(event)

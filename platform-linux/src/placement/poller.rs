@@ -13,8 +13,8 @@ use ostrakon_core::server::service::NoService;
 use super::exchange::Exchange;
 use super::roster::{self, Role, Roster};
 use super::snapshot::ExtendedMessage;
-use super::{Bulletin, ClusterView, Message, ServiceSnapshot, StandbyCommand};
-use crate::host::{HeapMemory, HostEvent, LoopExtension, Steering};
+use super::{ClusterView, Message, ServiceSnapshot, StandbyCommand};
+use crate::host::{HeapMemory, HostEvent, Steering};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -26,44 +26,13 @@ const HANDOVER_TIME: Duration = Duration::from_secs(5);
 
 /// The next step of a command, after a bulletin.
 #[derive(Debug)]
-pub enum Progress<T> {
+pub(crate) enum Progress<T> {
     /// Sends a message. The next bulletin is fetched after the leader has received it.
     Send(Message),
     /// Waits for another bulletin.
     Wait,
     /// Ends with this result.
     Done(T),
-}
-
-/// An operator command: passes each new service status to a callback, until that returns a result.
-#[doc(alias = "admin client")]
-pub struct Visitor<F, T> {
-    decide: F,
-    poller: Poller,
-    /// The callback's result. `None` after a timeout.
-    pub result: Option<T>,
-}
-
-impl<F: FnMut(&Bulletin) -> Progress<T>, T> Visitor<F, T> {
-    /// The first bulletin must come before `until`, and the result within `timeout` after it.
-    pub const fn new(decide: F, until: Instant, timeout: Duration) -> Self {
-        Self {
-            decide,
-            poller: Poller::new(Subject::Bulletin, until, timeout),
-            result: None,
-        }
-    }
-}
-
-impl<F: FnMut(&Bulletin) -> Progress<T>, T> LoopExtension<NoService> for Visitor<F, T> {
-    fn hear(&mut self, event: &HostEvent) -> bool {
-        self.poller.handle_event(event)
-    }
-
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
-        let decide = |view: &ClusterView<'_>| view.bulletin().map_or(Progress::Wait, &mut self.decide);
-        self.poller.turn(now, mount, decide, &mut self.result)
-    }
 }
 
 /// What a command asks the leader about.
@@ -76,8 +45,6 @@ pub(crate) enum Subject {
     Service,
     /// Like `Service`, unless the roster shows that no voter runs one.
     Undetermined,
-    /// Only the bulletin.
-    Bulletin,
 }
 
 /// What a leader has reported.
@@ -85,7 +52,7 @@ pub(crate) enum Subject {
 pub(crate) struct LeaderReply {
     pub(crate) server: Ballot,
     pub(crate) addr: SocketAddr,
-    quorum: usize,
+    pub(crate) quorum: usize,
     pub(crate) roster: Option<Roster>,
     pub(crate) snapshot: Option<ServiceSnapshot>,
     /// Whether this host's device shows the client record that the leader has written for the
@@ -104,7 +71,7 @@ impl LeaderReply {
     }
 }
 
-/// Polls the leader for one command. `Visitor` and `AdminClient` are built on it.
+/// Polls the leader for one command. `AdminClient` is built on it.
 pub(super) struct Poller {
     subject: Subject,
     roster: Exchange,
@@ -156,8 +123,8 @@ impl Poller {
         self.roster.handle_event(event) || self.bulletin.handle_event(event)
     }
 
-    /// The last reply, unless a timeout left it incomplete: it would then look like one from an old
-    /// release, or from a leader without the service.
+    /// The last reply, unless a timeout left it incomplete: it would then look like one from firmware,
+    /// or from a leader without the service.
     pub(super) fn into_reply(self) -> Option<LeaderReply> {
         self.reply.filter(|reply| match &reply.roster {
             None => reply.lacks_admin || self.roster.is_unsupported(),
@@ -170,7 +137,7 @@ impl Poller {
     /// The command's deadline, extended while a reply is outstanding.
     fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
         let is_awaited = self.reply.as_ref().is_some_and(|reply| {
-            // A stopping leader before 0.9.1 is missing from its own roster, and waits for this client.
+            // A leader that only wraps a `Board` is missing from its own roster.
             let awaits_bulletin = |roster: &Roster| {
                 roster
                     .leading()
@@ -178,9 +145,7 @@ impl Poller {
             };
             self.outbox.is_some() || !is_complete && reply.roster.as_ref().is_none_or(awaits_bulletin)
         });
-        // The public `Visitor` promises its own deadlines.
-        self.awaiting_since =
-            (is_awaited && self.subject != Subject::Bulletin).then(|| self.awaiting_since.unwrap_or(now));
+        self.awaiting_since = is_awaited.then(|| self.awaiting_since.unwrap_or(now));
         self.awaiting_since
             .map_or(self.until, |since| self.until.max(since + self.reply_time))
     }
@@ -232,7 +197,6 @@ impl Poller {
             Subject::Service | Subject::Undetermined => {
                 reply.snapshot.is_some() && (reply.roster.is_some() || self.roster.is_unsupported())
             }
-            Subject::Bulletin => reply.snapshot.is_some(),
         })
     }
 
@@ -272,9 +236,8 @@ impl Poller {
         }
         let deadline = self.deadline(now, is_complete);
         // Once a command is in progress, such a leader may be a brief stage of its switchover.
-        let is_unsupported =
-            mount.leader_lacks_admin() && self.timeout.is_some() && self.subject != Subject::Bulletin
-                || self.subject == Subject::Voters && self.roster.is_unsupported();
+        let is_unsupported = mount.leader_lacks_admin() && self.timeout.is_some()
+            || self.subject == Subject::Voters && self.roster.is_unsupported();
         let next_turn = if now >= deadline || is_unsupported {
             self.until = Instant::NEVER;
             mount.unmount(now);
@@ -285,8 +248,8 @@ impl Poller {
             let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
             let has_service = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
             let bulletin = has_service.then(|| self.bulletin.send(now, mount));
-            let roster = (self.subject != Subject::Bulletin).then(|| self.roster.send(now, mount));
-            earliest(&[bulletin.flatten(), roster.flatten(), Some(deadline)])
+            let roster = self.roster.send(now, mount);
+            earliest(&[bulletin.flatten(), roster, Some(deadline)])
         };
         Steering {
             next_turn,
@@ -302,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_leader_gets_more_time_and_is_not_mistaken_for_old_release() {
+    fn slow_leader_gets_more_time_and_is_not_mistaken_for_firmware() {
         let now = Instant(5);
         let rid = Rid::new(1).unwrap();
         let mut poller = Poller::new(Subject::Voters, now, Duration::ZERO);

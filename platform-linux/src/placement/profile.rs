@@ -67,7 +67,7 @@ impl ProfileReporter {
         }
     }
 
-    /// Repeats this host's health report in its profile, where releases up to 0.5.0 expect it.
+    /// Repeats this host's health report in its profile, for the decisions that are made without the roster.
     pub(super) fn copy_health(&mut self, voter: &Voter, is_standby: bool) {
         let profile = &mut self.profile;
         profile.impaired = voter.impaired.values().next().cloned();

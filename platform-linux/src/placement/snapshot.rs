@@ -1,8 +1,8 @@
 //! `ServiceSnapshot`, the document that the leader publishes about a service: the `Bulletin` (each host's
 //! service status), plus host profiles and pending standby commands.
 //!
-//! These extras are additional fields in the same JSON objects. Release 0.1.0 ignores them, so any of
-//! them may be missing.
+//! These extras are additional fields in the same JSON objects. A host omits its profile if the report
+//! would be too long.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub(crate) struct StandbyCommand {
     pub(crate) on: bool,
 }
 
-/// A message with fields that 0.1.0 lacks. A `Report` also parses as a [`Message`](super::Message).
+/// A message about the extras. A `Report` also parses as a [`Message`](super::Message).
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ExtendedMessage {
     Report {
@@ -63,9 +63,6 @@ pub(crate) struct BulletinExtras {
     /// The standby commands that their hosts have not acknowledged yet.
     #[serde(rename = "orders")]
     pub(crate) standby_commands: BTreeMap<MountId, StandbyCommand>,
-    /// The number of voters that run no service.
-    #[serde(rename = "witnesses")]
-    pub(crate) mere_voters: usize,
 }
 
 /// Everything that the leader publishes about the service.
@@ -89,7 +86,7 @@ impl ServiceSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::{ClusterView, Message};
+    use crate::placement::Message;
 
     /// Host a leads.
     fn pair() -> ServiceSnapshot {
@@ -112,14 +109,12 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_is_compatible_with_older_releases() {
+    fn snapshot_and_report_survive_encoding() {
         let snapshot = pair();
         assert_eq!(
             ServiceSnapshot::parse(&serde_json::to_vec(&snapshot).unwrap()).unwrap(),
             snapshot
         );
-        let old = ServiceSnapshot::parse(&serde_json::to_vec(&snapshot.bulletin).unwrap()).unwrap();
-        assert_eq!(ClusterView::new(1, None, Some(&old)).successors(), ["b"]);
         let (report, profile) = Default::default();
         let text = serde_json::to_vec(&ExtendedMessage::Report { report, profile }).unwrap();
         assert_eq!(

@@ -16,12 +16,12 @@ const TRUSTED_DISK: &str = "trusted-disk";
 
 /// The state directory of one service on one host.
 #[derive(Clone, Debug)]
-pub struct StateDir(PathBuf);
+pub(crate) struct StateDir(PathBuf);
 
 impl StateDir {
     /// The directory is under `$OSTRAKON_STATE_DIR`, which defaults to `/var/lib` for root, and to
     /// `~/.local/state` for other users.
-    pub fn of(volume: VolumeId, node: &str) -> Self {
+    pub(crate) fn of(volume: VolumeId, node: &str) -> Self {
         Self(
             crate::machine::state_dir()
                 .join("ostrakon")
@@ -42,7 +42,7 @@ impl StateDir {
     ///
     /// # Errors
     /// An I/O error, with the path.
-    pub fn set_standby(&self, on: bool) -> io::Result<()> {
+    pub(crate) fn set_standby(&self, on: bool) -> io::Result<()> {
         match (on, self.is_on_standby()) {
             (true, _) => self.write("standby", b""),
             (false, true) => self.remove("standby"),

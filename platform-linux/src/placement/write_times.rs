@@ -14,7 +14,7 @@ use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
 use super::background::Background;
-use super::{MountId, NodeService, StateDir};
+use super::{NodeService, StateDir};
 use crate::host::{HeapMemory, HostEvent, LoopExtension, Notice, Orders, Steering};
 use crate::machine;
 use crate::stderr_log::log_error;
@@ -36,39 +36,24 @@ const TIME_MAX: Duration = Duration::from_secs(86_400);
 pub(super) struct WriteTimeTable {
     /// The leader's own timeout, or the longer one while it still waits for a fenced predecessor's writes.
     own: Duration,
-    /// By address hash: the node's id if it runs no service, and its timeout. A departed voter's timeout
-    /// is kept, because it may come back without reaching this leader.
-    voters: BTreeMap<[u8; 8], (Option<MountId>, Duration)>,
+    /// Each voter's timeout, by address hash. A departed voter's timeout is kept, because
+    /// it may come back without reaching this leader.
+    voters: BTreeMap<[u8; 8], Duration>,
 }
 
 impl WriteTimeTable {
-    pub(super) fn answer(&mut self, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn answer(&mut self, body: &[u8]) -> Option<Vec<u8>> {
         let (&address, time) = body.split_first_chunk()?;
-        self.voters.insert(address, (Some(from), decode(time)?));
+        self.voters.insert(address, decode(time)?);
         if self.voters.len() > VOTERS_MAX {
-            let (&least, _) = self.voters.iter().min_by_key(|(_, (_, time))| *time)?;
+            let (&least, _) = self.voters.iter().min_by_key(|&(_, time)| time)?;
             self.voters.remove(&least);
         }
         Some(self.longest().0.to_le_bytes().to_vec())
     }
 
     fn longest(&self) -> Duration {
-        self.voters
-            .values()
-            .map(|&(_, time)| time)
-            .fold(self.own, Ord::max)
-    }
-
-    /// The number of mounted voters that run no service.
-    pub(super) fn plain_voters(&self) -> usize {
-        self.voters.values().filter(|(id, _)| id.is_some()).count()
-    }
-
-    /// Stops counting this node as a voter without a service: it has one, or has left.
-    pub(super) fn unmark_plain_voter(&mut self, mount: MountId) {
-        for (id, _) in self.voters.values_mut() {
-            id.take_if(|id| *id == mount);
-        }
+        self.voters.values().copied().fold(self.own, Ord::max)
     }
 }
 
@@ -194,7 +179,7 @@ mod tests {
     use super::*;
 
     fn ask(register: &mut WriteTimeTable, address: u64, time: u64) -> Option<u64> {
-        let answer = register.answer(address, &[address, time].map(u64::to_le_bytes).concat())?;
+        let answer = register.answer(&[address, time].map(u64::to_le_bytes).concat())?;
         Some(decode(&answer)?.0)
     }
 
@@ -202,7 +187,6 @@ mod tests {
     fn write_timeout_is_kept_until_its_host_updates_it() {
         let mut register = WriteTimeTable::default();
         assert_eq!(ask(&mut register, 1, 20), Some(20));
-        register.unmark_plain_voter(1);
         assert_eq!(ask(&mut register, 2, 5), Some(20));
         assert_eq!(ask(&mut register, 1, 4), Some(5));
     }
@@ -211,7 +195,7 @@ mod tests {
     fn rejects_invalid_timeouts_and_keeps_longest_when_full() {
         let mut register = WriteTimeTable::default();
         assert_eq!(
-            (ask(&mut register, 1, u64::MAX), register.answer(1, &[0; 9])),
+            (ask(&mut register, 1, u64::MAX), register.answer(&[0; 9])),
             (None, None)
         );
         assert!((0..200).all(|address| ask(&mut register, address, 900 - address) == Some(900)));

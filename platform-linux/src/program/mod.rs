@@ -28,10 +28,10 @@
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 
 mod monitor;
-pub mod namespace;
+pub(crate) mod namespace;
 mod process;
 mod runner;
-pub mod service;
+pub(crate) mod service;
 mod signal;
 mod supervisor;
 mod wire;
@@ -42,23 +42,22 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::platform::time;
 use rustix::fs::Access;
 
-pub use crate::leftovers::{Added, Disks, NoStart, noted_disks, restore_link, still_in_use, unmount};
-pub use crate::sys::environment::inherited_environment;
+use crate::leftovers::Disks;
 pub(crate) use process::ProcessSettings;
-pub use runner::{End, Limit, Runner, RunnerEvent};
+pub(crate) use runner::{End, Limit, Runner, RunnerEvent};
 pub(crate) use signal::AnySignal;
-pub use wire::{Condition, Ending};
+pub(crate) use wire::{Condition, Ending};
 
 /// The internal first argument that makes ostrakon run as a supervisor. It is followed by the lock file,
 /// whether block devices are allowed, the stop signal, and the program.
-pub const SUPERVISOR_ARGUMENT: &str = "__supervise";
+pub(crate) const SUPERVISOR_ARGUMENT: &str = "__supervise";
 
 /// Argument of a supervisor whose program may use block devices.
 const WITH_BLOCK_DEVICES: &str = "block-devices";
 
 /// The action when the program ends by itself, or fails its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum OnExit {
+pub(crate) enum OnExit {
     /// This host resigns, and another one takes over. It stays in the cluster and may be elected again
     Resign,
     /// This host restarts the program, after a delay that doubles from 1 s to 30 s
@@ -70,7 +69,7 @@ pub enum OnExit {
 /// The signal that asks the program to end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[value(rename_all = "UPPER")]
-pub enum StopSignal {
+pub(crate) enum StopSignal {
     /// What most programs expect
     Term,
     /// For PostgreSQL: clients are disconnected, and nothing is lost
@@ -81,7 +80,7 @@ pub enum StopSignal {
 
 /// A program, and how to run it.
 #[derive(Clone, Debug)]
-pub struct ProgramOptions {
+pub(crate) struct ProgramOptions {
     /// The program and its arguments. Empty for an OCF agent, a systemd unit, or only floating IPs.
     pub command: Vec<OsString>,
     /// What to do when the program ends by itself.
@@ -107,14 +106,14 @@ impl ProgramOptions {
     }
 
     /// How long the program may take to end after it was asked to.
-    pub const fn stop_time(&self) -> time::Duration {
+    pub(crate) const fn stop_time(&self) -> time::Duration {
         time::Duration::from_millis(self.service.stop_time.as_millis() as u64)
     }
 }
 
 /// The supervisor's `main`: takes the arguments after [`SUPERVISOR_ARGUMENT`], and returns the exit code.
 #[doc(alias = "supervise")]
-pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+pub(crate) fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let lock = PathBuf::from(arguments.next().unwrap_or_default());
     let block_devices = arguments.next().is_some_and(|word| word == WITH_BLOCK_DEVICES);
     let signal = arguments.next().unwrap_or_default();
@@ -142,7 +141,7 @@ fn reenter_working_dir() -> Result<(), String> {
 }
 
 /// Finds a program by its path or in PATH. `None` if there is none that this user may execute.
-pub fn find_program(program: &Path) -> Option<PathBuf> {
+pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
     let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
     if program.components().count() > 1 || program.is_absolute() {
         return Some(program.to_owned()).filter(|path| executable(path));

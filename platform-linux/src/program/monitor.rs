@@ -22,8 +22,9 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 use super::runner::{EventSink, send_command};
 use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Report, SupervisorCommand};
-use super::{End, NoStart, ProgramOptions, RunnerEvent, supervisor};
+use super::{End, ProgramOptions, RunnerEvent, supervisor};
 use crate::clock;
+use crate::leftovers::NoStart;
 use crate::leftovers::{
     self, AGENT_NOT_STOPPED, Addresses, AddressesBefore, DiskErrors, Footprint, MountTracking, Occasion,
     OpenDevice, notes,

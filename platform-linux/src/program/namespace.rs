@@ -34,7 +34,7 @@ const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::M
 ///
 /// # Errors
 /// Any error other than a missing permission or feature.
-pub fn are_granted() -> io::Result<bool> {
+pub(crate) fn are_granted() -> io::Result<bool> {
     let try_all = || -> io::Result<()> {
         kernel::unshare(UnshareFlags::NEWPID)?;
         enter_mount_namespace(false)

@@ -126,7 +126,7 @@ pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 ///
 /// In each event loop iteration, call [`next_event`](Self::next_event) until it returns nothing. Then
 /// call [`lead`](Self::lead) or [`stop`](Self::stop).
-pub struct Runner {
+pub(crate) struct Runner {
     options: ProgramOptions,
     process: ProcessSettings,
     environment: Vec<(&'static str, String)>,
@@ -147,7 +147,7 @@ pub struct Runner {
 impl Runner {
     /// `lock` is the node's lock file, and `environment` is for the program. `wake` is called when there
     /// is an event.
-    pub fn new(
+    pub(crate) fn new(
         options: ProgramOptions,
         lease: Option<Duration>,
         write_time_max: Duration,
@@ -190,7 +190,11 @@ impl Runner {
 
     /// The next event of the program, with a reason if it is a failure. If `is_left_alone`, as in
     /// maintenance, failed health checks do not stop the program.
-    pub fn next_event(&mut self, now: Instant, is_left_alone: bool) -> Option<(RunnerEvent, Option<String>)> {
+    pub(crate) fn next_event(
+        &mut self,
+        now: Instant,
+        is_left_alone: bool,
+    ) -> Option<(RunnerEvent, Option<String>)> {
         let is_stopping = self.run.as_ref().is_some_and(|run| run.stop_by.is_some());
         // The checks of a program that stops are meaningless.
         let counts = |event: &RunnerEvent| !is_stopping || !matches!(event, RunnerEvent::Condition(_));
@@ -220,7 +224,7 @@ impl Runner {
     }
 
     /// The action when the program has failed.
-    pub const fn on_exit(&self) -> OnExit {
+    pub(crate) const fn on_exit(&self) -> OnExit {
         self.options.on_exit
     }
 
@@ -250,7 +254,7 @@ impl Runner {
     }
 
     /// Whether a process of the program hangs in the kernel, and so cannot be killed.
-    pub fn is_stuck(&self, now: Instant) -> bool {
+    pub(crate) fn is_stuck(&self, now: Instant) -> bool {
         self.stuck_at().is_some_and(|at| now >= at)
     }
 
@@ -265,12 +269,12 @@ impl Runner {
 
     /// Call this when the service moves to this host: another host may have written to its disks, so
     /// their caches must be purged. `has_hook` means that --on-elected runs first, and does that purge.
-    pub fn begin(&self, has_hook: bool) {
+    pub(crate) fn begin(&self, has_hook: bool) {
         self.is_purged.store(has_hook, Ordering::SeqCst);
     }
 
     /// Starts the program or extends its deadline, as this host leads under `ballot` until `until`.
-    pub fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
+    pub(crate) fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
         let deadline = self.run_deadline(until);
         match &mut self.run {
             Some(run) if run.ballot != ballot => self.stop(now, now),
@@ -292,7 +296,7 @@ impl Runner {
     }
 
     /// Lets the program run until `until`, but not longer.
-    pub fn renew(&mut self, until: Instant) {
+    pub(crate) fn renew(&mut self, until: Instant) {
         let deadline = self.run_deadline(until);
         if let Some(run) = self.run.as_mut().filter(|run| run.deadline != deadline) {
             run.deadline = deadline;
@@ -315,7 +319,7 @@ impl Runner {
     }
 
     /// Asks the program to stop. It is killed at `by` or after its stop timeout, whichever is earlier.
-    pub fn stop(&mut self, now: Instant, by: Instant) {
+    pub(crate) fn stop(&mut self, now: Instant, by: Instant) {
         let stop_time = self.options.stop_time();
         let Some(run) = &mut self.run else { return };
         let by = match run.stop_by {
@@ -331,19 +335,19 @@ impl Runner {
     }
 
     /// Passes a signal on to the program.
-    pub fn signal(&self, signal: i32) {
+    pub(crate) fn signal(&self, signal: i32) {
         if let Some(run) = &self.run {
             send_command(&run.socket, SupervisorCommand::Signal(signal));
         }
     }
 
     /// Whether no process of the program is left.
-    pub const fn is_idle(&self) -> bool {
+    pub(crate) const fn is_idle(&self) -> bool {
         self.run.is_none()
     }
 
     /// The latest time for the next call of [`lead`](Self::lead).
-    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let restart_at = self.is_idle().then_some(self.restart_at);
         restart_at.or(self.stuck_at()).filter(|&at| at > now)
     }
@@ -366,7 +370,7 @@ impl Runner {
             .arg(signal.to_string())
             .args(program)
             .env_clear()
-            .envs(super::inherited_environment())
+            .envs(crate::sys::environment::inherited_environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .envs(self.options.service.variable())
             .env(process::VARIABLE, self.process.to_json())
@@ -447,7 +451,7 @@ mod tests {
             device: "/dev/null".into(),
             block_devices: true,
             namespaces: true,
-            disks: crate::program::Disks::All,
+            disks: crate::leftovers::Disks::All,
         };
         let lock = Arc::new(lock.unwrap());
         let mut runner = Runner::new(options, None, Duration::ZERO, lock, Vec::new(), Arc::new(|| ()));

@@ -171,7 +171,7 @@ impl Metrics {
                 }
                 Notice::Store(store::Notice::Stuck { .. }, _) => self.is_store_stuck = true,
                 Notice::Store(store::Notice::Recovered { .. }, _) => self.is_store_stuck = false,
-                Notice::Fence(report) if report.was_skipped() => self.fences[2] += 1,
+                Notice::Fence(report) if report.was_skipped => self.fences[2] += 1,
                 Notice::Fence(report) => self.fences[usize::from(report.how.is_some())] += 1,
                 _ => {}
             },
@@ -406,16 +406,12 @@ mod tests {
         metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
         metrics.count(&serving(4), "serving");
         metrics.count(&HostEvent::Mount(Event::Fault(Fault::LogFull)), "error");
-        let skipped = "fence_x was not run, because the former leader has stopped by itself";
-        for (how, failure) in [
-            (Some(How::Barred), None),
-            (None, Some("timeout")),
-            (None, Some(skipped)),
-        ] {
+        for (how, was_skipped) in [(Some(How::Barred), false), (None, false), (None, true)] {
             let report = FenceReport {
                 victim: ballot(3),
                 how,
-                failures: failure.map(str::to_owned).into_iter().collect(),
+                failures: Vec::new(),
+                was_skipped,
             };
             metrics.count(&HostEvent::Notice(Notice::Fence(report)), "fence_report");
         }

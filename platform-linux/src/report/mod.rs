@@ -15,7 +15,7 @@ mod service_gauges;
 mod voter_gauges;
 
 pub(crate) use describe::ballot;
-pub use describe::{Description, Narrator};
+pub(crate) use describe::{Description, Narrator};
 pub(crate) use metrics::Metrics;
 pub(crate) use notify::Notify;
 pub(crate) use printer::Printer;

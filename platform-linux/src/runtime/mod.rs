@@ -47,11 +47,11 @@ const LOCK_FILE_BYTES_MAX: u64 = 256;
 
 /// The directory for this host's lock files and notes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RuntimeDir(PathBuf);
+pub(crate) struct RuntimeDir(PathBuf);
 
 /// The lock of a mount of this process.
 #[derive(Debug)]
-pub struct MountLock {
+pub(crate) struct MountLock {
     path: PathBuf,
     // The lock lasts until every process has closed this file.
     file: File,
@@ -68,7 +68,7 @@ impl std::os::fd::AsFd for MountLock {
 /// Whether a node is alive, according to its lock file.
 #[doc(alias = "liveness")]
 #[derive(Debug)]
-pub enum Found {
+pub(crate) enum Found {
     /// There is no evidence. The mount may run elsewhere, or use another runtime directory.
     Unknown,
     /// The lock is free. No thread of the mount and nothing of its program is left.
@@ -79,7 +79,7 @@ pub enum Found {
 
 /// The process that keeps a mount alive.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Holder {
+pub(crate) struct Holder {
     /// Pid in the namespace of the process.
     pub pid: i32,
     /// Whether this process is in the same namespace, so that the pid is valid here.
@@ -92,20 +92,20 @@ pub struct Holder {
 
 impl Holder {
     /// Whether the process still exists. Another process with its pid does not count.
-    pub fn is_there(&self) -> bool {
+    pub(crate) fn is_there(&self) -> bool {
         self.same_namespace && start_ticks(self.pid) == Some(self.started)
     }
 }
 
 impl RuntimeDir {
     /// The directory for new locks: the first of the [`candidates`](Self::candidates).
-    pub fn default_dir() -> Self {
+    pub(crate) fn default_dir() -> Self {
         Self::candidates().swap_remove(0)
     }
 
     /// Every directory that may hold this user's locks: `$OSTRAKON_RUNTIME_DIR`, and then `/run` for
     /// root, or `$XDG_RUNTIME_DIR` and `/tmp/ostrakon-<uid>` for other users.
-    pub fn candidates() -> Vec<Self> {
+    pub(crate) fn candidates() -> Vec<Self> {
         let named = |variable| {
             let dir = std::env::var_os(variable).filter(|dir| !dir.is_empty());
             dir.map(|dir| Self(dir.into()))
@@ -122,7 +122,7 @@ impl RuntimeDir {
     }
 
     /// The runtime directory at this path.
-    pub fn at(path: &Path) -> Self {
+    pub(crate) fn at(path: &Path) -> Self {
         Self(path.to_owned())
     }
 
@@ -131,7 +131,7 @@ impl RuntimeDir {
     }
 
     /// If the files in this directory cannot be trusted, the reason.
-    pub fn distrust(&self) -> Option<String> {
+    pub(crate) fn distrust(&self) -> Option<String> {
         check_trusted(&self.0.join("ostrakon")).err()
     }
 
@@ -143,7 +143,7 @@ impl RuntimeDir {
     ///
     /// # Errors
     /// On an I/O error, or if others can write to the directory.
-    pub fn lock(&self, volume: VolumeId, rid: Rid) -> io::Result<MountLock> {
+    pub(crate) fn lock(&self, volume: VolumeId, rid: Rid) -> io::Result<MountLock> {
         let path = self.make_dir(volume)?.join(format!("{rid}.lock"));
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let mut file = OpenOptions::new()
@@ -179,7 +179,7 @@ impl RuntimeDir {
     ///
     /// # Errors
     /// On an I/O error, or if others can write to the directory.
-    pub fn watchdog_note(&self, number: u64) -> io::Result<PathBuf> {
+    pub(crate) fn watchdog_note(&self, number: u64) -> io::Result<PathBuf> {
         create_private_dir(self.0.join("ostrakon")).map(|_| self.watchdog_note_path(number))
     }
 
@@ -203,7 +203,7 @@ impl RuntimeDir {
     ///
     /// # Errors
     /// On an I/O error, or if others can write to the directory.
-    pub fn confirm(&self, volume: VolumeId, leader: Ballot) -> io::Result<()> {
+    pub(crate) fn confirm(&self, volume: VolumeId, leader: Ballot) -> io::Result<()> {
         let path = self.make_dir(volume)?.join(format!("{}.fenced", leader.rid));
         fs::write(&path, leader.term.0.to_string())
             .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
@@ -211,7 +211,7 @@ impl RuntimeDir {
 
     /// Whether [`confirm`](Self::confirm) was called for this leader since this host was booted. If
     /// the mount was alive after all, and leads again, it has a higher term.
-    pub fn is_confirmed(&self, volume: VolumeId, leader: Ballot) -> bool {
+    pub(crate) fn is_confirmed(&self, volume: VolumeId, leader: Ballot) -> bool {
         let dir = self.volume_dir(volume);
         let term = || {
             inspect::read_to_string(dir.join(format!("{}.fenced", leader.rid)))
@@ -236,7 +236,7 @@ impl RuntimeDir {
     }
 
     /// A file that exists while the --on-deposed command of a mount is due on this host.
-    pub fn hooked(&self, volume: VolumeId, rid: Rid) -> PathBuf {
+    pub(crate) fn hooked(&self, volume: VolumeId, rid: Rid) -> PathBuf {
         self.volume_dir(volume).join(format!("{rid}.hooked"))
     }
 
@@ -291,12 +291,12 @@ impl RuntimeDir {
 
     /// Looks up whether a node of this volume is alive.
     #[doc(alias = "lookup")]
-    pub fn look(&self, volume: VolumeId, rid: Rid) -> Found {
+    pub(crate) fn look(&self, volume: VolumeId, rid: Rid) -> Found {
         probe_lock(&self.volume_dir(volume).join(format!("{rid}.lock")))
     }
 
     /// Another mount of this volume that lives on this host.
-    pub fn neighbour(&self, volume: VolumeId, own: Rid) -> Option<String> {
+    pub(crate) fn neighbour(&self, volume: VolumeId, own: Rid) -> Option<String> {
         let own = format!("{own}.lock");
         self.files(volume, "lock")
             .filter(|path| !path.ends_with(&own) && !is_client(path))
@@ -314,7 +314,7 @@ impl RuntimeDir {
     }
 
     /// Like [`look`](Self::look), in all volumes. Rids are random, and so unique across volumes.
-    pub fn look_everywhere(&self, rid: Rid) -> Found {
+    pub(crate) fn look_everywhere(&self, rid: Rid) -> Found {
         entries(&self.0.join("ostrakon"))
             .map(|volume| probe_lock(&volume.join(format!("{rid}.lock"))))
             .find(|found| !matches!(found, Found::Unknown))
@@ -328,7 +328,7 @@ impl MountLock {
     ///
     /// # Errors
     /// If the supervisor has already exited, or the file cannot be written.
-    pub fn add_supervisor(&self, pid: u32) -> io::Result<()> {
+    pub(crate) fn add_supervisor(&self, pid: u32) -> io::Result<()> {
         let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("the supervisor has exited"))?;
         let line = format!("{pid} {started}\n");
         self.file.write_all_at(line.as_bytes(), self.own_bytes)?;
@@ -342,7 +342,7 @@ impl MountLock {
 
     /// Removes the lock file, and the notes that depend on it. Call this if this process's exit would not
     /// prove that the host is quiesced, or if nobody will need that proof.
-    pub fn remove(&self) {
+    pub(crate) fn remove(&self) {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
         for note in Note::OF_LOCK.map(Note::extension) {

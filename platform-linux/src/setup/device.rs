@@ -13,8 +13,8 @@ use super::{Cause, Failure, Findings, Options, Setup, TestDeviceOptions, Topic, 
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
+use crate::leftovers::Disks;
 use crate::offline::{OfflineError, Region, StoreHead, Volume};
-use crate::program::Disks;
 
 /// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;

@@ -170,7 +170,7 @@ pub(super) fn examine_own_report(roster: &Roster, own: Option<SocketAddr>, findi
     for voter in roster.voters.values().filter(|voter| Some(voter.addr) == own) {
         for (part, topic) in [(Part::Port, Topic::Port), (Part::Gateway, Topic::Front)] {
             // `gateway` checks the files itself.
-            let is_checked = part == Part::Gateway && voter.has_invalid_certificate();
+            let is_checked = part == Part::Gateway && voter.has_invalid_certificate;
             if let Some(why) = voter.impaired.get(&part)
                 && !is_checked
             {

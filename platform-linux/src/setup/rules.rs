@@ -10,7 +10,7 @@ use ostrakon_core::platform::time::Duration;
 
 use super::{Cause, Findings, Options, ServiceOptions, Topic};
 use crate::clock;
-use crate::program::Disks;
+use crate::leftovers::Disks;
 use crate::program::service::{Address, Launch, Ready, Service};
 
 /// The shortest share of --fence-timeout-ms that an agent may have.

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
 /// The environment for programs and hooks.
-pub fn inherited_environment() -> impl Iterator<Item = (OsString, OsString)> {
+pub(crate) fn inherited_environment() -> impl Iterator<Item = (OsString, OsString)> {
     std::env::vars_os().filter(|(name, _)| {
         let name = name.to_string_lossy();
         !name.starts_with("OSTRAKON_") && !OWN_VARIABLES.contains(&&*name)

@@ -39,7 +39,8 @@ impl World {
             host = if self.is_promotable(host) { host } else { 1 - host };
             let limit = self.draw_write_limit();
             let outcome = self.with_images(host, witness != Witness::Unreachable, |_, images| {
-                in_process::promote(&images.witness, &images.replica, limit)
+                in_process::promote_with_report(&images.witness, &images.replica, limit)
+                    .map(|promoted| promoted.revisions)
             });
             trace!(
                 self,

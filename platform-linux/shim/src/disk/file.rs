@@ -277,8 +277,7 @@ impl DeviceFile {
     }
 
     /// Keeps a hung filesystem from blocking the thread that drops this device.
-    #[doc(hidden)]
-    pub fn close_in_background(&self) {
+    fn close_in_background(&self) {
         self.file.close_in_background();
     }
 

@@ -108,16 +108,17 @@ fn response_to(command: GrowthCommand, voter: &Voter) -> Option<&GrowthResponse>
         .map(|(_, response)| response)
 }
 
-fn require_growth_support(roster: &Roster) -> Result<(), AttemptEnd> {
-    participants(roster, GrowthStep::Measure)
-        .find(|voter| !voter.grows)
-        .map_or(Ok(()), |old| {
-            Err(AttemptEnd::Refused(format!(
-                "{} runs a release before 0.6.0, which does not support online growth. Upgrade that host \
-                 first",
-                roster.name_of(old)
-            )))
-        })
+fn require_supported_releases(roster: &Roster) -> Result<(), AttemptEnd> {
+    for voter in roster.voters.values() {
+        if let Some(release) = voter.unsupported_release() {
+            let name = roster.name_of(voter);
+            return Err(AttemptEnd::Refused(format!(
+                "{name} blocks the growth: {release}"
+            )));
+        }
+    }
+
+    Ok(())
 }
 
 /// An error that names the host with the smallest storage, if the sizes differ by a growth step or more.
@@ -216,7 +217,7 @@ impl Coordinator<'_> {
                 "a voter does not respond. It can become leader again only if its host sees the new size",
             );
         }
-        require_growth_support(&roster)
+        require_supported_releases(&roster)
     }
 
     /// Sends one step, waits for the responses, and returns the sizes in them.
@@ -227,8 +228,8 @@ impl Coordinator<'_> {
         };
         let is_over = |roster: &Roster| {
             roster.growth != Some(command)
-                || participants(roster, step)
-                    .all(|voter| !voter.grows || response_to(command, voter).is_some())
+                || require_supported_releases(roster).is_err()
+                || participants(roster, step).all(|voter| response_to(command, voter).is_some())
         };
         let roster = self
             .client()
@@ -241,7 +242,7 @@ impl Coordinator<'_> {
                 "another `grow` command has taken over".to_owned(),
             ));
         }
-        require_growth_support(&roster)?;
+        require_supported_releases(&roster)?;
         let size = |voter: &Voter| match (response_to(command, voter), roster.name_of(voter)) {
             (Some(&GrowthResponse::Blocks(blocks)), name) => Ok((name, blocks)),
             (Some(GrowthResponse::Reached(store)), _) => Err(AttemptEnd::Reached(Outcome {
@@ -267,15 +268,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn release_0_5_0_voter_blocks_growth_only_if_it_can_lead() {
-        let check = |role: &str| {
-            let text =
-                format!(r#"{{"voters":{{"2":{{"node":"b","addr":"10.0.0.2:340","role":"{role}"}}}}}}"#);
-            require_growth_support(&serde_json::from_str(&text).unwrap())
-        };
-        assert!(
-            matches!(check("server"), Err(AttemptEnd::Refused(why)) if why.starts_with("b runs a release before"))
-        );
-        assert!(check("only_votes").is_ok());
+    fn voter_older_than_0_9_1_blocks_growth() {
+        for role in [Role::Server, Role::Service, Role::OnlyVotes] {
+            for (release, is_refused) in [(None, true), (Some("0.9.0"), true), (Some("0.9.1"), false)] {
+                let mut voter = Voter::new("b".to_owned(), ([10, 0, 0, 2], 340).into(), role);
+                voter.release = release.map(str::to_owned);
+                let mut roster = Roster::default();
+                roster.voters.insert(2, voter);
+
+                match require_supported_releases(&roster) {
+                    Err(AttemptEnd::Refused(why)) => {
+                        assert!(is_refused && why.starts_with("b blocks"), "{why}")
+                    }
+                    result => assert!(result.is_ok() && !is_refused, "{release:?}"),
+                }
+            }
+        }
     }
 }

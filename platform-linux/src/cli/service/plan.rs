@@ -5,9 +5,10 @@ use humantime::format_duration;
 
 use crate::clock;
 use crate::fence::coverage::Silencing;
+use crate::leftovers::Disks;
 use crate::placement::Policy;
 use crate::program::service::{Health, Launch, Ready};
-use crate::program::{Disks, OnExit, ProcessSettings, ProgramOptions};
+use crate::program::{OnExit, ProcessSettings, ProgramOptions};
 use crate::untrusted::shell_line;
 
 pub(in crate::cli) fn describe(

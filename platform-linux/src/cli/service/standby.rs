@@ -10,11 +10,8 @@ use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::entropy;
 use crate::placement::roster::ARRIVAL_TIME;
-use crate::placement::{MountId, Obstacle, Progress, ServiceSnapshot, StandbyCommand, StateDir};
+use crate::placement::{MountId, Progress, StandbyCommand, StateDir};
 use crate::untrusted::printable;
-
-/// A local node notices a change of its standby file within this time.
-const NOTICE_TIME: Duration = Duration::from_secs(3);
 
 /// Turns standby mode on or off for `node`, by default this host. Returns the host's name, and whether it
 /// is connected to the leader.
@@ -40,8 +37,13 @@ pub(super) fn set(
             Some(host) if snapshot.extras.profiles.contains_key(&host) => {
                 send(cluster, (host, node), on, timeout)?;
             }
-            // The host or the leader is too old to relay commands. It may be a local node, named with --node.
-            Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
+            // A host omits its profile, which carries the confirmation, if its report would be too long.
+            Some(_) => {
+                return Err(Exit::Failed.because(printable(format!(
+                    "the leader cannot relay the standby setting, because its report from {node} is \
+                     incomplete. Run the command on {node}"
+                ))));
+            }
             None => {
                 save_locally()?;
                 show::print_line(&format!(
@@ -70,10 +72,6 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
             .and_then(|host| host.last_executed.clone())
         {
             Some((number, result)) if number == command.number => Progress::Done(result),
-            // The host may have handed over to a leader of an old release, which relays no confirmations.
-            None if snapshot.extras.profiles.is_empty() && has_noticed(snapshot, node, on) => {
-                Progress::Done(Ok(()))
-            }
             _ => Progress::Wait,
         }
     })?;
@@ -85,19 +83,4 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
         }
     };
     Err(Exit::Failed.because(printable(why)))
-}
-
-fn has_noticed(snapshot: &ServiceSnapshot, node: &str, on: bool) -> bool {
-    find_host(&snapshot.bulletin, node)
-        .is_ok_and(|(_, host)| (host.obstacle == Some(Obstacle::Standby)) == on)
-}
-
-fn await_notice(cluster: &Cluster, node: &str, on: bool) -> Result<(), Exit> {
-    match cluster.await_status(NOTICE_TIME, |snapshot| has_noticed(snapshot, node, on))? {
-        Some(snapshot) if has_noticed(&snapshot, node, on) => Ok(()),
-        _ => Err(Exit::Failed.because(format_args!(
-            "the standby setting has not reached {node}, because that host or the leader runs release \
-             0.1.0. Run the command on {node}"
-        ))),
-    }
 }

@@ -184,7 +184,6 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         "application": application::document(volume),
         "seats": Seats::owners(volume).ok().flatten().map(|owners| SeatNumber::ALL.map(|seat| show::seat(seat, owners))),
         "mirror": replicas::document(volume),
-        "fenced": show::mark(state.silent_up_to),
         "fences": FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record)).collect::<Vec<_>>(),
         "damaged": damaged,
         "read_ms": begun.elapsed().as_secs_f64() * 1_000.0,

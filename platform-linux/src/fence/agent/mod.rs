@@ -56,7 +56,7 @@ static IS_BUILT_IN: AtomicBool = AtomicBool::new(false);
 
 /// A fence agent: a program, its arguments, and parameters for every victim.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FenceAgent {
+pub(crate) struct FenceAgent {
     program: String,
     arguments: Vec<String>,
     parameters: Pairs,
@@ -109,7 +109,7 @@ pub(crate) enum FenceEffect {
 
 /// Why an agent did not confirm a fence.
 #[derive(Debug)]
-pub enum AgentError {
+pub(crate) enum AgentError {
     /// The agent could not be started.
     Start {
         /// The agent.
@@ -186,7 +186,7 @@ impl FenceAgent {
     /// # Errors
     /// If the line has a password or a plug. Also if it has options, because a `fence_` agent then
     /// does not read the victim from stdin.
-    pub fn parse(command_line: &str) -> Result<Self, String> {
+    pub(crate) fn parse(command_line: &str) -> Result<Self, String> {
         let mut words = command_line.split_whitespace().map(str::to_owned);
         let first = words.next().unwrap_or_default();
         let mut parts = first.split(',');
@@ -220,7 +220,7 @@ impl FenceAgent {
     }
 
     /// Parses a script's command line, which is split at white space.
-    pub fn parse_script(command_line: &str) -> Result<Self, String> {
+    pub(crate) fn parse_script(command_line: &str) -> Result<Self, String> {
         let mut words = command_line.split_whitespace().map(str::to_owned);
         Ok(Self {
             program: words.next().ok_or("names no program")?,
@@ -317,7 +317,7 @@ impl FenceAgent {
 
     /// Checks that the program exists, and is not known to be unsuitable as a fence. `fence_dummy`
     /// passes. Queries the metadata of a ClusterLabs agent.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.is_built_in() || find_executable(&self.program).is_some() {
             return self.check_kind();
         }
@@ -333,7 +333,7 @@ impl FenceAgent {
     }
 
     /// Whether this is `ostrakon fence-kill`, which reaches only processes of the same host.
-    pub fn is_kill(&self) -> bool {
+    pub(crate) fn is_kill(&self) -> bool {
         file_name(&self.program) == "ostrakon"
             && self.arguments.iter().any(|argument| argument == "fence-kill")
     }
@@ -358,11 +358,6 @@ impl FenceAgent {
         let mut command = Command::new(program);
         command.args(&self.arguments);
         command
-    }
-
-    /// Runs the agent with these lines, for `limit` at most. `Ok` means that the agent confirmed.
-    pub fn run(&self, input: &str, limit: Duration) -> Result<(), AgentError> {
-        self.run_command(self.command(), input, limit, None).map(drop)
     }
 
     /// With an `attempt`, the agent is killed as on a timeout if that is cancelled, and dies with this process.

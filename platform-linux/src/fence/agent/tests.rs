@@ -35,6 +35,12 @@ impl Script {
 
 const LIMIT: Duration = Duration::from_secs(20);
 
+impl FenceAgent {
+    fn run(&self, input: &str, limit: Duration) -> Result<(), AgentError> {
+        self.run_command(self.command(), input, limit, None).map(drop)
+    }
+}
+
 #[test]
 fn agent_receives_parameters_and_confirms_with_exit_0() {
     let script = Script::new("cat > input");

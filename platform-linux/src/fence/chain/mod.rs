@@ -75,10 +75,6 @@ impl<'a> Chain<'a> {
     }
 
     /// The line that the map needs so that each agent can fence `host`.
-    pub(crate) fn missing_line(&self, host: &LogEntry) -> Option<String> {
-        self.line_missing_from(self.sections().ok().as_ref(), host)
-    }
-
     /// `sections` is `None` if the map cannot be read.
     fn line_missing_from(&self, sections: Option<&Sections>, host: &LogEntry) -> Option<String> {
         let map = self.map?;

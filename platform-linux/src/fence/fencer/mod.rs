@@ -36,7 +36,7 @@ const SWITCH_ON_TIME: Duration = Duration::from_secs(120);
 
 /// This node's fencing configuration and identity.
 #[derive(Clone, Debug)]
-pub struct FenceConfig {
+pub(crate) struct FenceConfig {
     /// Fence agents, tried in this order until one confirms.
     pub agents: Vec<FenceAgent>,
     /// This host's disk registrations, if it fences by persistent reservation.
@@ -68,11 +68,6 @@ impl FenceConfig {
         let tried = run_agents(self, victim, &Attempt::begin(Supervisor::None, self.time_max));
         failures.extend(tried.failures);
         tried.how
-    }
-
-    /// The line that the map needs so that others can fence this host. All hosts have the same map.
-    pub fn missing_line(&self) -> Option<String> {
-        self.chain().missing_line(&self.own)
     }
 
     pub(crate) fn chain(&self) -> Chain<'_> {
@@ -119,12 +114,14 @@ pub struct FenceReport {
     pub how: Option<How>,
     /// Descriptions of what failed.
     pub failures: Vec<String>,
+    /// Whether the fence was skipped or cancelled, because it was no longer needed.
+    pub was_skipped: bool,
 }
 
 impl FenceReport {
     /// The result to pass to core. `Drained` must also cover the leaders that the victim itself fenced. A
     /// dead process or an earlier boot has been quiesced for W, so those writes have completed too.
-    pub const fn outcome(&self) -> FenceOutcome {
+    pub(crate) const fn outcome(&self) -> FenceOutcome {
         match self.how {
             Some(How::Agent(_) | How::Barred | How::Operator) => FenceOutcome::Done,
             Some(How::DeadProcess | How::EarlierBoot | How::Killed(_)) => FenceOutcome::Drained,
@@ -180,7 +177,7 @@ struct PendingFence {
 
 /// Executes fence requests in threads. A request starts at most two threads, and each victim has at most
 /// one pending request.
-pub struct Fencer {
+pub(crate) struct Fencer {
     config: Arc<FenceConfig>,
     wake: Arc<dyn Fn() + Send + Sync>,
     completions: mpsc::Receiver<Completion>,
@@ -192,7 +189,7 @@ pub struct Fencer {
 
 impl Fencer {
     /// `wake` is called, from any thread, when [`next_report`](Self::next_report) may have a result.
-    pub fn new(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+    pub(crate) fn new(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         let (completion_sender, completions) = mpsc::channel();
         Self {
             config: Arc::new(config),
@@ -253,7 +250,7 @@ impl Fencer {
     }
 
     /// Starts a fence. If one is already in progress for this victim, both requests share one report.
-    pub fn start(&mut self, request: &FenceRequest) {
+    pub(crate) fn start(&mut self, request: &FenceRequest) {
         let victim = request.victim;
         if self.running.contains_key(&victim.ballot) {
             return;
@@ -377,24 +374,24 @@ impl Fencer {
     }
 
     /// If this node has lost its disk registration and must register again, the reason.
-    pub fn lost_registration(&self) -> Option<&str> {
+    pub(crate) fn lost_registration(&self) -> Option<&str> {
         self.config.reservation.as_ref()?.lost()
     }
 
     /// Describes the next fence that a disk has forgotten.
-    pub fn next_forgotten(&self) -> Option<String> {
+    pub(crate) fn next_forgotten(&self) -> Option<String> {
         self.config.reservation.as_ref()?.next_forgotten()
     }
 
     /// Records a failed volume request. A reservation conflict (`EBADE`) may mean a lost registration.
-    pub fn note_disk_error(&self, error: IoError) {
+    pub(crate) fn note_disk_error(&self, error: IoError) {
         if let (IoError::Os(Errno::BADE), Some(reservation)) = (error, &self.config.reservation) {
             reservation.note_conflict();
         }
     }
 
     /// The next finished request.
-    pub fn next_report(&mut self) -> Option<FenceReport> {
+    pub(crate) fn next_report(&mut self) -> Option<FenceReport> {
         while let Ok(Completion {
             victim,
             serial,
@@ -415,6 +412,7 @@ impl Fencer {
             }
             let failures = std::mem::take(&mut running.failures);
             let blocks_failover = tried.how.is_none() && !running.attempt.is_obsolete();
+            let was_skipped = tried.how.is_none() && running.attempt.was_skipped();
             self.running.remove(&victim);
             let why = blocks_failover.then(|| failures.join("; "));
             self.config.runtime.note_unfenced(self.config.volume, victim, why);
@@ -422,6 +420,7 @@ impl Fencer {
                 victim,
                 how: tried.how,
                 failures,
+                was_skipped,
             });
         }
         None

@@ -3,7 +3,7 @@ use ostrakon_core::format::ids::{BootId, Rid};
 use super::super::fixtures::{config, victim};
 use super::super::reservation::fake;
 use super::*;
-use crate::offline::format::{FormatOptions, format};
+use crate::offline::format::{FormatOptions, format_with};
 
 /// A request to fence another host.
 fn request() -> FenceRequest {
@@ -217,7 +217,7 @@ fn rebooted(folder: &std::path::Path) -> (FenceConfig, FenceRequest) {
         size: Some(8 << 20),
         force: false,
     };
-    format(&config.device, &options).unwrap();
+    format_with(&config.device, &options, None).unwrap();
     let victim = LogEntry {
         boot: BootId([2; 16]),
         ..config.own

@@ -53,7 +53,7 @@ pub(super) struct HostParams {
 
 /// A fence map file. It is reread for each fence, so that the operator can correct it between attempts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FenceMap(PathBuf);
+pub(crate) struct FenceMap(PathBuf);
 
 /// The content of a map. The first section has no name.
 pub(super) struct Sections(Vec<Section>);
@@ -84,7 +84,7 @@ impl FenceMap {
     ///
     /// # Errors
     /// The error and its line.
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub(crate) fn open(path: &Path) -> Result<Self, String> {
         let map = Self(path.to_owned());
         // The first check is strict. Later a file that others can read does not prevent a fence,
         // but one that others can write does.

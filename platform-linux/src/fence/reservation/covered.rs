@@ -25,7 +25,7 @@ const OWNER_NOTE: &str = "disk";
 
 /// The logical units below the volume and the data disks.
 #[derive(Debug)]
-pub struct Covered {
+pub(crate) struct Covered {
     /// The volume, and then the data disks.
     pub(super) devices: Vec<PathBuf>,
     pub(super) units: Vec<Layout>,
@@ -36,7 +36,7 @@ impl Covered {
     ///
     /// # Errors
     /// Why a reservation cannot cover one of the devices, and what to do.
-    pub fn find(volume: &Path, data: &Disks) -> Result<Self, String> {
+    pub(crate) fn find(volume: &Path, data: &Disks) -> Result<Self, String> {
         let mut devices = vec![volume.to_owned()];
         if let Disks::Named(named) = data {
             devices.extend_from_slice(named);
@@ -53,7 +53,7 @@ impl Covered {
     ///
     /// # Errors
     /// If a unit does not answer, or has no suitable reservations.
-    pub fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, String> {
+    pub(crate) fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, String> {
         for unit in &self.units {
             let name = unit.top.name();
             let found = Unit::why_volatile(&paths_of(unit, limit), limit);
@@ -70,7 +70,7 @@ impl Covered {
     ///
     /// # Errors
     /// Names the disk whose timeouts are too long, and the remedy.
-    pub fn check_stalls(&self, limit: Duration) -> Result<(), String> {
+    pub(crate) fn check_stalls(&self, limit: Duration) -> Result<(), String> {
         let paths = self.units.iter().flat_map(|unit| &unit.paths);
         for path in paths {
             stall::check(path, limit)?;
@@ -83,7 +83,7 @@ impl Covered {
     ///
     /// # Errors
     /// If a unit belongs to another volume, or on an I/O error.
-    pub fn assign(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
+    pub(crate) fn assign(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
         for unit in &self.units {
             let note = runtime.disk_note(OWNER_NOTE, key::hash(&unit.id));
             let note = note.map_err(|error| error.to_string())?;
@@ -112,20 +112,14 @@ impl Covered {
         })
     }
 
-    /// Describes any leftover that could write to the units if this host registered now. Call this once
+    /// Fails with any leftover that could write to the units if this host registered now. Call this once
     /// all processes of earlier runs have exited.
     ///
     /// While this host is fenced, the disks reject the kernel's dirty pages, and the kernel drops them. A
     /// failed write may still reach a disk within `write_time_max`.
     ///
     /// `has_claim` means that this node has the volume open exclusively, so nothing else can.
-    #[doc(alias = "leftovers")]
-    pub fn remains(&self, has_claim: bool, write_time_max: Duration) -> Option<String> {
-        let left = self.prove_free(has_claim, None, write_time_max).err()?;
-        Some(left.to_string())
-    }
-
-    /// Like [`remains`](Self::remains). A device that an earlier program left open counts too.
+    /// A device that an earlier program left open counts too.
     pub(crate) fn prove_free(
         &self,
         has_claim: bool,

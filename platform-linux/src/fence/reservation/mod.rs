@@ -51,13 +51,13 @@ use std::time::Duration;
 use ostrakon_core::format::ids::HostId;
 use ostrakon_core::format::{FenceParam, LogEntry};
 
-pub use covered::Covered;
+pub(crate) use covered::Covered;
 use key::Key;
 use layout::Layout;
 use path::UnitPath;
 use pending_registration::PendingRegistration;
 use unit::Unit;
-pub use victims::Victims;
+pub(crate) use victims::Victims;
 
 use super::{FenceConfig, published};
 use crate::runtime::RuntimeDir;
@@ -83,7 +83,7 @@ pub(super) enum PreemptOutcome {
 
 /// Whether a mount uses disks that may forget a fence when the storage restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Volatile {
+pub(crate) enum Volatile {
     /// `--fence scsi`.
     Refused,
     /// `--fence scsi:volatile`.
@@ -92,7 +92,7 @@ pub enum Volatile {
 
 /// The registrations of one mount.
 #[derive(Debug)]
-pub struct Reservation {
+pub(crate) struct Reservation {
     covered: Covered,
     /// One for each unit of `covered`. Those of the volume come first.
     units: Vec<Unit>,
@@ -111,7 +111,7 @@ impl Reservation {
     ///
     /// # Errors
     /// The reason why a disk was refused, and what to do.
-    pub fn take(
+    pub(crate) fn take(
         covered: Covered,
         config: &FenceConfig,
         victims: Victims,
@@ -169,12 +169,12 @@ impl Reservation {
     }
 
     /// The fence parameter that this mount must publish.
-    pub fn param(&self) -> FenceParam {
+    pub(crate) fn param(&self) -> FenceParam {
         key::param(self.covered.units.iter().map(|unit| &*unit.id))
     }
 
     /// Describes the difference, if this mount and another one cannot fence each other.
-    pub fn mismatch(&self, other: &LogEntry) -> Option<String> {
+    pub(crate) fn mismatch(&self, other: &LogEntry) -> Option<String> {
         (other.fence_param != self.param()).then(|| {
             format!(
                 "the voter at {} uses different disks or a different fence: it has published \"{}\", \
@@ -213,7 +213,7 @@ impl Reservation {
     }
 
     /// Removes the registrations of a mount that leaves while others stay.
-    pub fn leave(&self) {
+    pub(crate) fn leave(&self) {
         for unit in &self.units {
             unit.leave();
         }
@@ -224,7 +224,7 @@ impl Reservation {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn watch(self: &Arc<Self>, wake: Arc<dyn Fn() + Send + Sync>) -> std::io::Result<()> {
+    pub(crate) fn watch(self: &Arc<Self>, wake: Arc<dyn Fn() + Send + Sync>) -> std::io::Result<()> {
         let watched = Arc::downgrade(self);
         let body = move || {
             loop {
@@ -244,7 +244,7 @@ impl Reservation {
     }
 
     /// If the node must remount in order to register again, the reason.
-    pub fn lost(&self) -> Option<&str> {
+    pub(crate) fn lost(&self) -> Option<&str> {
         self.lost.get().map(String::as_str)
     }
 

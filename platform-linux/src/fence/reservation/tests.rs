@@ -57,6 +57,11 @@ fn entry(host: usize) -> LogEntry {
     mount
 }
 
+fn leftover(covered: &Covered, has_claim: bool) -> Option<String> {
+    let left = covered.prove_free(has_claim, None, Duration::ZERO).err()?;
+    Some(left.to_string())
+}
+
 #[test]
 fn fence_blocks_all_paths_and_victim_cannot_counterfence() {
     let san = San::new();
@@ -514,7 +519,7 @@ fn host_does_not_register_while_process_can_write_to_data_disk() {
     };
     let open = File::options().write(true).open(&disk.path).unwrap();
     let mut writer = Command::new("sleep").arg("60").stdout(open).spawn().unwrap();
-    let left = covered.remains(true, Duration::ZERO);
+    let left = leftover(&covered, true);
     let foreseen = covered.user();
     writer.kill().unwrap();
     writer.wait().unwrap();
@@ -545,8 +550,8 @@ fn host_does_not_register_while_another_process_has_volume_open_exclusively() {
         units: vec![unit_of(volume)],
     };
     let _claim = DeviceFile::open(volume, Access::Exclusive).unwrap();
-    assert_eq!(covered.remains(true, Duration::ZERO), None);
-    let left = covered.remains(false, Duration::ZERO);
+    assert_eq!(leftover(&covered, true), None);
+    let left = leftover(&covered, false);
     assert!(left.is_some_and(|left| left.contains("still in use")));
 }
 
@@ -564,12 +569,12 @@ fn host_does_not_register_while_loop_device_uses_data_disk() {
         devices: vec![file.path().into(), data.into()],
         units: vec![unit_of(data)],
     };
-    assert_eq!(covered.remains(true, Duration::ZERO), None);
+    assert_eq!(leftover(&covered, true), None);
     // When a namespace ends, the name of the backing file loses its `/dev`.
     for start in [&["env"][..], &["unshare", "--mount"]] {
         let attach = [&start[1..], &["losetup", "--find", "--show", &disk.path]].concat();
         let upper = run(start[0], &attach).unwrap();
-        let left = covered.remains(true, Duration::ZERO);
+        let left = leftover(&covered, true);
         run("losetup", &["--detach", &upper]).unwrap();
         assert!(
             left.is_some_and(|left| left.ends_with("uses one of the disks")),

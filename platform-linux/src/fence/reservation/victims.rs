@@ -14,7 +14,7 @@ use super::unit::Unit;
 /// The nodes that this process has fenced. No host ever registers their keys again. The list survives
 /// remounts, because the target's outage may itself cause one.
 #[derive(Clone, Debug, Default)]
-pub struct Victims(Arc<Mutex<State>>);
+pub(crate) struct Victims(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {

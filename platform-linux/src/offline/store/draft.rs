@@ -230,7 +230,7 @@ impl Draft {
         self.checkpoint.counters.revision
     }
 
-    /// Whether the store refuses clients of releases before 0.4.0.
+    /// Whether etcd's authentication is enabled.
     pub(crate) const fn is_guarded(&self) -> bool {
         self.checkpoint.counters.is_guarded
     }

@@ -16,7 +16,7 @@ use crate::offline::{Damage, Volume, checksum, mirror};
 #[derive(Clone, Debug)]
 pub struct StoreHead {
     /// Each block with its number. A checkpoint record's slot is `None` if it was never written completely.
-    pub blocks: Vec<(BlockNo, Result<Option<HeadBlock>, Damage>)>,
+    pub(crate) blocks: Vec<(BlockNo, Result<Option<HeadBlock>, Damage>)>,
 }
 
 impl StoreHead {
@@ -151,7 +151,7 @@ impl StoreHead {
 
     /// The newest valid checkpoint record.
     #[doc(alias = "checkpoint")]
-    pub fn newest_root(&self) -> Option<RootSummary> {
+    pub(crate) fn newest_root(&self) -> Option<RootSummary> {
         let checkpoints = self.valid().filter_map(|block| match block {
             HeadBlock::Root(checkpoint) => Some(checkpoint),
             _ => None,
@@ -160,7 +160,7 @@ impl StoreHead {
     }
 
     /// The corrupt blocks.
-    pub fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
+    pub(crate) fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
         self.blocks
             .iter()
             .filter_map(|(at, block)| Some((*at, block.as_ref().err()?)))

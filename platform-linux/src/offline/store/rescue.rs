@@ -39,7 +39,7 @@ struct Pages {
     count: usize,
     /// The highest revision in any row.
     revision: u64,
-    /// A row shows that the store refuses clients of releases before 0.4.0.
+    /// A row shows that etcd's authentication is enabled.
     is_guarded: bool,
 }
 

@@ -105,7 +105,7 @@ impl ConnectionTracker {
         };
         self.request = None;
         self.next_at = now + INTERVAL;
-        // A server of version 0.1.0 does not know the command.
+        // A leader without floating IPs rejects the command.
         if status == Status::Ok
             && let Ok(mut table) = self.known.table.try_lock()
             && let Some(number) = table.apply(mount.answer(id))

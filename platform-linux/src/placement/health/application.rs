@@ -12,11 +12,8 @@ use crate::host::{Fill, HostEvent, Notice, Orders};
 use crate::offline::Volume;
 use crate::offline::state::{State, read_state};
 use crate::placement::background::Background;
-use crate::placement::roster::{Message, Role, Roster, Voter};
+use crate::placement::roster::{Role, Roster, Voter};
 use crate::placement::{ApplicationServer, VoterMount};
-
-/// The pause between two requests for the leadership.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often a standby reads the state.
 const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -67,7 +64,6 @@ impl StateCheck {
 pub(crate) struct ApplicationWatch {
     /// The volume's application, from its label or from another voter's report.
     pub(crate) required: Option<String>,
-    next_request_at: Instant,
     state_check: Option<StateCheck>,
     fences: Option<ClientFences>,
 }
@@ -156,21 +152,5 @@ impl ApplicationWatch {
         Some(format!(
             "this leader does not run the volume's application, {label}. Start a voter that does"
         ))
-    }
-
-    /// A leader before 0.8.0 drops the application from a report, and hands over only on request.
-    pub(super) fn request_leadership(
-        &mut self,
-        now: Instant,
-        mount: &VoterMount,
-        own: &Voter,
-        roster: Option<&Roster>,
-    ) -> Option<Message> {
-        let roster = roster.filter(|roster| own.application.is_some() && roster.target.is_none())?;
-        let is_dropped = roster.voters.get(&mount.rid().value())?.application.is_none();
-        (is_dropped && now >= self.next_request_at && mount.could_lead(now)).then(|| {
-            self.next_request_at = now + REQUEST_INTERVAL;
-            Message::HandOver(mount.rid().value())
-        })
     }
 }

@@ -162,6 +162,7 @@ impl ClientFences {
                 victim: victim.ballot,
                 how: None,
                 failures: vec![why],
+                was_skipped: false,
             };
             return self.record(now, client, report);
         }

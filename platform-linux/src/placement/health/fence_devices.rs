@@ -88,14 +88,14 @@ impl FenceDevices {
     fn follow(&mut self, now: Instant, view: &ClusterView<'_>, own: MountId) {
         let Some(leader) = view.leader() else { return };
         if leader.id != own {
-            // A plain voter under an older leader has only its log for this, as in that leader's release.
+            // A leader without fence agents publishes no plug, and queries no fence device.
             let has_service =
                 |host: HostView<'_>| host.voter.is_some_and(|voter| voter.role == Role::Service);
             self.lacks_peer = leader.voter.is_none_or(|voter| voter.plug.is_none())
                 && view.standbys().any(|host| host.id == own && has_service(host));
             return;
         }
-        // An older standby publishes no plug, and under a lease it queries no fence device.
+        // A standby without fence agents publishes no plug, and queries no fence device.
         self.lacks_peer = view
             .standbys()
             .all(|host| host.voter.is_none_or(|voter| voter.plug.is_none()));

@@ -237,10 +237,6 @@ impl HealthMonitor {
             .as_ref()
             .map(|why| format!("{why}. {DISK_REMEDY}"));
         let store = mount.service().store();
-        self.own.has_large_store = self.own.has_large_store
-            || store
-                .dimensions()
-                .is_some_and(|dimensions| dimensions.layout.is_large());
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.space.update(now, fill, store.refusals());
         let dropped = self.history_drops.report(now, store.young_revisions_dropped());
@@ -262,6 +258,7 @@ impl HealthMonitor {
             .gateway
             .fault()
             .or_else(|| gateway.as_ref()?.fault.as_deref());
+        self.own.has_invalid_certificate = gateway_fault.is_some() && self.gateway.fault().is_none();
         let more = [
             (
                 Part::Disk,
@@ -330,12 +327,9 @@ impl HealthMonitor {
         };
     }
 
-    /// Whether this standby's port is still untested. A leader of an older release never tests it.
+    /// Whether this standby's port is still untested. A leader without a roster never tests it.
     fn awaits_probe(&self) -> bool {
-        let leader = self.roster.as_ref().and_then(Roster::leading);
-        self.listener.awaits_probe()
-            && self.port_fault.is_none()
-            && leader.map_or(!self.exchange.is_unsupported(), |leader| leader.release.is_some())
+        self.listener.awaits_probe() && self.port_fault.is_none() && !self.exchange.is_unsupported()
     }
 
     /// Whether this host leads after a switchover, and no other voter can reach it.
@@ -568,10 +562,7 @@ impl HealthMonitor {
                 .post(&self.posted.insert(self.own.clone()).to_message());
         }
         if self.exchange.is_free()
-            && let Some(request) = self.switchover.take().or_else(|| {
-                self.application
-                    .request_leadership(now, mount, &self.own, self.roster.as_ref())
-            })
+            && let Some(request) = self.switchover.take()
         {
             self.exchange.post(&request);
         }

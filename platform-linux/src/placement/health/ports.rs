@@ -61,7 +61,7 @@ impl ProbeListener {
         }
         self.close();
         self.was_reached = Arc::default();
-        // After an error, the peers test this host like one of an older release.
+        // After an error, this host reports that it does not listen.
         self.socket = leader.and_then(|_| self.listen(addr, orders.clone()).ok());
     }
 

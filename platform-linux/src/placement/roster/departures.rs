@@ -33,7 +33,10 @@ impl Departures {
         let awaited = self.awaited(reported, pollers);
         for (&id, &addr) in &self.stopping {
             // A voter that was already stopping when this leader was elected has never reported to it.
-            let unreported = || Voter::new(addr.to_string(), addr, Role::OnlyVotes);
+            let unreported = || Voter {
+                release: None,
+                ..Voter::new(addr.to_string(), addr, Role::OnlyVotes)
+            };
             let voter = roster.voters.entry(id).or_insert_with(unreported);
             let text = if id == roster.leader && self.is_leader_active {
                 "it is stopping, and waits for its service and hooks to end".to_owned()
@@ -41,10 +44,6 @@ impl Departures {
                 awaited.clone()
             };
             voter.self_check_pending = false;
-            // Releases up to 0.9.0 ignore `stopping`, and must not take this voter for a healthy one.
-            voter.cannot_lead = true;
-            voter.unfit = Some(text.clone());
-            voter.risks.push(text.clone());
             voter.stopping = Some(text);
         }
         roster

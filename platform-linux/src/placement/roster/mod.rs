@@ -1,5 +1,5 @@
 //! The *roster*: the leader's list of reachable voters and their faults. Every voter reports to it, with
-//! or without a service. A leader before release 0.4.0 keeps no roster.
+//! or without a service. A firmware leader keeps no roster.
 //!
 //! - `server`: the leader's side.
 //! - `admin`, `switchover`: an operator command's connection to the leader, and a planned leader change.
@@ -7,6 +7,7 @@
 //! - `departures`: marks the voters that are stopping.
 //! - `growth`: the commands and responses of an online growth.
 //! - `port`: the ports of a standby that its peers test.
+//! - `release`: recognizes a voter that is too old.
 //! - `rival`: detects a running leader that this host's disk does not show.
 
 mod access;
@@ -14,6 +15,7 @@ mod admin;
 mod departures;
 mod growth;
 mod port;
+mod release;
 mod rival;
 mod server;
 mod switchover;
@@ -29,6 +31,7 @@ pub(crate) use admin::{ARRIVAL_TIME, AdminClient, NoReplyReason};
 pub(super) use departures::Departures;
 pub(crate) use growth::{GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep};
 pub(crate) use port::Port;
+pub(crate) use release::UnsupportedRelease;
 pub(crate) use rival::{
     answering_leader, is_listening, rival, search_rival, sends_challenge, serves_other_volume,
 };
@@ -82,16 +85,13 @@ pub(crate) struct Voter {
     /// Replication status, in replicated mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<Copies>,
-    /// Whether this voter supports online growth. `false` before release 0.6.0.
+    /// Only sent. Without it, release 0.9.1 refuses to grow the store, or to move one of format 4 to this voter.
     #[serde(default)]
     pub(crate) grows: bool,
-    /// This voter has led the store, and found format 4. Only a voter that `grows` can lead that.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_large_store: bool,
     /// The response to the growth command with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<(u64, GrowthResponse)>,
-    /// This field and the following ones are missing if the voter or the leader is older than 0.7.0.
+    /// The version of ostrakon that this voter runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) release: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -117,14 +117,13 @@ pub(crate) struct Voter {
     /// Whether this voter can connect to the other voters' client ports. One in doubt is left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) client_ports: BTreeMap<SocketAddr, bool>,
-    /// The name and version of the durable application that this voter runs. Relayed since 0.8.0.
+    /// The name and version of the durable application that this voter runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) application: Option<String>,
     /// This voter leads a volume with such an application, and does not serve it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_application_down: bool,
-    /// How full that application's state is, while this voter serves it. This field and the next two are
-    /// relayed since 0.9.0.
+    /// How full that application's state is, while this voter serves it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) application_usage: Option<Fill>,
     /// The name and version of the stored state, if this standby has found that it could serve that.
@@ -133,10 +132,13 @@ pub(crate) struct Voter {
     /// Why the first few quarantined clients are not fenced yet, by their IDs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fence_obstacles: BTreeMap<String, String>,
-    /// Which clients this voter's etcd gateway admits. Relayed since 0.8.0.
+    /// Which clients this voter's etcd gateway admits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<ClientAccess>,
-    /// Whether this voter reports the next two fields when it leads. `false` before release 0.9.0.
+    /// Whether the gateway process works, and its fault in `impaired` is in a TLS file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_invalid_certificate: bool,
+    /// Only sent. Without it, release 0.9.1 says that the next two fields are not checked.
     #[serde(default)]
     pub(crate) checks_as_leader: bool,
     /// Why the store on this leader fails every write, and the remedy.
@@ -145,8 +147,7 @@ pub(crate) struct Voter {
     /// Why this leader's service could not stop cleanly, so that a switchover would end in a fence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stop_obstacle: Option<String>,
-    /// What this voter waits for, if it is stopping. The leader sets this, and repeats it as the last risk.
-    /// This field and the next are relayed since 0.9.1.
+    /// What this voter waits for, if it is stopping. The leader sets this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stopping: Option<String>,
     /// This voter's `fence-param`, if it has fence agents, and so queries its standbys' devices when it leads.
@@ -171,12 +172,13 @@ pub(crate) struct Roster {
     pub(crate) voters: BTreeMap<MountId, Voter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<GrowthCommand>,
-    /// `false` before release 0.9.1, whose leader drops a stopping voter as if it were disconnected.
+    /// Only sent. Without it, release 0.9.1 says that a disconnected voter may be stopping.
     pub(crate) lists_stopping: bool,
 }
 
 impl Voter {
-    pub(crate) const fn new(node: String, addr: SocketAddr, role: Role) -> Self {
+    /// The report of a healthy voter of this release.
+    pub(crate) fn new(node: String, addr: SocketAddr, role: Role) -> Self {
         Self {
             node,
             addr,
@@ -188,9 +190,8 @@ impl Voter {
             store: None,
             copies: None,
             grows: true,
-            has_large_store: false,
             growth: None,
-            release: None,
+            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
             settings: Settings::new(),
             gateway: None,
             risks: Vec::new(),
@@ -205,19 +206,13 @@ impl Voter {
             servable_state: None,
             fence_obstacles: BTreeMap::new(),
             access: None,
+            has_invalid_certificate: false,
             checks_as_leader: true,
             write_failure: None,
             stop_obstacle: None,
             stopping: None,
             plug: None,
         }
-    }
-
-    /// Whether the gateway process works, and its fault is in a TLS file. Such a message begins with the option.
-    pub(crate) fn has_invalid_certificate(&self) -> bool {
-        self.impaired
-            .get(&Part::Gateway)
-            .is_some_and(|why| why.starts_with("--"))
     }
 
     /// The report as a message. The longest texts are shortened until it fits, because the leader rejects

@@ -224,19 +224,28 @@ mod tests {
         };
         roster_server.set_departures(NOW, departures, Some(own));
         confirm(&mut roster_server, NOW + ABSENT_TIME, 9);
-        let mut roster: Roster = serde_json::from_slice(&roster_server.published.text).unwrap();
+        let roster: Roster = serde_json::from_slice(&roster_server.published.text).unwrap();
         assert_eq!(roster.voters.len(), 3);
         assert_eq!(roster.voters[&2].node, "b");
-        for voter in roster.voters.values_mut() {
-            // Without that field, this is what release 0.9.0 reads.
-            let text = voter.stopping.take().unwrap();
+        assert_eq!(roster.voters[&3].release, None);
+        for voter in roster.voters.values() {
+            let text = voter.stopping.as_ref().unwrap();
             assert!(
                 text.contains("waits for client 0000000000000007 to leave"),
                 "{text}"
             );
-            assert_eq!(voter.risks, [text]);
+            assert_eq!(voter.unsupported_release(), None);
         }
         assert!(ClusterView::new(1, Some(&roster), None).successors().is_empty());
+    }
+
+    #[test]
+    fn roster_has_the_flags_that_release_0_9_1_reads() {
+        let roster: serde_json::Value = serde_json::from_slice(&roster_server().published.text).unwrap();
+
+        assert_eq!(roster["lists_stopping"], true);
+        assert_eq!(roster["voters"]["2"]["grows"], true);
+        assert_eq!(roster["voters"]["2"]["checks_as_leader"], true);
     }
 
     #[test]

@@ -66,7 +66,7 @@ fn remote_port(view: &ClusterView<'_>, target: HostView<'_>) -> Option<Port> {
     voter.ports_to_test(view.leader()?.addr()?).next()
 }
 
-/// Tests the port now, because the voters' last probe is some seconds old, and older releases make none.
+/// Tests the port now, because the voters' last probe is some seconds old.
 fn require_reachable(target: &str, port: Port) -> Result<(), MoveError> {
     let result = TcpStream::connect_timeout(&port.addr, CONNECT_TIME);
     if port.is_reached(result.map(drop).map_err(|error| error.kind())) {
@@ -99,9 +99,9 @@ impl AdminClient<'_> {
             return Err(refused(LeaderReply::LACKS_ADMIN));
         }
         match (self.subject, &reply.roster) {
-            (Subject::Voters, None) => Err(
-                "the leader runs a release before 0.4.0, which cannot hand over. Restart its voter instead",
-            ),
+            (Subject::Voters, None) => {
+                Err("the leader does not support switchovers. Restart its voter instead")
+            }
             (Subject::Voters, Some(roster)) if roster.has_service() => {
                 Err("this volume has a service. Run `move` with the name of that service")
             }

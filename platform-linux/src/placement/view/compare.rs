@@ -1,9 +1,9 @@
-//! Compares the hosts' settings and releases.
+//! Compares the hosts' settings and certificates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterView, HostView};
-use crate::placement::roster::{Role, Settings, TlsAccess};
+use crate::placement::roster::{Settings, TlsAccess};
 
 /// For each key, the name and the value of each host.
 pub(crate) type Disagreements<'a> = BTreeMap<&'a str, BTreeSet<(String, &'a str)>>;
@@ -59,35 +59,8 @@ impl<'a> ClusterView<'a> {
         (is_alone && self.standbys().next().is_some()).then_some(host)
     }
 
-    /// What the verdict cannot cover, because a host runs an older release, or only clients can judge its certificate.
+    /// What the verdict cannot cover about the gateways' certificates.
     pub(crate) fn unchecked(&self) -> Option<&'static str> {
-        let is_older = |host: HostView<'_>| -> bool {
-            // A host that is missing from a roster may be starting or stopping.
-            let is_unlisted = self.roster.is_none() || host.voter.is_none() && host.profile.is_none();
-            is_unlisted
-                || host.stopping().is_none() && host.voter.is_some_and(|voter| voter.release.is_none())
-        };
-        if is_older(self.leader()?) {
-            Some("ports, the leader's gateway, and risky or differing settings, until the leader is upgraded")
-        } else if self.followers().any(is_older) {
-            Some("the gateways and settings of hosts that run a release before 0.7.0")
-        } else {
-            self.unchecked_tls()
-        }
-    }
-
-    /// What a leader before 0.9.0 does not check about itself.
-    pub(crate) fn unchecked_on_leader(&self) -> Option<&'static str> {
-        let leader = self.leader()?.voter.filter(|voter| !voter.checks_as_leader)?;
-        if leader.store.is_some() {
-            Some("whether the store accepts writes, until the leader runs 0.9.0")
-        } else {
-            (leader.role == Role::Service)
-                .then_some("whether the service can stop cleanly, until the leader runs 0.9.0")
-        }
-    }
-
-    fn unchecked_tls(&self) -> Option<&'static str> {
         let all: Vec<&TlsAccess> = self
             .hosts
             .iter()
@@ -105,9 +78,10 @@ impl<'a> ClusterView<'a> {
             .iter()
             .filter_map(|host| host.voter)
             .find_map(|voter| match &voter.access {
+                // The gateway is starting, or its part did not fit into the report.
                 None => {
                     voter.gateway.as_ref()?.get("client-tls").map(
-                        |_| "whether all gateways accept the same TLS clients, until all hosts run 0.8.0",
+                        |_| "whether all gateways accept the same TLS clients, because one has not reported which it accepts",
                     )
                 }
                 Some(access) => access
@@ -117,19 +91,5 @@ impl<'a> ClusterView<'a> {
                     .is_empty()
                     .then_some("whether clients trust each self-signed certificate"),
             })
-    }
-
-    /// A host's release. Hosts before 0.7.0 neither report nor relay it, so it is then inferred from the
-    /// fields that they do.
-    pub(crate) fn release_of(&self, host: HostView<'a>) -> Option<&'a str> {
-        let voter = host.voter?;
-        let leader = self.leader()?.voter?;
-        match (&voter.release, voter.grows) {
-            (Some(release), _) => Some(release),
-            (None, _) if voter.stopping.is_some() => None,
-            (None, true) if host.leads || leader.release.is_some() => Some("0.6.0"),
-            (None, true) => Some("0.6.0 or later"),
-            (None, false) => (host.leads || leader.grows).then_some("0.5.0 or earlier"),
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use crate::host::{Copies, Part};
-use crate::placement::roster::{AccessGap, Role, Voter};
+use crate::placement::roster::{AccessGap, Role, UnsupportedRelease, Voter};
 use crate::placement::{HostReport, MountId, Obstacle, Profile};
 
 /// Everything that one host has reported to the leader.
@@ -25,8 +25,9 @@ pub(crate) enum Blocker<'a> {
     NoSeat,
     /// The cluster has a service, but this voter is not configured to run it.
     NoService,
-    /// The leader has no service report from it.
+    /// The leader lacks its health report or its service report.
     Unreported,
+    TooOld(UnsupportedRelease<'a>),
     /// It is stopping. The text says what it waits for.
     Stopping(&'a str),
     Ineligible(&'a Obstacle),
@@ -83,8 +84,15 @@ impl<'a> HostView<'a> {
 
     /// The findings that put data at risk, but block no takeover.
     pub(crate) fn risks(self) -> &'a [String] {
-        let Some(voter) = self.voter else { return &[] };
-        (voter.risks.strip_suffix(voter.stopping.as_slice())).unwrap_or(&voter.risks)
+        self.voter.map_or(&[], |voter| &voter.risks)
+    }
+
+    pub(crate) fn release(self) -> Option<&'a str> {
+        self.voter?.release.as_deref()
+    }
+
+    pub(crate) fn unsupported_release(self) -> Option<UnsupportedRelease<'a>> {
+        self.voter?.unsupported_release()
     }
 
     /// What the host waits for, if it is stopping.
@@ -92,10 +100,8 @@ impl<'a> HostView<'a> {
         self.voter?.stopping.as_deref()
     }
 
-    /// `false` for an older release, which may have one.
     pub(super) fn has_no_gateway(self) -> bool {
-        self.voter
-            .is_some_and(|voter| voter.release.is_some() && voter.gateway.is_none())
+        self.voter.is_some_and(|voter| voter.gateway.is_none())
     }
 
     /// A vote is a write to the shared disk.
@@ -164,6 +170,7 @@ impl fmt::Display for Blocker<'_> {
                 "on standby. To make it eligible again, run `ostrakon standby SERVICE --off` there",
             ),
             Self::Ineligible(obstacle) => obstacle.fmt(f),
+            Self::TooOld(release) => release.fmt(f),
             Self::Stopping(why) | Self::Faulty(why) | Self::NeedsConsent(why) => f.write_str(why),
             Self::Unreachable { addr, from } => write!(
                 f,

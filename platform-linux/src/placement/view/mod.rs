@@ -2,7 +2,7 @@
 //! this logic, which does no I/O.
 //!
 //! The view joins two reports of the leader: the *roster* (health of all voters) and the *bulletin*
-//! (service status). Either may be missing: there may be no service, and a leader before 0.4.0 has no
+//! (service status). Either may be missing: there may be no service, and a firmware leader has no
 //! roster.
 
 mod compare;
@@ -107,12 +107,12 @@ impl<'a> ClusterView<'a> {
         self.bulletin().is_some_and(Bulletin::works)
     }
 
-    /// Whether the voters have etcd gateways, and all have failed or stopped. An older release may have one that works.
+    /// Whether the voters have etcd gateways, and all have failed or stopped.
     pub(crate) fn has_lost_all_gateways(&self) -> bool {
         let has_failed = |host: &HostView<'_>| -> bool {
             let serves_plain_url: Option<bool> = host
                 .voter
-                .filter(|voter| voter.has_invalid_certificate())
+                .filter(|voter| voter.has_invalid_certificate)
                 .and_then(|voter| Some(voter.access.as_ref()?.tls.as_ref()?.has_plain_url));
             // A voter stops its gateway first.
             let has_stopped = host.stopping().is_some() && !host.has_no_gateway();
@@ -148,13 +148,7 @@ impl<'a> ClusterView<'a> {
 
     /// The votes that remain if the leader dies.
     fn remaining_votes(&self) -> usize {
-        // This count says nothing about the voters' health, so it only replaces a missing roster.
-        let unlisted = match self.snapshot {
-            Some(snapshot) if self.roster.is_none() => snapshot.extras.mere_voters,
-            _ => 0,
-        };
-        let listed = self.followers().filter(|host| host.can_vote()).count();
-        listed.saturating_add(unlisted)
+        self.followers().filter(|host| host.can_vote()).count()
     }
 
     fn role_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
@@ -170,7 +164,7 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// A standby's own check of the state lags behind an upgrade, and one of release 0.8.0 makes none.
+    /// A standby's own check of the state lags behind an upgrade.
     fn version_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
         let leader = self
             .leader()?
@@ -188,19 +182,15 @@ impl<'a> ClusterView<'a> {
 
     /// What keeps this particular follower from taking over.
     pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
-        let is_unreported = self.snapshot.is_some() && host.report.is_none();
+        let is_unreported = self.snapshot.is_some() && host.report.is_none()
+            || self.roster.is_some() && host.voter.is_none() && !host.leads;
         let unreported = is_unreported.then_some(Blocker::Unreported);
-        let has_large_store = self
-            .leader()
-            .and_then(|leader| leader.voter)
-            .is_some_and(|voter| voter.has_large_store);
-        let too_old = (has_large_store && host.voter.is_some_and(|voter| !voter.grows)).then_some(
-            Blocker::Faulty("its release cannot serve store format 4: install 0.6.0 or later there"),
-        );
+        let too_old = host.unsupported_release().filter(|_| !host.leads);
+
         (host.stopping().map(Blocker::Stopping))
             .or(self.role_blocker(host))
             .or(unreported)
-            .or(too_old)
+            .or(too_old.map(Blocker::TooOld))
             .or_else(|| self.version_blocker(host))
             .or_else(|| match self.roster {
                 Some(roster) if !host.leads => roster.blocked_port(host.voter?),

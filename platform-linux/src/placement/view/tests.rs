@@ -2,7 +2,7 @@ use ostrakon_core::Spares;
 
 use super::*;
 use crate::host::Part;
-use crate::placement::roster::Voter;
+use crate::placement::roster::{ClientAccess, TlsAccess, Voter};
 use crate::placement::{HostReport, Obstacle, Profile};
 
 /// What is wrong with a host.
@@ -54,7 +54,7 @@ impl Reports {
             let unfit = matches!(fault, Fault::Setup | Fault::Fence).then(|| "unfit".to_owned());
             let cannot_run = fault == Fault::Setup;
             let self_check_pending = fault == Fault::Checking;
-            // As in 0.5.0, a service's self-check is only in the bulletin.
+            // The view must also find a service's self-check if only the bulletin has it.
             if role == Role::Service {
                 reports.report(id).node.clone_from(&voter.node);
                 reports.edition.extras.profiles.insert(
@@ -69,7 +69,6 @@ impl Reports {
             } else {
                 (voter.unfit, voter.cannot_lead, voter.self_check_pending) =
                     (unfit, cannot_run, self_check_pending);
-                reports.edition.extras.mere_voters += 1;
             }
             reports.roster.voters.insert(id, voter);
         }
@@ -170,10 +169,7 @@ fn either_host_can_report_a_stale_replica() {
 #[test]
 fn absent_and_stale_voters_do_not_count_toward_quorum() {
     let mut reports = Reports::of([Role::Service, Role::Service, Role::Server].map(|it| (it, Fault::None)));
-    assert_eq!(
-        ClusterView::new(2, None, Some(&reports.edition)).successors(),
-        ["h1"]
-    );
+    assert_eq!(reports.view(2).successors(), ["h1"]);
     reports.roster.voters.remove(&2);
     reports.report(9).node = "h1".to_owned();
     assert!(reports.view(2).successors().is_empty());
@@ -200,18 +196,75 @@ fn plain_voter_does_not_hide_service_host_of_same_name() {
 #[test]
 fn unknown_impaired_component_blocks_switchover() {
     let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
-    let text = r#"{"node":"b","addr":"10.0.0.2:340","role":"server","impaired":{"fan":"stalls"},"new":1}"#;
+    let text = r#"{"node":"b","addr":"10.0.0.2:340","role":"server","release":"1.0.0",
+                   "impaired":{"fan":"stalls"},"new":1}"#;
     *reports.voter(1) = serde_json::from_str(text).unwrap();
     assert!(reports.view(1).move_target(None).unwrap_err().contains("stalls"));
 }
 
 #[test]
-fn older_release_cannot_take_over_format_4_store() {
-    let mut reports = Reports::of([(Role::Server, Fault::None); 3]);
-    reports.voter(1).grows = false;
-    assert_eq!(reports.view(1).successors(), ["h1", "h2"]);
-    reports.voter(0).has_large_store = true;
+fn voter_older_than_0_9_1_is_neither_successor_nor_move_target() {
+    for role in [Role::Server, Role::Service] {
+        for (release, words) in [
+            (Some("0.9.0"), "it runs release 0.9.0, but all voters need 0.9.1"),
+            (Some("latest"), "it runs release latest, but"),
+            (None, "it reports no release, but all voters need 0.9.1"),
+        ] {
+            let mut reports = Reports::of([(role, Fault::None); 3]);
+            reports.voter(1).release = release.map(str::to_owned);
+            let view = reports.view(2);
+
+            assert_eq!(view.successors(), ["h2"]);
+            assert_eq!(view.move_target(None).unwrap().node(), "h2");
+            let why = view.move_target(Some("h1")).unwrap_err();
+            assert!(why.contains(words), "{why}");
+        }
+    }
+}
+
+#[test]
+fn releases_are_compared_as_numbers() {
+    for release in ["0.9.1", "0.9.10", "0.10.0-rc.1", "0.10.0", "1.0.0"] {
+        let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
+        reports.voter(1).release = Some(release.to_owned());
+
+        assert_eq!(reports.view(1).successors(), ["h1"], "{release}");
+    }
+}
+
+#[test]
+fn old_leader_is_recognized_and_may_hand_over() {
+    let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
+    reports.voter(0).release = Some("0.9.0".to_owned());
+    let view = reports.view(1);
+
+    assert!(view.leader().unwrap().unsupported_release().is_some());
+    assert_eq!(view.move_target(None).unwrap().node(), "h1");
+}
+
+#[test]
+fn service_host_that_is_missing_from_the_roster_is_no_successor() {
+    let mut reports = Reports::of([(Role::Service, Fault::None); 3]);
+    reports.roster.voters.remove(&1);
+
     assert_eq!(reports.view(1).successors(), ["h2"]);
+}
+
+#[test]
+fn gateway_with_invalid_certificate_still_serves_its_plain_url() {
+    let mut reports = Reports::of([(Role::Server, Fault::Failed(Part::Gateway))]);
+    let tls = TlsAccess {
+        has_plain_url: true,
+        ..TlsAccess::default()
+    };
+    reports.voter(0).access = Some(ClientAccess {
+        tls: Some(tls),
+        ..ClientAccess::default()
+    });
+    assert!(reports.view(1).has_lost_all_gateways());
+
+    reports.voter(0).has_invalid_certificate = true;
+    assert!(!reports.view(1).has_lost_all_gateways());
 }
 
 #[test]
@@ -232,59 +285,16 @@ fn unreachable_standby_is_neither_successor_nor_move_target() {
 }
 
 #[test]
-fn non_reporting_host_causes_no_false_warnings() {
+fn compares_only_the_hosts_that_have_a_gateway() {
     let mut reports = Reports::of([Fault::Failed(Part::Gateway), Fault::None].map(|it| (Role::Server, it)));
     reports.voter(0).gateway = Some([("max-txn-ops".to_owned(), "9".to_owned())].into());
-    assert!(reports.view(1).disagreements().is_empty() && !reports.view(1).has_lost_all_gateways());
-    assert!(reports.view(1).only_gateway().is_none());
-    reports.voter(1).release = Some("0.7.0".to_owned());
+    assert!(reports.view(1).disagreements().is_empty());
     assert_eq!(reports.view(1).only_gateway().unwrap().node(), "h0");
     assert!(reports.view(1).has_lost_all_gateways());
     reports.voter(1).gateway = Some([].into());
     assert!(reports.view(1).only_gateway().is_none());
     assert!(!reports.view(1).has_lost_all_gateways());
     assert!(reports.view(1).disagreements()["max-txn-ops"].contains(&("h1".to_owned(), "the default")));
-}
-
-#[test]
-fn infers_unreported_release_from_capabilities() {
-    for (release, grows, expected) in [
-        (Some("0.7.0"), [true, true], [Some("0.7.0"), Some("0.6.0")]),
-        (None, [true, true], [Some("0.6.0"), Some("0.6.0 or later")]),
-        (None, [true, false], [Some("0.6.0"), Some("0.5.0 or earlier")]),
-        (None, [false, false], [Some("0.5.0 or earlier"), None]),
-    ] {
-        let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
-        reports.voter(0).release = release.map(str::to_owned);
-        [reports.voter(0).grows, reports.voter(1).grows] = grows;
-        let view: ClusterView<'_> = reports.view(1);
-        assert_eq!([0, 1].map(|at| view.release_of(view.hosts[at])), expected);
-    }
-}
-
-#[test]
-fn lists_checks_unavailable_on_older_releases() {
-    let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
-    for (host, words) in [(0, "until the leader is upgraded"), (1, "a release before 0.7.0")] {
-        assert!(reports.view(1).unchecked().unwrap().ends_with(words));
-        reports.voter(host).release = Some("0.7.0".to_owned());
-    }
-    assert_eq!(reports.view(1).unchecked(), None);
-}
-
-#[test]
-fn silence_of_older_leader_about_its_stop_is_not_a_check() {
-    let mut reports = Reports::of([(Role::Service, Fault::None); 2]);
-    assert_eq!(reports.view(1).unchecked_on_leader(), None);
-    let older = r#"{"node":"h0","addr":"10.0.0.0:340","role":"service"}"#;
-    *reports.voter(0) = serde_json::from_str(older).unwrap();
-    assert!(
-        reports
-            .view(1)
-            .unchecked_on_leader()
-            .unwrap()
-            .contains("stop cleanly")
-    );
 }
 
 #[test]

@@ -28,7 +28,7 @@ const ANNOUNCEMENTS: u32 = 4;
 
 /// An address, and its network interface.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Address {
+pub(crate) struct Address {
     /// The address.
     pub ip: IpAddr,
     prefix: u8,
@@ -41,7 +41,7 @@ pub struct Address {
 
 impl Address {
     /// How long an address may stay after its last renewal.
-    pub const LINGERS: Duration = Duration::from_secs(LIFETIME.as_secs() + 1);
+    pub(crate) const LINGERS: Duration = Duration::from_secs(LIFETIME.as_secs() + 1);
 
     /// The default of `carrier_delay`.
     pub(crate) const CARRIER_DELAY: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ impl Address {
     ///
     /// # Errors
     /// A message for the operator.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         Link::named(&self.nic).map_err(|error| format!("{error}; `ip link` lists them"))?;
         self.refuse_address_of_host().map_err(|error| error.to_string())
     }

@@ -25,7 +25,7 @@ const POLL_INTERVAL: Timespec = Timespec {
 
 /// A filesystem on a shared disk, and its mount point.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Filesystem {
+pub(crate) struct Filesystem {
     /// The block device.
     pub device: String,
     /// The mount point.
@@ -40,7 +40,7 @@ impl Filesystem {
     ///
     /// # Errors
     /// A message for the operator.
-    pub fn check_device(&self) -> Result<(), String> {
+    pub(crate) fn check_device(&self) -> Result<(), String> {
         let missing = "no such block device; expected a name from /dev/disk/by-id";
         devices::block_device(&self.device).ok_or(missing)?;
         if self.is_mounted_here() {
@@ -60,7 +60,7 @@ impl Filesystem {
     ///
     /// # Errors
     /// A message for the operator.
-    pub fn check_directory(&self, earlier: &[Self]) -> Result<(), String> {
+    pub(crate) fn check_directory(&self, earlier: &[Self]) -> Result<(), String> {
         let directory = Path::new(&self.directory);
         let is_nested = earlier
             .iter()
@@ -116,7 +116,7 @@ impl Filesystem {
     }
 
     /// The command that mounts this filesystem.
-    pub fn mount_command(&self) -> Vec<String> {
+    pub(crate) fn mount_command(&self) -> Vec<String> {
         let mut command = vec!["mount".to_owned()];
         if !self.options.iter().any(|option| option == "ro") {
             // Otherwise `mount` falls back to `ro` on a write-protected disk.

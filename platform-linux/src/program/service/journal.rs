@@ -125,7 +125,7 @@ fn may_lose_journal(device: &str, ext4: &Head) -> bool {
 ///
 /// # Errors
 /// A message for the operator, who must not mount the device.
-pub fn rescue_journal(device: &str) -> Result<(), String> {
+pub(crate) fn rescue_journal(device: &str) -> Result<(), String> {
     rescue(device).map_err(|why| format!("{device} cannot be mounted: {why}"))
 }
 

@@ -43,21 +43,21 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use address::Address;
+pub(crate) use address::Address;
 pub(super) use address::Renewal;
-pub use filesystem::Filesystem;
-pub use journal::rescue_journal;
-pub use launch::{Launch, STOP_UNIT};
-pub use ocf::Ocf;
+pub(crate) use filesystem::Filesystem;
+pub(crate) use journal::rescue_journal;
+pub(crate) use launch::{Launch, STOP_UNIT};
+pub(crate) use ocf::Ocf;
 pub(crate) use ocf::Timeouts;
-pub use steward::run as run_steward;
-pub use user::User;
+pub(crate) use steward::run as run_steward;
+pub(crate) use user::User;
 pub(crate) use user::find_group;
 
 use super::{AnySignal, StopSignal};
 
 /// The internal first argument that makes ostrakon run as a steward. The program follows.
-pub const STEWARD_ARGUMENT: &str = "__steward";
+pub(crate) const STEWARD_ARGUMENT: &str = "__steward";
 
 /// The steward's variable with the service as JSON. Other users could read an argument, and the
 /// parameters of an agent may be secret.
@@ -71,7 +71,7 @@ const MOUNT_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// The parts of a service, apart from the program's command line.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Service {
+pub(crate) struct Service {
     /// Mounted in this order.
     pub filesystems: Vec<Filesystem>,
     /// Added after the filesystems.
@@ -90,7 +90,7 @@ pub struct Service {
 
 /// When a service is ready, and when it has failed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Health {
+pub(crate) struct Health {
     /// How readiness is detected.
     pub ready: Ready,
     /// How long the service may take to become ready.
@@ -120,7 +120,7 @@ impl Default for Health {
 
 /// The sign that a service is ready.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, Serialize, Deserialize)]
-pub enum Ready {
+pub(crate) enum Ready {
     /// The first successful check. Without a check, the start of the program
     Check,
     /// The program sends READY=1 to NOTIFY_SOCKET, as for a systemd unit of Type=notify
@@ -129,14 +129,14 @@ pub enum Ready {
 
 impl Service {
     /// Whether the supervisor can run the program without a steward.
-    pub fn is_only_a_program(&self) -> bool {
+    pub(crate) fn is_only_a_program(&self) -> bool {
         let has_parts = !self.filesystems.is_empty() || !self.addresses.is_empty();
         !has_parts && !self.is_checked() && self.user.is_none() && self.health.ready == Ready::Check
     }
 
     /// The filesystems that only the service sees. Those of a systemd unit are mounted on the host, by a
     /// hook.
-    pub fn private_filesystems(&self) -> &[Filesystem] {
+    pub(crate) fn private_filesystems(&self) -> &[Filesystem] {
         match self.launch {
             Launch::Exec | Launch::Ocf(_) => &self.filesystems,
             Launch::Unit(_) => &[],
@@ -149,7 +149,7 @@ impl Service {
     }
 
     /// Whether anything checks the health of the program while it runs.
-    pub fn is_checked(&self) -> bool {
+    pub(crate) fn is_checked(&self) -> bool {
         self.health.check.is_some() || self.launch != Launch::Exec
     }
 

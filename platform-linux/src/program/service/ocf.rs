@@ -10,8 +10,8 @@ use roxmltree::{Document, Node};
 use serde::{Deserialize, Serialize};
 
 use super::launch::{Action, helper_command, success};
-use crate::program::inherited_environment;
 use crate::sys::child;
+use crate::sys::environment::inherited_environment;
 
 /// The directory of OCF resource agents, unless `OCF_ROOT` names another.
 const OCF_ROOT: &str = "/usr/lib/ocf";
@@ -33,7 +33,7 @@ const DEGRADED_PROMOTED: i32 = 191;
 
 /// An OCF resource agent with its parameters.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Ocf {
+pub(crate) struct Ocf {
     provider: String,
     agent: String,
     /// Names and values.
@@ -60,7 +60,7 @@ impl Ocf {
 
     /// The same agent with these settings.
     #[must_use]
-    pub fn with(&self, parameters: Vec<(String, String)>, is_contained: bool) -> Self {
+    pub(crate) fn with(&self, parameters: Vec<(String, String)>, is_contained: bool) -> Self {
         Self {
             parameters,
             is_contained,
@@ -69,7 +69,7 @@ impl Ocf {
     }
 
     /// The file of the agent.
-    pub fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         Self::root()
             .join("resource.d")
             .join(&self.provider)

@@ -16,7 +16,7 @@ impl Service {
     ///
     /// # Errors
     /// A message for the operator, if the resource runs.
-    pub fn probe(&self, volume: VolumeId) -> Result<(), String> {
+    pub(crate) fn probe(&self, volume: VolumeId) -> Result<(), String> {
         let Launch::Ocf(ocf) = &self.launch else {
             return Ok(());
         };

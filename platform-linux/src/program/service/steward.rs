@@ -31,7 +31,7 @@ const FAILED: u8 = 1;
 
 /// Runs as steward with the arguments after [`super::STEWARD_ARGUMENT`]. Returns the exit code of
 /// the program.
-pub fn run(arguments: impl Iterator<Item = OsString>) -> u8 {
+pub(crate) fn run(arguments: impl Iterator<Item = OsString>) -> u8 {
     let service = serde_json::from_str(&std::env::var(super::SERVICE_VARIABLE).unwrap_or_default());
     let served = service
         .map_err(|error| error.to_string())

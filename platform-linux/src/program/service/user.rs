@@ -17,7 +17,7 @@ const LOOKUP_TIME: Duration = Duration::from_secs(60);
 
 /// An account of this host.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct User {
+pub(crate) struct User {
     /// The name of the account.
     pub name: String,
     pub(super) uid: u32,
@@ -30,7 +30,7 @@ impl User {
     ///
     /// # Errors
     /// If there is no such account.
-    pub fn find(name: &str) -> Result<Self, String> {
+    pub(crate) fn find(name: &str) -> Result<Self, String> {
         match lookup("getent", "passwd", name)?.split(':').collect::<Vec<_>>()[..] {
             [name, _, uid, gid, _, home, ..] => Ok(Self {
                 name: name.to_owned(),

@@ -5,6 +5,8 @@ mod fault;
 mod health;
 mod placement;
 mod program;
+#[cfg(test)]
+mod released_events;
 mod store;
 mod waiting;
 
@@ -24,7 +26,7 @@ use crate::untrusted::{printable, printable_json};
 
 /// An event in the form in which it is logged.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Description {
+pub(crate) struct Description {
     /// The event's name, which is stable across releases.
     pub event: &'static str,
     /// The event's JSON fields.
@@ -36,7 +38,7 @@ pub struct Description {
 /// The event formatter: turns the events of one mount into text or JSON log lines.
 #[doc(alias = "event formatter")]
 #[derive(Clone, Debug)]
-pub struct Narrator {
+pub(crate) struct Narrator {
     rid: Rid,
     volume: VolumeId,
     server_addr: Option<SocketAddr>,
@@ -68,7 +70,7 @@ fn new_description(event: &'static str, value: Value, text: impl Into<String>) -
 
 impl Narrator {
     /// Creates a formatter for the mount with this rid and server address.
-    pub const fn new(rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) -> Self {
+    pub(crate) const fn new(rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) -> Self {
         Self {
             rid,
             volume,
@@ -78,7 +80,7 @@ impl Narrator {
     }
 
     /// One line of JSON: `event`, `rid`, `at_ms`, then the fields of the event.
-    pub fn json_line(&self, description: &Description, at_ms: u64) -> String {
+    pub(crate) fn json_line(&self, description: &Description, at_ms: u64) -> String {
         let mut line = fields(json!({
             "event": description.event,
             "rid": self.rid.to_string(),
@@ -88,21 +90,8 @@ impl Narrator {
         printable_json(&Value::Object(line).to_string())
     }
 
-    /// A human-readable line, with the time of day in UTC.
-    pub fn text_line(&self, description: &Description, at_ms: u64) -> String {
-        let ms = at_ms % 1000;
-        let s = at_ms / 1000;
-        let hours = s / 3600 % 24;
-        let minutes = s / 60 % 60;
-        let seconds = s % 60;
-        format!(
-            "{hours:02}:{minutes:02}:{seconds:02}.{ms:03} {:<16} {}",
-            description.event, description.text
-        )
-    }
-
-    /// Like [`text_line`](Self::text_line), but begins with a full RFC 3339 timestamp.
-    pub fn dated_line(&self, description: &Description, at_ms: u64) -> String {
+    /// A human-readable line that begins with an RFC 3339 timestamp.
+    pub(crate) fn dated_line(&self, description: &Description, at_ms: u64) -> String {
         /// The end of the year 9999.
         const LAST_MS: u64 = 253_402_300_799_999;
         let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(at_ms.min(LAST_MS));
@@ -115,7 +104,7 @@ impl Narrator {
     }
 
     /// Describes an event. Remembers this node's last ballot, whose term later events report.
-    pub fn describe(&mut self, event: &HostEvent) -> Description {
+    pub(crate) fn describe(&mut self, event: &HostEvent) -> Description {
         match event {
             HostEvent::Mount(event) => self.describe_mount(event),
             HostEvent::Notice(notice) => describe_notice(notice),

@@ -245,6 +245,7 @@ fn platform_notices_have_event_names() {
         victim: ballot(4, 1),
         how: None,
         failures: vec!["no".to_owned()],
+        was_skipped: false,
     };
     let notices = [
         (Notice::PageCache("/x".into()), "page_cache"),
@@ -276,8 +277,6 @@ fn text_lines_start_with_timestamp() {
     let mut narrator = narrator();
     let unmounting = narrator.describe(&HostEvent::Mount(Event::Unmounting));
     let at_ms = ((23 * 60 + 59) * 60 + 58) * 1000 + 7 + 86_400_000 * 3;
-    let line = narrator.text_line(&unmounting, at_ms);
-    assert_eq!(line, "23:59:58.007 unmounting       leaving");
     assert_eq!(
         narrator.dated_line(&unmounting, at_ms),
         "1970-01-04T23:59:58.007Z unmounting       leaving"
@@ -290,11 +289,12 @@ fn untrusted_text_is_escaped_in_output() {
         victim: ballot(4, 1),
         how: None,
         failures: vec!["\u{1b}[2J off\u{9b}31m\nREADY=1".to_owned()],
+        was_skipped: false,
     };
     let mut narrator = narrator();
     let told = narrator.describe(&HostEvent::Notice(Notice::Fence(report)));
     let json = narrator.json_line(&told, 0);
-    for line in [&narrator.text_line(&told, 0), &json] {
+    for line in [&narrator.dated_line(&told, 0), &json] {
         assert!(!line.contains(char::is_control), "{line:?}");
     }
     let read: Value = serde_json::from_str(&json).unwrap();

@@ -47,8 +47,7 @@ pub struct Status {
 
 impl Status {
     pub(super) fn from_json(json: &Value) -> Result<Self> {
-        // Earlier builds, which `cargo xtask bench --before` measures, call the field `fenced`.
-        let silent_up_to = json.get("silent_up_to").unwrap_or(&json["fenced"]);
+        let silent_up_to = &json["silent_up_to"];
         Ok(Self {
             quorum_count: number(json, "quorum_count")?,
             seq: number(json, "super_seq")?,

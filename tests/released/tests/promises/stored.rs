@@ -35,6 +35,12 @@ fn assert_holds(found: &Value, expected: &Value, place: &str) {
         (Value::Object(found), Value::Object(expected)) => {
             for (name, expected) in expected {
                 let place = format!("{place}.{name}");
+                // Early releases printed these two values under other names.
+                let name = match name.as_str() {
+                    "fenced" if expected.is_object() => "silent_up_to",
+                    "barren" => "unreachable",
+                    name => name,
+                };
                 assert_holds(found.get(name).expect(&place), expected, &place);
             }
         }

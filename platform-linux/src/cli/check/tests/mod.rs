@@ -14,7 +14,7 @@ use super::*;
 use crate::cli::run;
 use crate::disk::Access;
 use crate::offline::Volume;
-use crate::offline::format::{FormatOptions, format};
+use crate::offline::format::{FormatOptions, format_with};
 use crate::runtime::MountLock;
 use crate::setup::Options;
 use crate::sys::root::Root;
@@ -79,7 +79,7 @@ impl Host {
             force: false,
         };
         // The copy has no lock that such a child could hold.
-        format(&self.path("new"), &options).unwrap();
+        format_with(&self.path("new"), &options, None).unwrap();
         self.sh("cp new dev/sda; rm new");
     }
 

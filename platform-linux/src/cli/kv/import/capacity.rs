@@ -168,7 +168,7 @@ impl OverQuota {
     /// Refuses the import unless the leader has granted the reserve.
     pub(super) fn check_grant(&self, grant: Result<(), Error>) -> Result<(), CommandError> {
         match grant {
-            // Firmware and older releases have no reserve.
+            // Firmware has no reserve.
             Err(Error::Store(Failure::Malformed)) => return check_capacity(self.needed, self.quota),
             other => other?,
         }

@@ -207,7 +207,7 @@ impl Loader<'_> {
         }
         match request() {
             Err(Error::Store(Failure::Full)) if self.may_use_reserve => match self.store.use_reserve() {
-                // Firmware, older releases and older formats have no reserve.
+                // Firmware and older formats have no reserve.
                 Err(Error::Store(Failure::Malformed)) => Err(Error::Store(Failure::Full)),
                 granted => granted.and_then(|()| request()),
             },

@@ -90,7 +90,7 @@ impl<'a> Target<'a> {
         let (id, _) = find_host(&snapshot.bulletin, node).map_err(refused)?;
         let victim = entry(&volume, snapshot, id).ok_or_else(|| {
             refused(format!(
-                "the plug of {node} is not known, because that host or the leader runs release 0.1.0"
+                "the plug of {node} is not known, because that host has not reported it. See its log"
             ))
         })?;
         let config = self.setup.fence_config(volume.state().volume, entropy::rid());

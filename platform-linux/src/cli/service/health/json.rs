@@ -19,7 +19,7 @@ impl Health<'_> {
         };
         match self.subject {
             Subject::Voters => self.cluster_document(),
-            Subject::Service | Subject::Bulletin => of_service(),
+            Subject::Service => of_service(),
             // The reader may expect the fields of either document.
             Subject::Undetermined => {
                 let mut both = self.cluster_document();
@@ -43,7 +43,7 @@ impl Health<'_> {
                 "leads": host.leads,
                 "impaired": voter.impaired,
                 "risks": host.risks(),
-                "release": view.release_of(host),
+                "release": host.release(),
                 "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
                 "exports": voter.copies.as_ref().map(|copies| &copies.exports),
                 "unfit": if host.leads { None } else { view.host_blocker(host).map(|blocker| blocker.to_string()) },
@@ -91,7 +91,7 @@ pub(in crate::cli::service) fn service_document(
         entry["impaired"] = json!(host.profile.map(|profile| &profile.impaired));
         entry["settings"] = json!(host.profile.map(|profile| &profile.settings));
         entry["risks"] = json!(host.risks());
-        entry["release"] = json!(view.release_of(*host));
+        entry["release"] = json!(host.release());
         Some(entry)
     });
     let running = view

@@ -11,6 +11,8 @@ mod json;
 mod leader;
 mod report;
 mod summary;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -181,7 +183,7 @@ impl<'a> Health<'a> {
 
     fn store_fault(&self) -> Option<&'static str> {
         let leader = self.view().leader()?.voter?;
-        // A leader before 0.8.0 does not know that it lacks the application.
+        // A leader does not know that it lacks the application if the label was written after its start.
         let lacks_application = self.application.is_some() && leader.application.is_none();
         if leader.write_failure.is_some() {
             return Some("its store fails every write");
@@ -199,7 +201,7 @@ impl<'a> Health<'a> {
     pub(super) fn works(&self) -> bool {
         match self.subject {
             Subject::Voters => self.reply().is_some() && self.store_fault().is_none(),
-            // A stopping leader of 0.9.0 responds without its own report, and nothing indicates a service.
+            // A leader that only wraps a `Board` responds without its own report, and nothing indicates a service.
             Subject::Undetermined if self.view().lacks_leader_report() => true,
             _ => self.view().service_works(),
         }

@@ -92,7 +92,7 @@ impl Health<'_> {
                 format!(
                     "{} {}",
                     view.name_of(host),
-                    view.release_of(host).unwrap_or("unreported")
+                    host.release().unwrap_or("unreported")
                 )
             })
             .collect();
@@ -111,8 +111,7 @@ impl Health<'_> {
         if !expiries.is_empty() {
             text += &format!("\nCertificates valid until: {}", expiries.join(", "));
         }
-        let unchecked = view.unchecked().into_iter().chain(view.unchecked_on_leader());
-        text.extend(unchecked.map(|what| format!("\nNot checked: {what}")));
+        text.extend(view.unchecked().map(|what| format!("\nNot checked: {what}")));
         text
     }
 
@@ -172,9 +171,8 @@ impl Health<'_> {
         }
         let mut rows = vec![HEADINGS.map(str::to_owned)];
         rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
-        let state = format!("not connected{}", stopping_suffix(&view));
         for [node, addr] in self.missing_hosts(&view) {
-            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, &state].map(printable));
+            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not connected"].map(printable));
         }
         let line = |row: &[String; 5]| {
             let columns =
@@ -207,9 +205,8 @@ impl Health<'_> {
         }
         advice.extend(self.quarantine_advice());
         let missing = self.missing_hosts(&view);
-        let doubt = stopping_suffix(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
-            format!("{host}: not connected to the leader{doubt}. Check its power, network and disk, and that ostrakon runs there")
+            format!("{host}: not connected to the leader. Check its power, network and disk, and that ostrakon runs there")
         }));
         advice.extend(self.other_leaders.iter().map(|addr| {
             format!(
@@ -265,7 +262,7 @@ impl Health<'_> {
         let mut lines: Vec<_> = host.faults().map(|(_, why)| why.to_owned()).collect();
         if let Some(stopping) = host.stopping() {
             lines.push(stopping.to_owned());
-            lines.extend(host.risks().iter().cloned());
+            add_risks(&mut lines, host);
             return lines;
         }
         let only_votes = matches!(
@@ -303,15 +300,12 @@ impl Health<'_> {
         lines.extend(
             stop_obstacle.map(|why| format!("a stop would end in a fence, so `move` is refused: {why}")),
         );
-        for risk in host.risks() {
-            // A standby may report the same finding, cut short, as its blocker.
-            if !lines
-                .iter()
-                .any(|line| risk.starts_with(intact_start(line)) || line.starts_with(intact_start(risk)))
-            {
-                lines.push(risk.clone());
-            }
-        }
+        add_risks(&mut lines, host);
+
+        // The release is no blocker of a leader, or of a voter that only votes.
+        let too_old = host.unsupported_release().map(|release| release.to_string());
+        lines.extend(too_old.filter(|why| !lines.contains(why)));
+
         let Some(report) = host.report else { return lines };
         let namesakes = view
             .hosts
@@ -324,13 +318,9 @@ impl Health<'_> {
             && self.file.has_service() == Some(true);
         let warnings = [
             (
-                host.voter.is_none() && view.roster.is_some() && host.profile.is_some(),
-                "it has not reported the state of its disk and network. If this persists, see its log",
-            ),
-            (
-                host.voter.is_none() && (view.roster.is_none() || host.profile.is_none()),
-                "its disk and network are not monitored. Monitoring needs ostrakon 0.4.0 or later, there \
-                 and on the leader",
+                host.voter.is_none(),
+                "it has not reported the state of its disk and network. If this persists, see its log, and \
+                 check that it and the leader run a supported release",
             ),
             (
                 namesakes.count() > 1,
@@ -372,11 +362,15 @@ impl Health<'_> {
     }
 }
 
-/// A leader before 0.9.1 cannot tell a stopping voter from a disconnected one.
-fn stopping_suffix(view: &ClusterView<'_>) -> &'static str {
-    match view.roster {
-        Some(roster) if !roster.lists_stopping => ", or stopping",
-        _ => "",
+/// Adds the host's risks, except those that a line already has, possibly cut short.
+fn add_risks(lines: &mut Vec<String>, host: HostView<'_>) {
+    for risk in host.risks() {
+        let is_repeated = lines
+            .iter()
+            .any(|line| risk.starts_with(intact_start(line)) || line.starts_with(intact_start(risk)));
+        if !is_repeated {
+            lines.push(risk.clone());
+        }
     }
 }
 

@@ -154,7 +154,7 @@ impl Health<'_> {
                     format!(
                         "stopped, because the leader at {addr} runs no service. It hands over once a host \
                          that is configured for the service can lead, unless the data is mounted outside \
-                         ostrakon. If that voter is older than 0.8.0, restart it"
+                         ostrakon"
                     )
                 }
                 _ => self.leader_summary(),

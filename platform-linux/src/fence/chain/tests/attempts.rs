@@ -88,7 +88,7 @@ fn obsolete_fence_starts_no_agent_and_fails() {
             let rack = Rack::new(map).agent("bmc", "", "").agent("pdu", "", "");
             let report = report_under(&mut rack.request(), status);
             assert_eq!(report.outcome(), FenceOutcome::Failed);
-            assert!(report.was_skipped(), "{report:?}");
+            assert!(report.was_skipped, "{report:?}");
             assert!(
                 matches!(&report.failures[..], [why] if why.contains("was not run")),
                 "{report:?}"

@@ -5,7 +5,6 @@
 
 mod c_header;
 mod command_line;
-mod events;
 mod tour;
 
 use std::collections::BTreeSet;
@@ -13,9 +12,8 @@ use std::collections::BTreeSet;
 use ostrakon_harness::promises;
 use serde_json::Value;
 
-const KINDS: [&str; 8] = [
-    "c", "command", "event", "exit", "json", "key", "metric", "variable",
-];
+/// A unit test of `ostrakon-linux` checks the events.
+const KINDS: [&str; 7] = ["c", "command", "exit", "json", "key", "metric", "variable"];
 
 #[derive(Default)]
 struct Facts(BTreeSet<String>);
@@ -57,12 +55,7 @@ impl Facts {
 #[test]
 fn released_interfaces_are_unchanged() {
     let mut today = Facts::default();
-    for collect in [
-        command_line::collect,
-        events::collect,
-        tour::collect,
-        c_header::collect,
-    ] {
+    for collect in [command_line::collect, tour::collect, c_header::collect] {
         collect(&mut today);
     }
 

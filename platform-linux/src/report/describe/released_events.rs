@@ -1,5 +1,7 @@
-//! The names and fields of events, also of those that only a rare fault causes.
+//! Checks the names and fields of events, also of those that only a rare fault causes. Each `event` line of
+//! `tests/released/interface.txt` is a *fact* that programs rely on.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use ostrakon_core::format::hello::Offer;
@@ -10,14 +12,16 @@ use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store;
 use ostrakon_core::superblock::SuperError;
-use ostrakon_linux::cli::Narrator;
-use ostrakon_linux::fence::coverage::Silencing;
-use ostrakon_linux::fence::{FenceReport, How};
-use ostrakon_linux::host::{HookReport, HostEvent, Notice, Occasion, Wait, Waiting};
-use ostrakon_linux::program::{Condition, End, Ending, Limit, RunnerEvent};
+use ostrakon_harness::promises;
 use serde_json::Value;
 
-use super::Facts;
+use super::Narrator;
+use crate::fence::coverage::Silencing;
+use crate::fence::{FenceReport, How};
+use crate::host::{HookReport, HostEvent, Notice, Occasion, Wait, Waiting};
+use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
+
+const KINDS: [&str; 1] = ["event"];
 
 const RID: Rid = Rid::new(7).unwrap();
 const BALLOT: Ballot = Ballot {
@@ -31,7 +35,51 @@ const ADDR: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr
 /// Fields with enumerated values that programs match on.
 const CHOICES: [&str; 6] = ["kind", "why", "how", "for", "hook", "limit"];
 
-pub(super) fn collect(facts: &mut Facts) {
+#[test]
+fn released_events_keep_their_names_and_fields() {
+    let today = facts();
+
+    if promises::is_recording() {
+        // Leaves out the path of each field that is also listed with its type.
+        let has_type = |fact: &str| today.iter().any(|other| other.starts_with(&format!("{fact}: ")));
+        let facts = today.iter().filter(|fact| !has_type(fact)).cloned();
+        promises::record(&KINDS, facts, "").unwrap();
+    }
+
+    let promised = promises::promised(&KINDS).unwrap();
+    let lost = promised
+        .into_iter()
+        .filter(|fact| !today.contains(fact))
+        .collect();
+    if let Err(failure) = promises::judge(&KINDS, &lost) {
+        panic!("{failure}");
+    }
+}
+
+/// Adds the path of each field, with and without its type. Of a field that is null, only the path is known.
+fn add_fields(facts: &mut BTreeSet<String>, path: &str, value: &Value) {
+    facts.insert(path.trim_end().to_owned());
+
+    match value {
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                add_fields(facts, &format!("{path}.{name}"), value);
+            }
+        }
+        Value::Array(items) => {
+            for item in items {
+                add_fields(facts, &format!("{path}[]"), item);
+            }
+        }
+        Value::Null => {}
+        Value::Bool(_) => facts.extend([format!("{path}: bool")]),
+        Value::Number(_) => facts.extend([format!("{path}: number")]),
+        Value::String(_) => facts.extend([format!("{path}: string")]),
+    }
+}
+
+fn facts() -> BTreeSet<String> {
+    let mut facts = BTreeSet::new();
     let mut narrator = Narrator::new(RID, VolumeId([1; 16]), Some(ADDR));
     let of_core = of_election()
         .into_iter()
@@ -48,13 +96,15 @@ pub(super) fn collect(facts: &mut Facts) {
     {
         let description = narrator.describe(&event);
         let line: Value = serde_json::from_str(&narrator.json_line(&description, 1)).unwrap();
-        facts.add_fields(&format!("event {} ", description.event), &line);
+        add_fields(&mut facts, &format!("event {} ", description.event), &line);
         for field in CHOICES {
             if let Some(word) = line[field].as_str().filter(|word| !word.contains(' ')) {
-                facts.add(format!("event {} .{field} = {word}", description.event));
+                facts.insert(format!("event {} .{field} = {word}", description.event));
             }
         }
     }
+
+    facts
 }
 
 fn of_election() -> Vec<Event> {
@@ -188,6 +238,7 @@ fn of_host() -> Vec<Notice> {
             victim: BALLOT,
             how: Some(How::Operator),
             failures: vec![words()],
+            was_skipped: false,
         }),
         Notice::Settling(TIME),
         Notice::ServiceFailed(words()),
