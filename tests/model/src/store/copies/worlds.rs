@@ -71,7 +71,7 @@ fn without(rule: Rule) -> Option<(World, Violation)> {
     use Violation::{
         FalseCorruption, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, SplitBrain, Stale,
     };
-    use resync::Fault::{Fork, LostWrite, OldRelease, Restore};
+    use resync::Fault::{Fork, LostWrite, UnmarkedWrite, Restore};
     let rules = Rules::ALL.without(rule);
     let of_resync = |fault: resync::Fault| {
         World::Resync(Resync {
@@ -86,7 +86,7 @@ fn without(rule: Rule) -> Option<(World, Violation)> {
         | Rule::KeepOpenWrites
         | Rule::KeepUncompared => return Some((of_resync(resync::Fault::None), ReplicasDiffer)),
         Rule::SharedPoint => return Some((of_resync(Restore), ReplicasDiffer)),
-        Rule::NamedBitmap => return Some((of_resync(OldRelease), ReplicasDiffer)),
+        Rule::NamedBitmap => return Some((of_resync(UnmarkedWrite), ReplicasDiffer)),
         Rule::SaveFirst | Rule::SaveOnce | Rule::KeepUndo => {
             return Some((of_resync(resync::Fault::None), NotPromotable));
         }
@@ -171,7 +171,7 @@ const SAFE_RESYNCS: [(&str, resync::Fault); 5] = [
     ("a lost write", resync::Fault::LostWrite),
     ("a restored replica", resync::Fault::Restore),
     ("another history", resync::Fault::Fork),
-    ("an older release", resync::Fault::OldRelease),
+    ("a write without marks", resync::Fault::UnmarkedWrite),
 ];
 
 /// Each rule disabled, each assumption broken, and the safe worlds.

@@ -24,8 +24,8 @@ pub(super) enum Fault {
     Restore,
     /// It is replaced by one from an abandoned history.
     Fork,
-    /// An older release leads, and writes without marks.
-    OldRelease,
+    /// An offline tool writes to it, without marks.
+    UnmarkedWrite,
 }
 
 /// A world of two replicas that begin in sync.

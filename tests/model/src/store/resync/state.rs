@@ -312,7 +312,7 @@ impl State {
                     ..Replica::default()
                 }
             }
-            Fault::OldRelease => {
+            Fault::UnmarkedWrite => {
                 (own.cached[0], own.durable[0], self.expected[0]) =
                     (Version::MAX, Version::MAX, Version::MAX);
                 if !world.rules.trusts_bitmap(false) {
