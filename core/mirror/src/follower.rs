@@ -8,7 +8,6 @@
 //! The leader acts on each reply, so the follower sends none before the header that it rests on is durable.
 
 use alloc::collections::BTreeMap;
-use alloc::vec;
 
 use ostrakon_core::Instant;
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
@@ -19,7 +18,7 @@ use crate::io::Io;
 use crate::message::{Blocks, Body, Operation, OperationResult, Reply, SessionRequest, Ticket};
 use crate::regions::Regions;
 use crate::replica::{Completion, ReadPolicy, Replica};
-use crate::rules::{Head, Invitation, Occasion, Rule, Standing, WitnessId};
+use crate::rules::{Invitation, Occasion, Rule, Standing, WitnessId};
 use crate::witness::Witness;
 
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +35,6 @@ enum Stage {
 #[derive(Clone, Copy, Debug)]
 enum ReplyKind {
     Nothing,
-    Hashes { count: u32, seed: u64 },
     Digests { count: u32, seed: u64 },
     Blocks { count: u32 },
 }
@@ -46,7 +44,7 @@ pub(crate) struct Follower {
     pub(crate) session: Ticket,
     session_request: SessionRequest,
     stage: Stage,
-    /// The history to record with the pairing. An older release sends none.
+    /// The history to record with the pairing.
     history: Option<History>,
     /// Maps the ticket of each local I/O to the leader's ticket and the reply that it expects.
     transfers: BTreeMap<Ticket, (Ticket, ReplyKind)>,
@@ -80,16 +78,13 @@ impl Follower {
     }
 
     /// Handles the end of the resync. Returns `None` on a protocol violation.
-    pub(crate) fn pair(&mut self, witness: Option<WitnessId>, history: Option<History>) -> Option<()> {
-        let (
-            SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation),
-            Stage::OutOfDate,
-        ) = (self.session_request, self.stage)
+    pub(crate) fn pair(&mut self, witness: Option<WitnessId>, history: History) -> Option<()> {
+        let (SessionRequest::Invite(invitation), Stage::OutOfDate) = (self.session_request, self.stage)
         else {
             return None;
         };
         self.stage = Stage::Paired(invitation, witness);
-        self.history = history;
+        self.history = Some(history);
         Some(())
     }
 
@@ -99,7 +94,6 @@ impl Follower {
         now: Instant,
         io: &mut Io,
         replica: &mut Replica,
-        leader: Option<Head>,
         (leader_ticket, operation): (Ticket, Operation),
     ) -> Option<()> {
         let local_ticket = io.ticket();
@@ -109,7 +103,6 @@ impl Follower {
                 && blocks.contains(&first)
                 && first + u64::from(count) <= blocks.end
         };
-        let withholds_blocks = leader.is_some_and(|header| io.rules().withholds_from(&header));
         let mut read = |first: u64, count: u32| {
             let end = first + u64::from(count);
             replica.read(now, io, local_ticket, first..end, ReadPolicy::SkipKnownBad);
@@ -143,10 +136,6 @@ impl Follower {
                 );
                 ReplyKind::Nothing
             }
-            (.., Operation::Hash { first, count, seed }) if is_valid_range(first, count) => {
-                read(first, count);
-                ReplyKind::Hashes { count, seed }
-            }
             (.., Operation::Digest { first, count, seed }) if is_valid_range(first, count) => {
                 read(first, count);
                 ReplyKind::Digests { count, seed }
@@ -154,18 +143,6 @@ impl Follower {
             (.., Operation::SyncPoint(point)) => {
                 replica.set_sync_point(now, io, local_ticket, point, Regions::new());
                 ReplyKind::Nothing
-            }
-            // C16: after a forced promotion of the leader, this replica may hold abandoned writes. A leader
-            // of an older release would copy such blocks into its store, so it gets blank ones.
-            (_, Stage::OutOfDate, Operation::Fetch { first, count })
-                if is_valid_range(first, count) && withholds_blocks =>
-            {
-                let blank = Blocks {
-                    bytes: vec![0; count as usize * BLOCK_BYTES],
-                    unreadable: 0,
-                };
-                self.reply(io, Reply::Done(leader_ticket, OperationResult::Blocks(blank)));
-                return Some(());
             }
             (.., Operation::Fetch { first, count }) if is_valid_range(first, count) => {
                 read(first, count);
@@ -190,7 +167,6 @@ impl Follower {
         let reply_data = match reply_kind {
             // A failed write or flush never gets here: it closes the replica, which ends the session.
             ReplyKind::Nothing => OperationResult::Nothing,
-            ReplyKind::Hashes { count, seed } => OperationResult::Hashes(blocks(count).hashes(seed)),
             ReplyKind::Digests { count, seed } => {
                 let blocks = blocks(count);
                 OperationResult::Digests(
@@ -214,10 +190,9 @@ impl Follower {
             Stage::Opening => {
                 self.stage = Stage::OutOfDate;
                 let reply = match self.session_request {
-                    SessionRequest::InviteIncremental(_) => Reply::Accepted(replica.intent.summary()),
-                    SessionRequest::Invite(_) | SessionRequest::RequestConsent { .. } => {
-                        Reply::MarkedOutOfDate
-                    }
+                    SessionRequest::Invite(_) => Reply::Accepted(replica.intent.summary()),
+                    SessionRequest::RequestConsent { .. } => Reply::MarkedOutOfDate,
+                    SessionRequest::Reserved(reserved) => match reserved {},
                 };
                 self.reply(io, reply);
             }

@@ -21,7 +21,7 @@
 //! | `regions`, `version` | the bitmap's granularity; which of two blocks is newer |
 //! | `io` | settings, and requests to the platform |
 //! | [`rules`], [`history`], `verdict` | the safety-critical decisions; which replica a resync may overwrite |
-//! | [`legacy`] | the rules for replicas that a release before 0.8.0 has written |
+//! | [`rank`] | the order of stored replicas that have no history |
 //!
 //! Some public names differ from the terms of the manual:
 //!
@@ -43,11 +43,11 @@ mod follower;
 pub mod history;
 mod io;
 mod leader;
-pub mod legacy;
 mod link;
 mod message;
 mod mirror;
 mod node;
+pub mod rank;
 mod regions;
 mod replica;
 mod report;
@@ -62,6 +62,8 @@ mod witness;
 pub use io::{Device, ExportName, Output, Settings, Verification};
 pub use message::{Message, UndoPolicy};
 pub use mirror::Mirror;
-pub use report::{Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble};
+pub use report::{
+    Degraded, Fallback, Obstacle, Redundancy, Refusal, ReplicaTrouble, Report, Stall, WitnessTrouble,
+};
 pub use tunnel::{Broken, Tunnel};
 pub use verdict::Verdict;

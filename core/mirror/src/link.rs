@@ -11,7 +11,8 @@ use ostrakon_core::{Duration, Instant};
 use crate::history::{BranchId, History};
 use crate::io::{Io, Output};
 use crate::message::{Body, HistoryUpdate, Status, UndoPolicy};
-use crate::rules::{Head, PairId, Rule};
+use crate::report::Refusal;
+use crate::rules::{Head, PairId};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,12 +20,16 @@ const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// After this much silence, a leader asks the witness instead of the peer for the right to run standalone.
 const UNRESPONSIVE_TIME: Duration = Duration::from_millis(300);
 
+/// No connection is made or accepted for this long after a refusal, because each handshake costs both hosts.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// A refusal is reported for this long. A peer that still runs is refused again much sooner.
+const REFUSAL_TIME: Duration = Duration::from_secs(5);
+
 #[derive(Debug)]
 struct Connection {
     received_at: Instant,
     peer: Option<Status>,
-    /// Whether the peer's release keeps a history, and that of its replica.
-    supports_history: bool,
     peer_history: Option<History>,
     peer_undo_policy: Option<UndoPolicy>,
     /// The last status sent, with the tip of its history, and when.
@@ -40,6 +45,8 @@ pub(crate) struct Link {
     /// The pair id and ballot with which this host last asked, on this connection, to run standalone (C5).
     pub(crate) consent_request: Option<(PairId, (u64, u64))>,
     connect_at: Instant,
+    /// The last refusal, unless a status has arrived since.
+    refusal: Option<(Refusal, Instant)>,
 }
 
 impl Link {
@@ -50,11 +57,32 @@ impl Link {
             addr: None,
             consent_request: None,
             connect_at: now,
+            refusal: None,
         }
     }
 
-    pub(crate) const fn is_up(&self) -> bool {
+    /// Whether a connection is open. Its peer may still be refused.
+    pub(crate) const fn is_connected(&self) -> bool {
         self.connection.is_some()
+    }
+
+    /// Whether the peer's status has arrived, which shows that its release is compatible.
+    pub(crate) fn is_up(&self) -> bool {
+        self.peer().is_some()
+    }
+
+    pub(crate) fn note_refusal(&mut self, now: Instant, refusal: Refusal) {
+        self.refusal = Some((refusal, now));
+        self.connect_at = now + REFUSAL_PAUSE;
+    }
+
+    pub(crate) fn is_paused(&self, now: Instant) -> bool {
+        self.refusal.is_some_and(|(_, at)| now.since(at) < REFUSAL_PAUSE)
+    }
+
+    pub(crate) fn refusal(&self, now: Instant) -> Option<Refusal> {
+        let (refusal, at) = self.refusal?;
+        (now.since(at) < REFUSAL_TIME).then_some(refusal)
     }
 
     pub(crate) fn peer(&self) -> Option<&Status> {
@@ -65,15 +93,9 @@ impl Link {
         self.connection.as_ref()?.peer_history.as_ref()
     }
 
-    /// `None` if the peer's release knows of none.
+    /// `None` until the peer's status has arrived.
     pub(crate) fn peer_undo_policy(&self) -> Option<UndoPolicy> {
         self.connection.as_ref()?.peer_undo_policy
-    }
-
-    pub(crate) fn peer_supports_history(&self) -> bool {
-        self.connection
-            .as_ref()
-            .is_some_and(|connection| connection.supports_history)
     }
 
     /// Whether the peer will know this header and history when it gets the next message. It checks an
@@ -94,8 +116,10 @@ impl Link {
 
     /// Whether the peer is likely to respond promptly.
     pub(crate) fn is_responsive(&self, now: Instant) -> bool {
-        self.silence(now)
-            .is_some_and(|silence| silence < UNRESPONSIVE_TIME)
+        self.is_up()
+            && self
+                .silence(now)
+                .is_some_and(|silence| silence < UNRESPONSIVE_TIME)
     }
 
     pub(crate) fn is_dead(&self, now: Instant, timeout: Duration) -> bool {
@@ -106,7 +130,6 @@ impl Link {
         self.connection = Some(Connection {
             received_at: now,
             peer: None,
-            supports_history: false,
             peer_history: None,
             peer_undo_policy: None,
             last_sent: None,
@@ -114,10 +137,12 @@ impl Link {
     }
 
     pub(crate) fn end(&mut self, now: Instant) {
-        if self.connection.take().is_some() {
+        // A refused peer reconnects all the time, which must not extend the waits that begin at `lost_at`.
+        if self.is_up() {
             self.lost_at = now;
-            self.consent_request = None;
         }
+        self.connection = None;
+        self.consent_request = None;
     }
 
     pub(crate) fn note_activity(&mut self, now: Instant) {
@@ -132,10 +157,10 @@ impl Link {
         };
         connection.received_at = now;
         if let Body::Status(status, update, undo_policy) = body {
-            connection.peer_undo_policy = *undo_policy;
+            connection.peer_undo_policy = Some(*undo_policy);
             connection.peer = Some(*status);
             self.addr = Some(status.addr);
-            connection.supports_history = !matches!(update, HistoryUpdate::Unsupported);
+            self.refusal = None;
             match (update, &mut connection.peer_history) {
                 (HistoryUpdate::Advanced(position), Some(known)) => known.position = *position,
                 (HistoryUpdate::Changed(history), known) => *known = Some(history.clone()),
@@ -161,21 +186,13 @@ impl Link {
                     || last_sent
                         .is_none_or(|(status, _, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL)
                 {
-                    let update = if !io.rules().hold(Rule::Ancestry) {
-                        HistoryUpdate::Unsupported
-                    } else {
-                        match history {
-                            None => HistoryUpdate::Absent,
-                            Some(history) if is_same_tip => HistoryUpdate::Advanced(history.position),
-                            Some(history) => HistoryUpdate::Changed(history.clone()),
-                        }
+                    let update = match history {
+                        None => HistoryUpdate::Absent,
+                        Some(history) if is_same_tip => HistoryUpdate::Advanced(history.position),
+                        Some(history) => HistoryUpdate::Changed(history.clone()),
                     };
                     *last_sent = Some((own, tip, now));
-                    let undo_policy = io
-                        .rules()
-                        .hold(Rule::VerifySource)
-                        .then_some(io.settings.undo_policy);
-                    io.send(Body::Status(own, update, undo_policy));
+                    io.send(Body::Status(own, update, io.settings.undo_policy));
                 }
             }
             (None, Some(to)) if io.settings.seat == SeatNumber::Two && now >= self.connect_at => {

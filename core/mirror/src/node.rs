@@ -12,10 +12,10 @@ use crate::blocks::other;
 use crate::export::{Export, Verifier};
 use crate::history::{Peer, Relation};
 use crate::io::{ExportName, Io};
-use crate::legacy;
 use crate::link::Link;
 use crate::message::Reply;
-use crate::replica::{Replica, UNDO_RETRY_DELAY};
+use crate::rank;
+use crate::replica::Replica;
 use crate::report::{
     Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble,
 };
@@ -37,8 +37,6 @@ pub(crate) struct Node {
     pub(crate) resync_failures: ResyncFailures,
     pub(crate) export: Export,
     pub(crate) verifier: Verifier,
-    /// Until then, this host holds off the invitations of an older release, because its undo file has failed.
-    pub(crate) undo_retry_at: Instant,
     /// Since when [`is_given_up`](Self::is_given_up) has held. No request completes meanwhile.
     pub(crate) given_up_at: Option<Instant>,
     /// This process has served from its replica since that was last out of date.
@@ -55,27 +53,19 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn is_peer_shutting_down(&self) -> bool {
-        self.link
-            .peer()
-            .and_then(|peer| peer.extension)
-            .is_some_and(|extension| extension.is_shutting_down)
+        self.link.peer().is_some_and(|peer| peer.is_shutting_down)
     }
 
     /// The peer replica's size in blocks after online growth. 0 if it has not grown, or is unknown.
     pub(crate) fn peer_extent(&self) -> u64 {
-        self.link
-            .peer()
-            .and_then(|peer| peer.extension)
-            .map_or(0, |extension| extension.extent)
+        self.link.peer().map_or(0, |peer| peer.extent)
     }
 
     /// The peer's replica, if it is connected and usable.
     pub(crate) fn peer(&self) -> Option<Peer<'_>> {
         let status = self.link.peer()?;
         let header = self.peer_header()?;
-        let has_store = status
-            .extension
-            .is_none_or(|extension| extension.fallback != Fallback::Incomplete);
+        let has_store = status.fallback != Fallback::Incomplete;
         Some(Peer {
             head: header,
             history: if self.io.rules().hold(Rule::Ancestry) {
@@ -117,7 +107,7 @@ impl Node {
         let was_split_brain = self.replica.has_diverged();
         if self.replica.history().is_none() {
             let record = self.witness.view.status_record(other(self.io.settings.seat));
-            return legacy::is_split_brain(rules, &header, was_split_brain, self.peer(), record);
+            return rank::is_split_brain(rules, &header, was_split_brain, self.peer(), record);
         }
         self.verdict()
             .is_split_after(was_split_brain && self.peer().is_none())
@@ -132,7 +122,7 @@ impl Node {
         let verdict = self.verdict();
         let rival = verdict.rival.or(self.replica.diverged_peer.as_ref());
         verdict.is_superseded
-            || legacy::is_abandoned(own, &self.witness.view, self.io.settings.seat)
+            || rank::is_abandoned(own, &self.witness.view, self.io.settings.seat)
             || self.io.rules().hold(Rule::KeepLeader) && rival.is_some_and(|rival| own.is_given_up_by(rival))
     }
 
@@ -160,18 +150,14 @@ impl Node {
     /// C21: records that this host leaves a resync because of its undo file, and returns the reply that says so.
     pub(crate) fn give_up_resync(&mut self, now: Instant) -> Reply {
         self.resync_failures.add(now, Stall::Undo);
-        if self.link.peer_undo_policy().is_some() {
-            return Reply::UndoFailed(self.replica.intent.summary());
-        }
-        self.undo_retry_at = now + UNDO_RETRY_DELAY;
-        Reply::End
+        Reply::UndoFailed(self.replica.intent.summary())
     }
 
     /// C18: this replica was promoted by an older release, and no later promotion is known to have
     /// abandoned it.
     pub(crate) fn is_protected(&self, header: &Head) -> bool {
         self.replica.history().is_none()
-            && legacy::is_protected(
+            && rank::is_protected(
                 self.io.rules(),
                 header,
                 self.witness.view.status_record(self.io.settings.seat),
@@ -197,9 +183,7 @@ impl Node {
         let peer = self.link.peer().filter(|peer| peer.header.is_some());
         Some(match self.replica.state()? {
             Standing::Behind => self.replica.fallback(),
-            Standing::Paired | Standing::Alone => peer?
-                .extension
-                .map_or(Fallback::OldRelease, |extension| extension.fallback),
+            Standing::Paired | Standing::Alone => peer?.fallback,
         })
     }
 
@@ -333,6 +317,8 @@ impl Node {
             } else {
                 Redundancy::One(stall.unwrap_or(Degraded::Resync))
             }
+        } else if let Some(refusal) = self.link.refusal(now) {
+            Redundancy::One(Degraded::Refused(refusal))
         } else {
             Redundancy::One(stall.unwrap_or(Degraded::Peer))
         };

@@ -4,6 +4,7 @@
 
 use core::net::SocketAddr;
 
+use ostrakon_core::format::hello::Offer;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::Standing;
@@ -43,8 +44,17 @@ pub enum Fallback {
     Incomplete,
     /// Its undo file has failed, so the resync waits, or overwrites it in place.
     UndoFailed,
-    /// Its host runs release 0.5.0, which keeps no undo file.
-    OldRelease,
+}
+
+/// Why this host refuses to replicate with a peer that knows the volume key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// Its messages lack required fields, as those of release 0.9.0 and older do.
+    OlderRelease,
+    /// It has sent a message that this release does not know.
+    UnknownMessage,
+    /// It has made this offer in the handshake, which does not agree with this release's.
+    Offer(Offer),
 }
 
 /// Why a resync makes no progress.
@@ -77,6 +87,8 @@ pub enum Redundancy {
 pub enum Degraded {
     /// The peer is unreachable or shutting down.
     Peer,
+    /// The peer runs an incompatible release.
+    Refused(Refusal),
     /// The peer's replica is unusable, slow or too small.
     PeerReplica,
     /// The local replica is unusable, slow or too small.

@@ -15,6 +15,7 @@ use ostrakon_core::{SEED_BYTES, VolumeId, VolumeKey};
 
 use crate::io::Settings;
 use crate::message::{MESSAGE_BYTES_MAX, Message};
+use crate::report::Refusal;
 
 /// A frame starts with its own length and the payload length. They differ because short frames are padded.
 const FRAME_HEADER_BYTES: usize = LENGTH_BYTES + 2;
@@ -42,6 +43,7 @@ pub struct Tunnel {
     taken: usize,
     /// Messages that are not encrypted yet.
     outgoing: Vec<u8>,
+    refusal: Option<Refusal>,
 }
 
 impl Tunnel {
@@ -65,21 +67,29 @@ impl Tunnel {
             incoming: Vec::new(),
             taken: 0,
             outgoing: Vec::new(),
+            refusal: None,
         }
     }
 
-    /// Whether the handshake has succeeded.
+    /// Why the peer is refused, although it knows the key. The platform then closes the connection, after a last
+    /// [`transmit`](Self::transmit) that tells the peer this release's offer.
+    pub const fn refusal(&self) -> Option<Refusal> {
+        self.refusal
+    }
+
+    /// Whether the handshake has succeeded, and the peer is not refused.
     pub const fn is_open(&self) -> bool {
-        match &self.side {
-            Side::Initiator(initiator) => initiator.is_open(),
-            Side::Responder(responder) => matches!(responder, Responder::Open(..)),
-        }
+        self.refusal.is_none()
+            && match &self.side {
+                Side::Initiator(initiator) => initiator.is_open(),
+                Side::Responder(responder) => matches!(responder, Responder::Open(..)),
+            }
     }
 
     /// Takes received bytes, and returns how many it has consumed.
     ///
     /// # Errors
-    /// The peer does not know the key, or breaks the protocol.
+    /// The peer does not know the key, breaks the protocol, or is [refused](Self::refusal).
     pub fn receive(&mut self, bytes: &mut [u8]) -> Result<usize, Broken> {
         self.incoming.drain(..core::mem::take(&mut self.taken));
         let secret = Secret {
@@ -93,6 +103,10 @@ impl Tunnel {
             let (frame, length) = match &mut self.side {
                 Side::Initiator(initiator) => match initiator.take(&secret, &self.identity, rest)? {
                     (Heard::Frame(frame), length) => (Some(frame), length),
+                    (Heard::Reply(offer), _) if Offer::OURS.agree(offer).is_none() => {
+                        self.refusal = Some(Refusal::Offer(offer));
+                        return Err(Broken);
+                    }
                     (_, length) => (None, length),
                 },
                 Side::Responder(responder) => match responder.take(&secret, rest)? {
@@ -115,7 +129,7 @@ impl Tunnel {
     /// The next completely received message.
     ///
     /// # Errors
-    /// The peer breaks the protocol.
+    /// The peer breaks the protocol, or is [refused](Self::refusal).
     pub fn next_message(&mut self) -> Result<Option<Message>, Broken> {
         let Some((prefix, rest)) = self.incoming[self.taken..].split_first_chunk() else {
             return Ok(None);
@@ -128,7 +142,10 @@ impl Tunnel {
             return Ok(None);
         };
         self.taken += PREFIX_BYTES + length;
-        Message::decode(bytes).map(Some).ok_or(Broken)
+        Message::decode(bytes).map(Some).map_err(|refusal| {
+            self.refusal = Some(refusal);
+            Broken
+        })
     }
 
     /// Queues a message for the next [`transmit`](Self::transmit).
@@ -178,8 +195,9 @@ impl Tunnel {
         match &mut self.side {
             Side::Initiator(initiator) => initiator.hello(&secret, identity, entropy, out),
             Side::Responder(responder) => responder.challenge(entropy, out).or_else(|| {
-                let reply = responder.reply(&secret, identity, Offer::OURS, entropy, out);
-                reply.map(|(length, _)| length)
+                let (length, mismatch) = responder.reply(&secret, identity, Offer::OURS, entropy, out)?;
+                self.refusal = mismatch.map(Refusal::Offer);
+                Some(length)
             }),
         }
     }
@@ -258,6 +276,71 @@ mod tests {
             }
             assert!(listener.next_message().unwrap().is_none());
         }
+    }
+
+    const NEWER: Offer = Offer {
+        oldest: 8,
+        newest: 9,
+        ..Offer::OURS
+    };
+
+    #[test]
+    fn listener_reports_a_mismatched_offer() {
+        let ours = settings(1, 1);
+        let mut listener = Tunnel::accepted(&ours, [1; 32]);
+        let mut caller = Tunnel::new(Side::Initiator(Initiator::new(NEWER)), &ours, [2; 32]);
+        deliver(&mut listener, &mut caller).unwrap();
+        deliver(&mut caller, &mut listener).unwrap();
+
+        let mut reply = Vec::new();
+        listener.transmit(&mut reply).unwrap();
+        assert!(!reply.is_empty() && !listener.is_open());
+        assert_eq!(listener.refusal(), Some(Refusal::Offer(NEWER)));
+    }
+
+    #[test]
+    fn caller_reports_a_mismatched_offer() {
+        let ours = settings(1, 1);
+        let mut listener = Tunnel::accepted(&ours, [1; 32]);
+        let mut caller = Tunnel::connected(&ours, [2; 32]);
+        deliver(&mut listener, &mut caller).unwrap();
+        deliver(&mut caller, &mut listener).unwrap();
+
+        let Tunnel {
+            side: Side::Responder(responder),
+            mirror,
+            key,
+            identity,
+            entropy,
+            ..
+        } = &mut listener
+        else {
+            panic!("a listener responds");
+        };
+        let secret = Secret {
+            volume: *mirror,
+            key,
+            server: identity.fingerprint(),
+        };
+        let mut reply = [0; FRAME_BYTES_MAX];
+        let (length, _) = responder
+            .reply(&secret, identity, NEWER, entropy, &mut reply)
+            .unwrap();
+
+        assert!(caller.receive(&mut reply[..length]).is_err() && !caller.is_open());
+        assert_eq!(caller.refusal(), Some(Refusal::Offer(NEWER)));
+    }
+
+    #[test]
+    fn short_status_is_reported_as_an_older_release() {
+        let (mut listener, mut caller) = open(&settings(1, 1)).unwrap();
+        let status = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0, 1, 0, 0, 77, 1];
+        caller.outgoing.extend((status.len() as u32).to_le_bytes());
+        caller.outgoing.extend(status);
+        deliver(&mut caller, &mut listener).unwrap();
+
+        assert!(listener.next_message().is_err());
+        assert_eq!(listener.refusal(), Some(Refusal::OlderRelease));
     }
 
     #[test]

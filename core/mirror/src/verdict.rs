@@ -11,7 +11,7 @@ use ostrakon_core::store::SeatNumber;
 
 use crate::blocks::{WitnessView, other};
 use crate::history::{BRANCH_LEASE, History, Peer, Relation};
-use crate::legacy;
+use crate::rank;
 use crate::rules::{Head, Rule, Rules, Standing, WitnessId};
 
 /// Allows for different clock rates on the two hosts.
@@ -22,7 +22,7 @@ impl Peer<'_> {
     pub fn seen_from(&self, rules: Rules, header: &Head, own: &History) -> Relation {
         match self.history {
             Some(theirs) => own.relation(rules, theirs),
-            None => legacy::relation_to_peer(header, own, self),
+            None => rank::relation_to_peer(header, own, self),
         }
     }
 
@@ -35,7 +35,7 @@ impl Peer<'_> {
     pub(crate) fn discards(&self, header: &Head, own: Option<&History>) -> bool {
         match self.history.zip(own) {
             Some((theirs, own)) => theirs.discards(own),
-            None => legacy::was_promoted_since(header, &self.head),
+            None => rank::was_promoted_since(header, &self.head),
         }
     }
 }
@@ -57,7 +57,7 @@ impl WitnessView {
         Some(if record.names_histories {
             BRANCH_LEASE + WATCH_MARGIN
         } else {
-            legacy::CARD_INTERVAL_MAX
+            rank::CARD_INTERVAL_MAX
         })
     }
 
@@ -112,18 +112,8 @@ impl WitnessView {
         let mut present = SeatNumber::ALL
             .into_iter()
             .filter_map(|seat| self.of(seat)?.present.as_ref());
-        (present.any(|history| legacy::was_promoted_since(&header(history.rank.epoch), &promoted)))
+        (present.any(|history| rank::was_promoted_since(&header(history.rank.epoch), &promoted)))
             .then(|| Rules::ALL.term_floor(&promoted))
-    }
-
-    /// C20: whether the replica of the [`pending_promotion`](Self::pending_promotion) has served since.
-    pub fn has_promoted_replica_served(&self) -> bool {
-        SeatNumber::ALL.into_iter().any(|seat| {
-            let is_promoted = self
-                .status_record(seat)
-                .is_some_and(|record| record.own == self.newest() && record.stamp != legacy::OFFLINE_STAMP);
-            is_promoted && self.latest(seat).is_some_and(History::has_served_standalone)
-        })
     }
 
     /// Whether the witness shows split brain that no promotion has resolved.
@@ -178,7 +168,7 @@ impl WitnessView {
         match peer {
             Some(peer) => verdict.note(peer.seen_from(rules, header, own), peer.history),
             None if could_lead => {
-                verdict.note(legacy::relation_to_status_record(own, self, other(seat)), None);
+                verdict.note(rank::relation_to_status_record(own, self, other(seat)), None);
             }
             None => {}
         }

@@ -15,7 +15,6 @@ use ostrakon_mirror::{Device, Redundancy, UndoPolicy, Verification};
 use crate::disk::PathState;
 use crate::faults::Fault;
 use crate::losses::group_commit;
-use crate::process::Release;
 use crate::run::RECOVERY_TIME;
 use crate::volume;
 use crate::world::{MS, SECOND, World, trace};
@@ -114,8 +113,8 @@ impl World {
     }
 
     /// A standalone replica has corrupt, zeroed or stale pages when its peer returns. The resync may leave the peer
-    /// corrupt only after an export, even if its undo file fails, and must not export it otherwise. A peer of
-    /// release 0.9.0 is exported before any repair. One that requires its undo file stays promotable.
+    /// corrupt only after an export, even if its undo file fails, and must not export it otherwise. A peer that
+    /// requires its undo file stays promotable.
     pub(crate) fn resync_from_corrupt(&mut self, host: usize) {
         self.run_for(2 * SECOND);
         self.disable(1 - host);
@@ -146,11 +145,7 @@ impl World {
         let exports = self.stats.exports;
         let is_source_intact = self.verify_replica(host, 0) == Verification::Intact;
         let undo_fault = Fault::Path(1 - host, Device::Undo, PathState::Fails);
-        let is_old = self.dice.one_in(3);
-        let requires_undo = !is_old && self.hosts[1 - host].undo_policy == UndoPolicy::Required;
-        if is_old {
-            self.hosts[1 - host].release = Release::V0_9;
-        }
+        let requires_undo = self.hosts[1 - host].undo_policy == UndoPolicy::Required;
         let before = self.hosts[1 - host].replica.clone();
         let epoch = self.header(host).epoch;
         self.enable(host);
@@ -194,12 +189,10 @@ impl World {
         });
         self.clear_fault(undo_fault);
         self.stop_all();
-        self.hosts[1 - host].release = Release::Current;
         let is_exported = self.stats.exports > exports;
-        let is_precaution = is_old && !is_source_intact;
         if !is_exported && !self.keys(1 - host).is_some_and(|keys| keys.is_intact) {
             self.report_violation("a resync corrupts its target without an export".to_owned());
-        } else if is_exported && !is_precaution && self.verify_replica(1 - host, 0) == Verification::Intact {
+        } else if is_exported && self.verify_replica(1 - host, 0) == Verification::Intact {
             self.report_violation("a resync that loses nothing exports its target".to_owned());
         }
     }

@@ -23,11 +23,10 @@ use crate::net::{EndpointId, Packet, Port};
 use crate::volume::{CLIENTS, CODEC};
 use crate::world::{MS, SimEvent, Time, World, trace};
 
-/// The release that a process imitates.
+/// The release that a process imitates. The link between different ones is refused, so they share only the witness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Release {
     V0_7,
-    V0_9,
     Current,
 }
 
@@ -42,7 +41,6 @@ impl Release {
                 Rule::ExportFirst,
                 Rule::VerifySource,
             ],
-            Self::V0_9 => &[Rule::VerifySource],
             Self::Current => &[],
         }
     }
@@ -227,7 +225,9 @@ impl Process {
             .find(|(_, open)| open.0 == end)
             .map(|(&port, _)| port);
         match (packet, port, &mut self.mirror) {
-            (Packet::Open(Port::Link), None, Some(mirror)) if end % 2 == 1 && !sockets.is_linked => {
+            (Packet::Open(Port::Link), None, Some(mirror))
+                if end % 2 == 1 && !sockets.is_linked && world.has_one_release() =>
+            {
                 sockets.open.insert(Port::Link, (end, Vec::new()));
                 sockets.is_linked = true;
                 world.send(end, Packet::Open(Port::Link));

@@ -63,7 +63,8 @@ pub enum Episode {
     Promotion,
     /// The stopped store is upgraded, repaired or grown, up to three times and with interruptions.
     Maintenance,
-    /// Hosts are rolled back to a release without histories and upgraded again, between fault bursts.
+    /// One or both hosts run a release without histories, and are upgraded between fault bursts. While their
+    /// releases differ, they share only the witness.
     MixedReleases,
     /// An operator promotes, damages, restores and swaps at random, and then follows the advice of `status`. Hosts
     /// boot before their network, and clocks stop.
@@ -333,6 +334,10 @@ impl World {
         self.run_until(10 * SECOND, |world| !world.has_faults());
     }
 
+    pub(crate) fn has_one_release(&self) -> bool {
+        self.hosts[0].release == self.hosts[1].release
+    }
+
     /// No step needs the operator, and the pair ends up migrated.
     fn mix_releases(&mut self, first: usize) {
         let second = (self.dice.below(2) as usize, self.dice.one_in(2));
@@ -345,7 +350,12 @@ impl World {
             if self.dice.one_in(3) {
                 self.fault_burst(false);
             }
-            self.expect_healthy();
+            if self.has_one_release() {
+                self.expect_healthy();
+            } else {
+                let time = self.dice.scattered(SECOND, 15 * SECOND);
+                self.run_for(time);
+            }
         }
         if !(0..2).all(|host| self.history(host).is_some()) {
             self.report_violation("an upgraded pair has not migrated".to_owned());

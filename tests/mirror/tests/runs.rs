@@ -11,9 +11,9 @@ use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 const RULES: [(Rule, Episode, u64); 22] = [
     (Rule::NamedWitness, Episode::PermanentLoss, 5),
     (Rule::Consent, Episode::LostWitness, 0),
-    (Rule::ConsentDurable, Episode::FaultBurst, 952),
+    (Rule::ConsentDurable, Episode::FaultBurst, 1_533),
     (Rule::ForwardInResync, Episode::LostHost, 4),
-    (Rule::RangeLock, Episode::LostHost, 18),
+    (Rule::RangeLock, Episode::LostHost, 21),
     (Rule::FlushSyncPoint, Episode::InterruptedResync, 26),
     (Rule::HealReads, Episode::Corruption, 11),
     (Rule::KeepIntact, Episode::Corruption, 0),
@@ -28,7 +28,7 @@ const RULES: [(Rule, Episode, u64); 22] = [
     (Rule::BranchLease, Episode::CarelessOperator, 711),
     (Rule::LateWrites, Episode::CarelessOperator, 6),
     (Rule::TermLeap, Episode::CarelessOperator, 362),
-    (Rule::KeepLeader, Episode::CarelessOperator, 30),
+    (Rule::KeepLeader, Episode::CarelessOperator, 36),
     (Rule::ExportFirst, Episode::CarelessOperator, 2),
     (Rule::VerifySource, Episode::CorruptSource, 0),
 ];
@@ -88,8 +88,8 @@ fn simulation_detects_deposed_leader_and_needless_split_brain_after_a_late_boot(
         .into_iter()
         .fold(Rules::ALL, Rules::without);
     for (first, violation) in [
-        (11, "after a late boot, the clients"),
-        (35, "after a late boot, the idle host"),
+        (23, "after a late boot, the clients"),
+        (60, "after a late boot, the idle host"),
     ] {
         let fails = |seed| {
             run(&config(seed, Episode::CarelessOperator, rules)).is_err_and(|it| it.contains(violation))

@@ -331,18 +331,6 @@ impl History {
         was_promoted && self.tip != other.tip && !since_corruption.any(contains_all)
     }
 
-    /// Whether a leader has logged a record since this history last paired, or was promoted over another one.
-    pub(crate) fn has_served_standalone(&self) -> bool {
-        let standalone = self
-            .ancestors
-            .iter()
-            .rev()
-            .take_while(|ancestor| ancestor.kind == BranchKind::Standalone);
-        standalone
-            .last()
-            .is_some_and(|first| first.end < self.position.logged)
-    }
-
     fn has_abandoned(&self, branch: BranchId) -> bool {
         (self.ancestors.iter())
             .any(|ancestor| ancestor.id == branch && ancestor.kind == BranchKind::Abandoned)
@@ -370,8 +358,8 @@ impl History {
     }
 
     /// Whether `other` could be an ancestor that this history no longer lists. Old ancestors exceed the
-    /// retention limits. And a pairing with an older release drops the history, which then starts again from
-    /// that pairing (C18).
+    /// retention limits. And a pairing with a release before 0.8.0 dropped the history, which then started again
+    /// from that pairing (C18).
     pub(crate) fn may_have_forgotten(&self, other: &Self) -> bool {
         let has_just_migrated = self.count(BranchKind::Paired) == 1
             && self.count(BranchKind::Abandoned) == 0

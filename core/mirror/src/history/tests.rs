@@ -120,11 +120,3 @@ fn promotion_of_a_corrupt_replica_discards_every_earlier_branch() {
         assert!(!promoted(&resynced, 7).discards(&resynced));
     }
 }
-
-#[test]
-fn promoted_history_has_served_once_a_leader_logs_a_record() {
-    let source = written(&promoted(&in_sync(10), 2), 1_000);
-    let restarted = standalone(&source, 3);
-    assert!(!source.has_served_standalone() && !restarted.has_served_standalone());
-    assert!(standalone(&written(&restarted, 1_001), 4).has_served_standalone());
-}

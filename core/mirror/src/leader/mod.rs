@@ -27,6 +27,7 @@ use self::sync::Synchronizer;
 use self::task::{Context, Peer, TaskKind};
 use self::tasks::Tasks;
 use self::verification::{NextStep, PeerUndo, Scope};
+use crate::history::History;
 use crate::io::Io;
 use crate::message::{Body, Command, Reply, SessionRequest, Ticket, UndoPolicy};
 use crate::node::Node;
@@ -206,7 +207,6 @@ impl Leader {
         };
         let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
-            has_bitmap: sync.peer_has_bitmap,
             lineage: if is_in_sync || sync.shares_history {
                 Lineage::Shared
             } else {
@@ -222,9 +222,7 @@ impl Leader {
     fn open(&mut self, now: Instant, io: &mut Io, session_request: SessionRequest, policy: UndoPolicy) {
         let stage = match session_request {
             SessionRequest::RequestConsent { .. } => SessionStage::AwaitingConsent,
-            SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
-                SessionStage::Inviting(invitation)
-            }
+            SessionRequest::Invite(invitation) => SessionStage::Inviting(invitation),
         };
         let id = io.ticket();
         io.send(Body::Command(id, Command::Open(session_request, policy)));
@@ -319,13 +317,9 @@ impl Leader {
             (Reply::MarkedOutOfDate, SessionStage::AwaitingConsent) => {
                 session.stage = SessionStage::Consented;
             }
-            (reply @ (Reply::MarkedOutOfDate | Reply::Accepted(_)), SessionStage::Inviting(invitation)) => {
+            (Reply::Accepted(theirs), SessionStage::Inviting(invitation)) => {
                 // The peer is durably out of date (C6), so it cannot lead from a half-copied replica.
-                let summary = match &reply {
-                    Reply::Accepted(summary) => Some(summary),
-                    _ => None,
-                };
-                let sync = Synchronizer::begin(now, &mut node.io, &node.replica, summary);
+                let sync = Synchronizer::begin(now, &mut node.io, &node.replica, &theirs);
                 session.stage = SessionStage::Resyncing(invitation);
                 session.sync = Some(sync);
             }
@@ -472,13 +466,7 @@ impl Leader {
                     NextStep::Wait => {}
                     NextStep::Close => self.close(now, &mut node.io),
                     NextStep::Pair => {
-                        // With an older release, the pair is ordered by rank again (C18).
-                        let history = match node.replica.history() {
-                            Some(history) if node.link.peer_supports_history() => {
-                                Some(history.paired(invitation))
-                            }
-                            _ => None,
-                        };
+                        let history = node.replica.history().map(|history| history.paired(invitation));
                         // Keep the previous witness if none is reachable: it may return.
                         node.replica.write_header_and_history(
                             &mut node.io,
@@ -493,10 +481,10 @@ impl Leader {
             // C8: the paired header is durable here. If the peer paired first, a crash could leave it
             // paired beside a standalone replica. It could then win a claim, and both would be standalone.
             SessionStage::Pairing(invitation) => {
-                let command = match node.replica.history() {
-                    Some(history) => Command::PairWithHistory(header.witness, history.clone()),
-                    None => Command::Pair(header.witness),
-                };
+                // A leader lacks a history only in tests that disable `Rule::Ancestry`.
+                let history = node.replica.history().cloned();
+                let history = history.unwrap_or_else(|| History::unknown(&header, invitation.pair));
+                let command = Command::Pair(header.witness, history);
                 node.io.send(Body::Command(session.id, command));
                 session.stage = SessionStage::Paired(invitation);
                 self.progress = Progress::default();
@@ -538,10 +526,10 @@ impl Leader {
             && node.link.has_announced(header, node.replica.history())
             && now >= self.invite_at
             && (self.has_recovered || cannot_open)
-            && let Some(policy) = self.peer_undo.policy(now, node, header)
+            && let Some(policy) = self.peer_undo.policy(now, node)
         {
             let random = node.io.random_id();
-            // A removed replica may have left a higher rank on the witness, which older releases obey.
+            // A removed replica may have left a higher rank on the witness, to which a replica without a history yields.
             let epoch = header.epoch.max(node.highest_rank.epoch);
             let invitation = node.io.rules().invitation(&Head { epoch, ..header }, random);
             let theirs = node.link.peer().and_then(|peer| peer.header).unwrap_or_default();
@@ -551,11 +539,7 @@ impl Leader {
                 _ => Lineage::of_heads(&header, &theirs),
             };
             self.last_invitation = Some((invitation.pair, lineage));
-            let session_request = match node.link.peer().and_then(|peer| peer.extension) {
-                Some(_) => SessionRequest::InviteIncremental(invitation),
-                None => SessionRequest::Invite(invitation),
-            };
-            self.open(now, &mut node.io, session_request, policy);
+            self.open(now, &mut node.io, SessionRequest::Invite(invitation), policy);
         }
     }
 }

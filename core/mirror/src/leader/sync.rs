@@ -70,19 +70,13 @@ impl Scan {
 }
 
 /// Whether the replicas with these bitmaps descend from one in-sync state.
-pub(super) fn shares_history(rules: Rules, ours: &BitmapSummary, theirs: Option<&BitmapSummary>) -> bool {
-    rules.shares_history(
-        theirs.is_some_and(|theirs| {
-            theirs.was_in_sync && rules.shared_point(ours.points, theirs.points).is_some()
-        }),
-    )
+pub(super) fn shares_history(rules: Rules, ours: &BitmapSummary, theirs: &BitmapSummary) -> bool {
+    rules.shares_history(theirs.was_in_sync && rules.shared_point(ours.points, theirs.points).is_some())
 }
 
 #[derive(Debug)]
 pub(super) struct Synchronizer {
     since: Instant,
-    /// `false` for a peer of release 0.5.0, which has no bitmap.
-    pub(super) peer_has_bitmap: bool,
     /// Whether both replicas descend from one in-sync state.
     pub(super) shares_history: bool,
     resync: Scan,
@@ -106,21 +100,15 @@ impl Synchronizer {
     /// Plans the resync: the regions that either replica has marked since a shared sync point, or all if
     /// there is none, plus known corrupt blocks. From now on, every request must be forwarded to the
     /// peer.
-    pub(super) fn begin(
-        now: Instant,
-        io: &mut Io,
-        replica: &Replica,
-        theirs: Option<&BitmapSummary>,
-    ) -> Self {
+    pub(super) fn begin(now: Instant, io: &mut Io, replica: &Replica, theirs: &BitmapSummary) -> Self {
         let ours = replica.intent.summary();
         let rules = io.rules();
         let all = io.regions.all();
-        let shared =
-            theirs.and_then(|theirs| Some((theirs, rules.shared_point(ours.points, theirs.points)?)));
+        let shared = rules.shared_point(ours.points, theirs.points);
         // C11: marks only tell what has changed since a sync point. Without a shared one, any region may
         // differ.
         let is_due = |region: &Region| {
-            shared.is_none_or(|(theirs, [own, other])| {
+            shared.is_none_or(|[own, other]| {
                 rules.must_compare(
                     ours.since[own].contains(region),
                     theirs.since[other].contains(region),
@@ -136,7 +124,6 @@ impl Synchronizer {
         let cursor = (io.random_id().get() % u64::from(all.end.max(1))) as Region;
         Self {
             since: now,
-            peer_has_bitmap: theirs.is_some(),
             shares_history: shares_history(rules, &ours, theirs),
             resync: Scan {
                 due,
@@ -151,7 +138,7 @@ impl Synchronizer {
             scrub_at: now + SCRUB_INTERVAL,
             pass_at: now,
             written: None,
-            point: shared.and_then(|(_, [own, _])| ours.points[own]),
+            point: shared.and_then(|[own, _]| ours.points[own]),
             point_at: now + POINT_INTERVAL,
             points_due: POINTS_TO_CLEAR,
         }
@@ -193,7 +180,7 @@ impl Synchronizer {
         {
             tasks.add(now, io, chunk, TaskKind::Compare);
         }
-        if now >= self.point_at && self.can_set_point(tasks) {
+        if now >= self.point_at && !tasks.has_sync_point() {
             // Regions not yet compared stay marked. Otherwise a resync that resumes from this point would
             // skip them, and pair two replicas that differ (C11).
             let pending = self
@@ -211,7 +198,7 @@ impl Synchronizer {
 
     pub(super) fn poll_in_sync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: usize) {
         let has_many_marks = marks > IDLE_MARKS_MAX.min(io.regions.all().len() / 8);
-        if (self.points_due > 0 || has_many_marks && now >= self.point_at) && self.can_set_point(tasks) {
+        if (self.points_due > 0 || has_many_marks && now >= self.point_at) && !tasks.has_sync_point() {
             self.points_due = self.points_due.saturating_sub(1);
             self.set_point(now, io, tasks, Regions::new());
         }
@@ -243,11 +230,7 @@ impl Synchronizer {
         }
     }
 
-    /// One point at a time: each names its predecessor as the one that both replicas have recorded.
-    fn can_set_point(&self, tasks: &Tasks) -> bool {
-        self.peer_has_bitmap && !tasks.has_sync_point()
-    }
-
+    /// Only one point may be in progress: each names its predecessor as the one that both replicas have recorded.
     fn set_point(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: Regions) {
         let id = io.random_id();
         let previous = self.point.replace(id);

@@ -5,8 +5,7 @@
 //! in its history and starts over, so that the peer exports its keys first.
 //!
 //! A peer whose undo file fails would lose that version during the resync. It leaves the session instead, and
-//! gets one without an undo file only after a verification. A peer of an older release would not leave, so the
-//! verification precedes its invitation.
+//! gets one without an undo file only after a verification.
 
 use ostrakon_core::Instant;
 
@@ -39,7 +38,7 @@ pub(super) enum NextStep {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PeerUndo {
     Untried,
-    /// It has failed, or could fail unnoticed, so the next invitation waits for a verification.
+    /// It has failed, so the next invitation waits for a verification.
     Unreliable(Scope),
     /// It has failed, and the resync requires it.
     RetryAt(Instant),
@@ -91,7 +90,7 @@ impl PeerUndo {
         }
         Self::Unreliable(Scope {
             session: node.io.ticket(),
-            shares_history: shares_history(node.io.rules(), &node.replica.intent.summary(), Some(theirs)),
+            shares_history: shares_history(node.io.rules(), &node.replica.intent.summary(), theirs),
         })
     }
 
@@ -101,29 +100,21 @@ impl PeerUndo {
     }
 
     /// The policy of the next invitation, or `None` while that must wait.
-    pub(super) fn policy(&mut self, now: Instant, node: &mut Node, header: Head) -> Option<UndoPolicy> {
+    pub(super) fn policy(&mut self, now: Instant, node: &mut Node) -> Option<UndoPolicy> {
         if matches!(*self, Self::RetryAt(at) if now < at) {
             return None;
         }
-        let Some(branch) = unsaved_branch(node) else {
+        if unsaved_branch(node).is_none() {
             return Some(UndoPolicy::Optional);
+        }
+        let Self::Unreliable(scope) = *self else {
+            return Some(UndoPolicy::Required);
         };
-        let obeys_policy = node.link.peer_undo_policy().is_some();
-        let scope = match *self {
-            Self::Unreliable(scope) => scope,
-            Self::Untried | Self::RetryAt(_) if obeys_policy => return Some(UndoPolicy::Required),
-            // The peer shows its bitmap only when it accepts, so no page is known to be shared.
-            Self::Untried | Self::RetryAt(_) => Scope {
-                session: node.io.ticket(),
-                shares_history: false,
-            },
-        };
-        *self = Self::Unreliable(scope);
+
         match poll(node, scope)? {
             Verification::Intact => return Some(UndoPolicy::Optional),
             // The resync may still repair the page, so it is too early for an export.
-            Verification::Corrupt(_) | Verification::Failed if obeys_policy => *self = Self::retry(now, node),
-            Verification::Corrupt(_) | Verification::Failed => require_export(node, header, branch),
+            Verification::Corrupt(_) | Verification::Failed => *self = Self::retry(now, node),
         }
         None
     }

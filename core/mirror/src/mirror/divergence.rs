@@ -14,8 +14,8 @@ use ostrakon_core::{Duration, Instant};
 use super::Mirror;
 use crate::blocks::other;
 use crate::history::History;
-use crate::legacy;
 use crate::node::Node;
+use crate::rank;
 use crate::rules::{Head, Occasion, Rule, Standing};
 use crate::shadow::Sharing;
 use crate::verdict::Verdict;
@@ -44,8 +44,7 @@ impl Mirror {
         let Some(history) = self.node.replica.history() else {
             return self.demote_by_rank(now, header);
         };
-        let has_old_proof =
-            legacy::is_abandoned(history, &self.node.witness.view, self.node.io.settings.seat);
+        let has_old_proof = rank::is_abandoned(history, &self.node.witness.view, self.node.io.settings.seat);
         if header.standing == Standing::Behind || !has_old_proof && !self.node.verdict().is_superseded {
             return;
         }
@@ -146,8 +145,7 @@ impl Mirror {
     fn demote_by_rank(&mut self, now: Instant, header: Head) {
         if self.node.is_protected(&header) {
             let peer = self.node.peer_header().and_then(|peer| peer.rank());
-            if let Some(next) = legacy::next_protected_header(header, peer, self.node.witness.id().is_some())
-            {
+            if let Some(next) = rank::next_protected_header(header, peer, self.node.witness.id().is_some()) {
                 self.node.replica.set_diverged(&mut self.node.io, next, true);
             }
         } else if let Some(out_of_date) = self.node.io.rules().outranked(&header, self.node.highest_rank) {

@@ -25,13 +25,11 @@ use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings, Verification};
 use crate::leader::Leader;
 use crate::link::Link;
-use crate::message::{
-    Body, Command, Extension, Message, Operation, Reply, SessionRequest, Status, Ticket, UndoPolicy,
-};
+use crate::message::{Body, Command, Message, Operation, Reply, SessionRequest, Status, Ticket, UndoPolicy};
 use crate::node::Node;
 use crate::replica::Replica;
-use crate::report::{ReplicaTrouble, Report, Stall};
-use crate::rules::{Occasion, Rank, Rule, Standing};
+use crate::report::{Refusal, ReplicaTrouble, Report, Stall};
+use crate::rules::{Occasion, Rank, Standing};
 use crate::shadow::Shadow;
 use crate::stall::ResyncFailures;
 use crate::witness::{Activity, ProbeInput, Witness};
@@ -84,7 +82,6 @@ impl Mirror {
                 resync_failures: ResyncFailures::default(),
                 export: Export::default(),
                 verifier: Verifier::Idle,
-                undo_retry_at: now,
                 given_up_at: None,
                 has_served: false,
                 is_shutting_down: false,
@@ -185,7 +182,7 @@ impl Mirror {
 
     /// The connection to the peer has closed.
     pub fn handle_unlinked(&mut self, now: Instant) {
-        if self.node.link.is_up() && !self.node.is_peer_shutting_down() {
+        if self.node.link.is_connected() && !self.node.is_peer_shutting_down() {
             self.node.resync_failures.add(now, Stall::Link);
         }
         match &mut self.role {
@@ -202,6 +199,19 @@ impl Mirror {
             .retain(|output| !matches!(output, Output::Send(_)));
     }
 
+    /// The platform has closed a connection because of its [`Tunnel::refusal`](crate::Tunnel::refusal).
+    pub fn handle_refused(&mut self, now: Instant, refusal: Refusal) {
+        self.handle_unlinked(now);
+        // The network is not at fault, so no stalled resync is reported.
+        self.node.resync_failures.clear();
+        self.node.link.note_refusal(now, refusal);
+    }
+
+    /// Whether the platform should drop incoming connections, because the peer was just refused.
+    pub fn is_link_paused(&self, now: Instant) -> bool {
+        self.node.link.is_paused(now)
+    }
+
     fn disconnect(&mut self, now: Instant) {
         self.handle_unlinked(now);
         self.node.io.outputs.push_back(Output::Disconnect);
@@ -214,7 +224,7 @@ impl Mirror {
 
     /// A message has arrived.
     pub fn handle_message(&mut self, now: Instant, Message(body): Message) {
-        if self.node.link.is_up() && self.dispatch(now, body).is_none() {
+        if self.node.link.is_connected() && self.dispatch(now, body).is_none() {
             self.disconnect(now);
         }
     }
@@ -247,11 +257,9 @@ impl Mirror {
                         if matches!(operation, Operation::Write { .. }) && !replica.is_retrying_undo() {
                             resync_failures.clear();
                         }
-                        let leader = link.peer().and_then(|peer| peer.header);
-                        follower.execute(now, io, replica, leader, (ticket, operation))?;
+                        follower.execute(now, io, replica, (ticket, operation))?;
                     }
-                    Command::Pair(witness) => follower.pair(witness, None)?,
-                    Command::PairWithHistory(witness, history) => follower.pair(witness, Some(history))?,
+                    Command::Pair(witness, history) => follower.pair(witness, history)?,
                     Command::Open(..) | Command::End => self.role = Role::Idle,
                 }
             }
@@ -420,7 +428,7 @@ impl Mirror {
                     None
                 }
             }
-            SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
+            SessionRequest::Invite(invitation) => {
                 // C10: the leader's history must contain this replica's writes, or have abandoned them.
                 // Otherwise the resync would destroy acknowledged data.
                 let is_covered = (self.node.peer())
@@ -440,20 +448,9 @@ impl Mirror {
         self.end_role(now);
         let [own, leader] = [header, self.node.peer_header()].map(Option::unwrap_or_default);
         self.node.witness.inherited.begin_session(&own, &next, &leader);
-        let Node {
-            io, replica, link, ..
-        } = &mut self.node;
-        replica.undo_policy = if io.rules().hold(Rule::VerifySource) {
-            policy.max(io.settings.undo_policy)
-        } else {
-            UndoPolicy::Optional
-        };
-        if link.peer_supports_history() {
-            replica.write_header(io, next, Occasion::Role);
-        } else {
-            // An older release leads, so the pair is ordered by rank again (C18).
-            replica.write_header_and_history(io, next, None, Occasion::Role);
-        }
+        let Node { io, replica, .. } = &mut self.node;
+        replica.undo_policy = policy.max(io.settings.undo_policy);
+        replica.write_header(io, next, Occasion::Role);
         self.role = Role::Follower(Follower::new(session, session_request));
     }
 
@@ -514,7 +511,7 @@ impl Mirror {
         self.node.has_served |= is_serving;
         self.node.has_served &= self.node.replica.state() != Some(Standing::Behind);
         self.shadow.sharing = self.sharing();
-        let declines_resync = self.node.export.has_failed() || now < self.node.undo_retry_at;
+        let declines_resync = self.node.export.has_failed();
         let Node {
             io,
             replica,
@@ -545,19 +542,17 @@ impl Mirror {
         let status = Status {
             addr: io.settings.addr,
             header,
-            // A leader of any release stops inviting a slow peer. That holds off the resync while the export
-            // of abandoned writes fails, or a required undo file does (C21).
+            // A leader stops inviting a slow peer. That holds off the resync while the export of abandoned
+            // writes fails (C21).
             is_slow: replica.is_slow() || declines_resync,
             highest_rank,
             record: witness.own_record(),
             can_use_witness: witness.is_usable(now),
             is_serving: self.shadow.is_sent_to_peer,
             resync_percent,
-            extension: Some(Extension {
-                fallback: replica.fallback(),
-                extent: replica.extent(),
-                is_shutting_down,
-            }),
+            fallback: replica.fallback(),
+            is_shutting_down,
+            extent: replica.extent(),
         };
         link.poll(now, io, status, replica.history(), peer);
     }

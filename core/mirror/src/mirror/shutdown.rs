@@ -64,9 +64,7 @@ impl Mirror {
         };
         peer.header
             .is_some_and(|header| header.standing == Standing::Paired)
-            && peer
-                .extension
-                .is_some_and(|extension| !extension.is_shutting_down)
+            && !peer.is_shutting_down
             && self.node.replica.header().is_some()
             && now.since(since) < RELEASE_TIME_MAX
     }

@@ -49,9 +49,8 @@ impl Replica {
     pub(crate) fn begin_branch(&mut self, io: &mut Io, header: Head, reason: Occasion) {
         let before = self.history();
         let at = self.log.position;
-        let next = (io.rules().hold(Rule::Ancestry))
-            .then(|| History::standalone(before, &header, at, io.random_id(), header.epoch));
-        self.write_header_and_history(io, header.with(Standing::Alone), next, reason);
+        let next = History::standalone(before, &header, at, io.random_id(), header.epoch);
+        self.write_header_and_history(io, header.with(Standing::Alone), Some(next), reason);
     }
 
     /// Adds [`History::note_loss_of`] to the label that is about to be written.
@@ -75,7 +74,7 @@ impl Replica {
         if let Some(history) = &history {
             self.log.position = self.log.position.merged(history.position);
         }
-        self.pending_histories.own = history;
+        self.pending_histories.own = history.filter(|_| io.rules().hold(Rule::Ancestry));
     }
 
     /// Whether the label lacks the latest state of the other replica in split brain.

@@ -35,8 +35,8 @@ use self::writes::QueuedWrite;
 use crate::blocks::{CopyLabel, ReplicaHistories};
 use crate::history::{BranchId, History, LogTracker};
 use crate::io::{Device, Io, Output};
-use crate::legacy;
 use crate::message::{Blocks, Ticket, UndoPolicy};
+use crate::rank;
 use crate::report::{Fallback, ReplicaTrouble};
 use crate::rules::{Head, Occasion, Standing};
 use crate::version::Version;
@@ -171,7 +171,7 @@ impl Replica {
     /// Whether this version is so far ahead that the peer must have been promoted (C16).
     pub(crate) fn is_leap_ahead(&self, theirs: Option<Version>) -> bool {
         (theirs.and_then(Version::generation).zip(self.newest_generation))
-            .is_some_and(|(theirs, ours)| legacy::is_leap_ahead(theirs, ours))
+            .is_some_and(|(theirs, ours)| rank::is_leap_ahead(theirs, ours))
     }
 
     /// The last header written. `None` while the replica is unusable.

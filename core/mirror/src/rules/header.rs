@@ -49,7 +49,7 @@ pub struct Head {
     pub epoch: u64,
     /// The id of the last pairing or accepted invitation.
     pub pair: Option<PairId>,
-    /// The witness at which this replica may claim, or `legacy::PROMOTED`.
+    /// The witness at which this replica may claim, or `rank::PROMOTED`.
     pub witness: Option<WitnessId>,
 }
 

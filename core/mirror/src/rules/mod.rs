@@ -214,7 +214,7 @@ rules! {
     KeepIntact,
     /// C9: a block is read again before that of an older replica replaces it.
     ReadAgain,
-    /// C10: each replica keeps a history. Without this clause, a host behaves like release 0.7.0.
+    /// C10: each replica keeps a history. Without this clause, replicas are ordered by rank alone.
     Ancestry,
     /// C10: a history covers a branch only up to the position at which it left it.
     ForkPosition,
@@ -262,8 +262,7 @@ rules! {
     KeepLeader,
     /// C21: what a promotion gave up is exported before a resync overwrites it.
     ExportFirst,
-    /// C21: so is a replica whose resync comes from a store with a corrupt page. Without this clause, a host
-    /// behaves like release 0.9.0.
+    /// C21: so is a replica whose resync comes from a store with a corrupt page.
     VerifySource,
 }
 

@@ -174,11 +174,10 @@ impl Shadow {
         }
     }
 
-    /// Whether blocks pass freely on the link. The peer's first status shows its history.
+    /// Whether blocks pass freely on the link. The peer's first status shows its release and its history.
     fn trusts_peer(&self, link: &Link) -> bool {
         match self.sharing {
-            Sharing::Open => link.is_up(),
-            Sharing::Guarded => link.peer().is_some(),
+            Sharing::Open | Sharing::Guarded => link.is_up(),
             Sharing::Outbound | Sharing::Closed => false,
         }
     }
@@ -447,11 +446,7 @@ impl Shadow {
                 self.adopt_from_peer(io, at, &block);
             }
         }
-        let may_send = match self.sharing {
-            // A diverged leader of release 0.8.0 would take these blocks, and resign.
-            Sharing::Outbound => self.is_sent_to_peer || link.peer().is_some_and(|peer| !peer.is_serving),
-            _ => self.trusts_peer(link),
-        };
+        let may_send = link.is_up() && self.sharing != Sharing::Closed;
         if is_serving && may_send && !self.is_sent_to_peer {
             self.send_to_peer(io);
         }

@@ -16,7 +16,7 @@ use super::{Next, Step, Witness};
 use crate::blocks::{SeatHistories, StatusRecord, other, seat_history_block, status_record_block};
 use crate::history::{BRANCH_LEASE, BranchId, History};
 use crate::io::{Device, Io};
-use crate::legacy;
+use crate::rank;
 use crate::rules::{Head, Rank, Rule, WitnessId};
 
 /// An unchanged status record is rewritten this often, to detect a witness that rejects writes.
@@ -66,13 +66,13 @@ impl Witness {
     pub(super) fn publish(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
         let seat = io.settings.seat;
         let header = self.input.header;
-        if legacy::must_keep_status_record(header, self.history.as_ref(), &self.view, seat) {
+        if rank::must_keep_status_record(header, self.history.as_ref(), &self.view, seat) {
             return Next::Done(Ok(witness));
         }
         // A promotion may have rewritten this seat's status record, as *proof* that it abandoned the
         // published history (C18). A newer history beside that record would look abandoned too. So this probe
         // replaces only the record, and a later one writes the histories.
-        let has_proof = legacy::has_proof(&self.view, seat);
+        let has_proof = rank::has_proof(&self.view, seat);
         let histories = match self.due_histories(seat) {
             Some(histories) if io.rules().hold(Rule::Ancestry) && !has_proof => histories,
             _ => return self.write_status_record(now, io, witness),
@@ -148,7 +148,7 @@ impl Witness {
             own: self.input.header.as_ref().and_then(Head::rank),
             newest: ranks.fold(self.input.highest_rank, Rank::max),
             names_histories: io.rules().hold(Rule::Ancestry)
-                && (self.view.of(seat).is_some() || !legacy::has_proof(&self.view, seat)),
+                && (self.view.of(seat).is_some() || !rank::has_proof(&self.view, seat)),
         };
         let is_fresh = self
             .written

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use ostrakon_core::format::hello::Offer;
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_mirror::rules::Standing;
 use ostrakon_mirror::{
-    Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble,
+    Degraded, Fallback, Obstacle, Redundancy, Refusal, ReplicaTrouble, Report, Stall, WitnessTrouble,
 };
 
 use super::device::DeviceDriver;
@@ -226,12 +227,29 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
     }
 }
 
+fn describe_refusal(refusal: Refusal, peer: &str) -> String {
+    match refusal {
+        Refusal::OlderRelease => format!(
+            "{peer} runs release 0.9.0 or older, and replication needs 0.9.1 or later. Upgrade that host"
+        ),
+        Refusal::UnknownMessage => format!(
+            "{peer} sends replication messages that this release does not know. Install the same release on both \
+             hosts"
+        ),
+        Refusal::Offer(theirs) => format!(
+            "{peer} replicates with {theirs}, and this host with {}. Upgrade the host with the older release",
+            Offer::OURS
+        ),
+    }
+}
+
 fn describe_degraded(cause: Degraded, peer: &str) -> String {
     const STALLED: &str = "the resync makes no progress, because";
     match cause {
         Degraded::Peer => format!(
             "{peer} is not connected. Start its voter, and open the port of --copy-addr between the hosts"
         ),
+        Degraded::Refused(refusal) => describe_refusal(refusal, peer),
         Degraded::PeerReplica => format!("the replica of {peer} is failing or slow. See its log"),
         Degraded::OwnReplica => "this host's replica is failing or slow".to_owned(),
         Degraded::Split => Copies::SPLIT_BRAIN.to_owned(),
@@ -261,6 +279,11 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
 fn describe_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> String {
     match (obstacle, replicas) {
         (Obstacle::Copy, _) => "its replica is failing or slow".to_owned(),
+        // The other host runs, so advice to promote this replica would be wrong.
+        (
+            Obstacle::Behind | Obstacle::Outclaimed | Obstacle::Unconfirmed | Obstacle::NeedsPeer,
+            Redundancy::One(Degraded::Refused(refusal)),
+        ) => describe_refusal(refusal, peer),
         (Obstacle::Behind, Redundancy::One(Degraded::Current)) => "its replica is out of date".to_owned(),
         (
             Obstacle::Behind | Obstacle::Outclaimed,
@@ -286,7 +309,7 @@ fn describe_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> St
     }
 }
 
-fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -> Option<String> {
+fn describe_fallback(fallback: Fallback, undo_error: Option<&str>) -> Option<String> {
     const RISK: &str = "cannot be promoted until the resync ends";
     Some(match fallback {
         Fallback::Promotable => return None,
@@ -297,9 +320,6 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
             "the standby's undo file cannot be used{}, and a replica that is overwritten without it {RISK}. \
              Run `ostrakon check` there",
             undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
-        ),
-        Fallback::OldRelease => format!(
-            "{peer} runs release 0.5.0, so its replica cannot be promoted during a resync. Upgrade that host"
         ),
     })
 }
@@ -349,6 +369,6 @@ fn replication_status(
             .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),
         resync_risk: report
             .fallback
-            .and_then(|fallback| describe_fallback(fallback, &peer, undo_error)),
+            .and_then(|fallback| describe_fallback(fallback, undo_error)),
     }
 }

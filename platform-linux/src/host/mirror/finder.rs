@@ -81,11 +81,7 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
         ))
     });
     if is_witness_due {
-        let leaders = copies.iter().flatten().filter_map(|(state, _)| state.server);
-        let named = leaders.max_by_key(|&ballot| Mark::at(ballot));
-        Followed::with(volume, |followed| {
-            followed.note_witness(clock::now(), *rivalry, named)
-        });
+        Followed::with(volume, |followed| followed.note_witness(clock::now(), *rivalry));
     }
     copies.map(|copy| {
         let (state, bytes) = copy?;

@@ -53,16 +53,12 @@ impl Followed {
         !self.has_seen_witness && self.responded_at.is_some_and(|at| now.since(at) < BRANCH_LEASE)
     }
 
-    /// `named` is the leader in the witness's superblock, which was read after `rivalry`.
-    pub(super) fn note_witness(&mut self, now: Instant, rivalry: Rivalry, named: Option<Ballot>) {
+    pub(super) fn note_witness(&mut self, now: Instant, rivalry: Rivalry) {
         if self.needs_witness(now) {
             self.has_seen_witness = true;
-            // Release 0.8.0 keeps a promoted replica's terms low. But if that replica has served, and no other
-            // leader has replaced this one, then this one is its leader.
-            let is_promoted = rivalry.has_promoted_replica_served && named == self.leader;
             let is_below_floor =
                 (self.leader.zip(rivalry.promotion)).is_some_and(|(leader, floor)| leader.term <= floor);
-            self.has_outlived_promotion |= is_below_floor && !is_promoted;
+            self.has_outlived_promotion |= is_below_floor;
         }
     }
 
@@ -99,20 +95,9 @@ mod tests {
         for (leader, promoted_at_s, is_held) in [(old, 0, true), (old, 4, false), (promoted, 0, false)] {
             let mut followed = Followed::default();
             followed.note_response(leader.unwrap(), Instant(0));
-            followed.note_witness(Instant(0) + Duration::from_secs(promoted_at_s), pending, leader);
+            followed.note_witness(Instant(0) + Duration::from_secs(promoted_at_s), pending);
             assert_eq!(followed.is_rival(promoted, pending), is_held);
             assert!(!followed.is_rival(promoted, Rivalry::default()));
-        }
-        // The promoted replica has served: under the clients' leader, of release 0.8.0, or under another one.
-        let served = Rivalry {
-            has_promoted_replica_served: true,
-            ..pending
-        };
-        for (named, is_held) in [(old, false), (promoted, true), (None, true)] {
-            let mut followed = Followed::default();
-            followed.note_response(old.unwrap(), Instant(0));
-            followed.note_witness(Instant(0), served, named);
-            assert_eq!(followed.is_rival(promoted, served), is_held);
         }
     }
 }

@@ -183,11 +183,14 @@ impl Link {
             .retain(|candidate| now.since(candidate.since) < self.settings.peer_timeout());
         let is_ready = std::mem::take(&mut self.is_ready);
         if is_ready && self.receive(now, mirror).is_err() || self.is_broken {
+            match self.open.as_ref().and_then(|open| open.tunnel.refusal()) {
+                Some(refusal) => mirror.handle_refused(now, refusal),
+                None => mirror.handle_unlinked(now),
+            }
             self.disconnect();
-            mirror.handle_unlinked(now);
         }
         if is_ready {
-            self.accept(now);
+            self.accept(now, mirror);
             self.poll_handshakes(now, mirror);
         }
     }
@@ -217,12 +220,12 @@ impl Link {
     }
 
     /// Takes a bounded number of connections, so that a flood does not hold the loop.
-    fn accept(&mut self, now: Instant) {
+    fn accept(&mut self, now: Instant, mirror: &Mirror) {
         for _ in 0..CANDIDATES_MAX {
             let Ok((stream, _)) = self.listener.accept() else {
                 return;
             };
-            if self.settings.seat == SeatNumber::One && self.open.is_none() {
+            if self.settings.seat == SeatNumber::One && self.open.is_none() && !mirror.is_link_paused(now) {
                 self.add(now, stream, Tunnel::accepted(&self.settings, entropy::bytes()));
             }
         }
@@ -230,8 +233,15 @@ impl Link {
     }
 
     fn poll_handshakes(&mut self, now: Instant, mirror: &mut Mirror) {
-        self.candidates
-            .retain_mut(|candidate| candidate.read().and_then(|_| candidate.flush()).is_ok());
+        self.candidates.retain_mut(|candidate| {
+            let result = candidate.read().and_then(|_| candidate.flush());
+            if let Some(refusal) = candidate.tunnel.refusal() {
+                mirror.handle_refused(now, refusal);
+                return false;
+            }
+            result.is_ok()
+        });
+
         let authenticated = self
             .candidates
             .iter()

@@ -40,8 +40,6 @@ pub(crate) struct Rivalry {
     pub(crate) is_split: bool,
     /// See [`WitnessView::pending_promotion`].
     pub(crate) promotion: Option<Term>,
-    /// See [`WitnessView::has_promoted_replica_served`].
-    pub(crate) has_promoted_replica_served: bool,
 }
 
 impl Rivalry {
@@ -59,7 +57,6 @@ impl Rivalry {
                     is_witness: true,
                     is_split: view.shows_split_brain(),
                     promotion: view.pending_promotion(),
-                    has_promoted_replica_served: view.has_promoted_replica_served(),
                 }
             }
             Some((_, Label::Copy(label))) => Self {

@@ -13,7 +13,7 @@ use ostrakon_mirror::blocks::{
     history_blocks, other, seat_history_block, slot_block, status_record_block,
 };
 use ostrakon_mirror::history::{History, Position, Relation};
-use ostrakon_mirror::legacy::{OFFLINE_STAMP, superseded};
+use ostrakon_mirror::rank::{OFFLINE_STAMP, superseded};
 use ostrakon_mirror::rules::{Head, Reading, Rules, Slot, Standing};
 
 use super::content::{open_exclusive, open_locked};

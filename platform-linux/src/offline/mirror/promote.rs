@@ -10,7 +10,7 @@ use std::path::Path;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{ReplicaHistories, other};
 use ostrakon_mirror::history::{History, Position};
-use ostrakon_mirror::legacy::PROMOTED;
+use ostrakon_mirror::rank::PROMOTED;
 use ostrakon_mirror::rules::{
     EPOCHS_PER_LEAP, GENERATIONS_PER_LEAP, Head, PairId, REVISIONS_PER_LEAP, Standing, TERMS_PER_LEAP,
 };

@@ -53,7 +53,6 @@ pub(super) struct Peer {
     /// The seed for block hashes.
     pub(super) seed: u64,
     pub(super) is_in_sync: bool,
-    pub(super) has_bitmap: bool,
     pub(super) lineage: Lineage,
 }
 
@@ -213,12 +212,7 @@ impl Task {
                 let seed = context.peer.map_or(0, |peer| peer.seed);
                 self.stage = Stage::Reading;
                 self.read(context);
-                let operation = if context.peer.is_some_and(|peer| peer.has_bitmap) {
-                    Operation::Digest { first, count, seed }
-                } else {
-                    Operation::Hash { first, count, seed }
-                };
-                return self.command(context, operation);
+                return self.command(context, Operation::Digest { first, count, seed });
             }
             &mut TaskKind::SyncPoint(point, ref mut marks) => {
                 self.local_pending += 1;
@@ -250,9 +244,6 @@ impl Task {
     pub(super) fn handle_peer_completion(&mut self, result: OperationResult) -> Option<()> {
         let count = self.count() as usize;
         let is_expected = match (&result, self.stage) {
-            (OperationResult::Hashes(hashes), Stage::Reading) => {
-                self.request_id().is_none() && hashes.len() == count
-            }
             (OperationResult::Digests(hashes, versions), Stage::Reading) => {
                 self.is_comparison() && [hashes.len(), versions.len()] == [count; 2]
             }

@@ -102,7 +102,7 @@ impl Task {
         let io = &*context.io;
         let to_repair =
             match &self.theirs {
-                OperationResult::Hashes(theirs) | OperationResult::Digests(theirs, _) => {
+                OperationResult::Digests(theirs, _) => {
                     let ours = self
                         .ours
                         .as_ref()

@@ -1,4 +1,4 @@
-//! Which replicas a resync may overwrite (C10, C17), also beside an older release (C18).
+//! Which replicas a resync may overwrite (C10, C17), also if one has no history (C18).
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::SeatNumber;
@@ -10,9 +10,7 @@ use crate::history::{BRANCH_LEASE, BranchId, History, Position};
 use crate::message::{Body, Command, SessionRequest, UndoPolicy};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Invitation, Rule, Rules};
-use crate::{Device, Message, Obstacle, legacy};
-
-const RELEASE_0_7_0: Rules = Rules::ALL.without(Rule::Ancestry);
+use crate::{Device, Message, Obstacle, rank};
 
 pub(super) const PROMOTED: Head = Head {
     epoch: 2_048,
@@ -35,11 +33,6 @@ pub(super) fn put_replica(rig: &mut Rig, host: usize, header: Head, own: Option<
     let blocks = history_blocks(label.seq).map(|at| (at, CODEC.replica_histories(at, label.seq, &histories)));
     rig.hosts[host].replica.durable.extend(blocks);
     rig.put_label(host, label);
-}
-
-fn restart_with(rig: &mut Rig, host: usize, rules: Rules) {
-    rig.hosts[host].mirror.node.io.settings.rules = rules;
-    rig.power_cycle(host);
 }
 
 pub(super) fn returned_disk_does_not_stop_the_leader(rules: Rules) -> bool {
@@ -138,24 +131,26 @@ fn witness_blocks_restored_replica_from_leading() {
 }
 
 #[test]
-fn pair_migrates_rolls_back_and_migrates_again() {
-    for old_host in 0..2 {
+fn stored_replicas_without_a_history_get_one_when_they_pair() {
+    for unmigrated in [&[0][..], &[1], &[0, 1]] {
         let mut rig = paired(Rules::ALL);
-        for (term, rules) in [(2, RELEASE_0_7_0), (3, Rules::ALL)] {
-            restart_with(&mut rig, old_host, rules);
-            rig.elect(0, term);
-            rig.settle();
-            rig = resync(rig);
-            assert_eq!(
-                [0, 1].map(|host| rig.label(host).names_histories),
-                [rules == Rules::ALL; 2]
-            );
+        for &host in unmigrated {
+            let header = rig.header(host);
+            put_replica(&mut rig, host, header, None);
+            rig.restart(host);
         }
+        rig.link();
+        assert!(unmigrated.iter().all(|&host| history(&rig, host).is_none()));
+
+        rig.elect(0, 2);
+        rig.run_for(Duration::from_millis(200));
+        let rig = resync(rig);
+        assert_eq!([0, 1].map(|host| rig.label(host).names_histories), [true; 2]);
     }
 }
 
 #[test]
-fn old_release_promotion_never_overwrites_newer_writes() {
+fn promotion_without_a_history_never_overwrites_newer_writes() {
     // A proof that names the histories is from this release, whose host was rolled back afterwards.
     for (has_served, names_histories) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut rig = before_resync(Rules::ALL);
@@ -171,15 +166,18 @@ fn old_release_promotion_never_overwrites_newer_writes() {
             .unwrap();
         let proof = StatusRecord {
             names_histories,
-            ..legacy::superseded(record, rank)
+            ..rank::superseded(record, rank)
         };
         rig.witness
             .durable
             .insert(status_record_block(seat), CODEC.status_record(seat, &proof));
         put_replica(&mut rig, 1, PROMOTED, None);
-        restart_with(&mut rig, 1, RELEASE_0_7_0);
+        // The promoted host keeps no history, so its link is refused.
+        rig.hosts[1].mirror.node.io.settings.rules = Rules::ALL.without(Rule::Ancestry);
+        rig.restart(1);
+        rig.run_for(Duration::from_millis(200));
         rig.hosts[0].holds_io = |_, _| false;
-        rig.power_cycle(0);
+        rig.restart(0);
         rig.run_for(Duration::from_secs(3));
         assert_eq!(
             rig.replica_states(),
@@ -193,10 +191,19 @@ fn history_that_was_dropped_during_a_witness_outage_is_no_rival() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[0].holds_io = |device, _| device == Device::Witness;
     rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
-    restart_with(&mut rig, 1, RELEASE_0_7_0);
     rig = resync(rig);
+
+    // A pairing with a release before 0.8.0 has left both replicas without a history.
+    for host in 0..2 {
+        let header = rig.header(host);
+        put_replica(&mut rig, host, header, None);
+        rig.restart(host);
+    }
+    rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
+    rig.link();
     rig.elect(0, 2);
     rig.settle();
+
     rig.hosts[0].holds_io = |_, _| false;
     rig.hosts[0].mirror.handle_opened(rig.now, Device::Witness);
     rig.settle();

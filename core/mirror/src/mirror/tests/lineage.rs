@@ -9,7 +9,7 @@ use super::rig::{Rig, checkpoint_record, map, map_of, test_block};
 use super::{EPOCH, OTHER_PAIR, header, reads_store, resync};
 use crate::rules::Standing::{self, Alone, Behind, Paired};
 use crate::rules::{GENERATIONS_PER_LEAP, Head, Rank, Rule, Rules};
-use crate::{Device, Obstacle, legacy};
+use crate::{Device, Obstacle, rank};
 
 const BLANK: Block = [0; _];
 const CORRUPT: Block = [0xAA; _];
@@ -26,10 +26,9 @@ const OUTRANKED: Head = Head {
 };
 
 /// Host 0 leads, and has not invited its peer yet. Each has one of these blocks.
-fn before_resync(rules: [Rules; 2], headers: [Head; 2], blocks: [Block; 2]) -> Rig {
-    let mut rig = Rig::new(Rules::ALL, headers);
-    for ((host, rules), block) in rig.hosts.iter_mut().zip(rules).zip(blocks) {
-        host.mirror.node.io.settings.rules = rules;
+fn before_resync(rules: Rules, headers: [Head; 2], blocks: [Block; 2]) -> Rig {
+    let mut rig = Rig::new(rules, headers);
+    for (host, block) in rig.hosts.iter_mut().zip(blocks) {
         host.replica
             .durable
             .extend([(test_block(), block), checkpoint_record(1)]);
@@ -47,19 +46,10 @@ fn outcome(rig: Rig) -> [Block; 2] {
     rig.hosts.each_ref().map(|host| host.replica.block(test_block()))
 }
 
-/// Stands for a host of release 0.5.0 or 0.6.0.
-const OLD: Rules = Rules::ALL.without(Rule::OwnHistory);
-
 pub(super) fn a_promoted_replica_takes_nothing(rules: Rules) -> bool {
     [BLANK, CORRUPT]
         .into_iter()
-        .all(|own| outcome(before_resync([rules, OLD], [PROMOTED, OUTRANKED], [own, map(9)])) == [own; 2])
-}
-
-#[test]
-fn promoted_leader_on_old_release_is_not_repaired_from_peer() {
-    let rig = before_resync([OLD, Rules::ALL], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
-    assert!(outcome(rig) == [BLANK; 2]);
+        .all(|own| outcome(before_resync(rules, [PROMOTED, OUTRANKED], [own, map(9)])) == [own; 2])
 }
 
 #[test]
@@ -77,14 +67,14 @@ fn replica_that_missed_last_pairing_is_no_repair_source() {
         ..header(Behind)
     };
     for theirs in [of_earlier_epoch, of_unfinished_resync, of_unflushed_resync] {
-        let rig = before_resync([Rules::ALL; 2], [header(Alone), theirs], [BLANK, map(9)]);
+        let rig = before_resync(Rules::ALL, [header(Alone), theirs], [BLANK, map(9)]);
         assert!(outcome(rig) == [BLANK; 2], "{theirs:?}");
     }
 }
 
 #[test]
 fn rejected_block_is_not_replaced_from_an_abandoned_history() {
-    let mut rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [map(3), map(9)]);
+    let mut rig = before_resync(Rules::ALL, [PROMOTED, OUTRANKED], [map(3), map(9)]);
     rig.hosts[0]
         .mirror
         .handle_notice(rig.now, &Notice::Damaged(test_block()));
@@ -94,7 +84,7 @@ fn rejected_block_is_not_replaced_from_an_abandoned_history() {
 #[test]
 fn resync_overwrites_abandoned_block_despite_read_errors() {
     for unreadable in [&[0][..], &[1], &[0, 1]] {
-        let mut rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
+        let mut rig = before_resync(Rules::ALL, [PROMOTED, OUTRANKED], [BLANK, map(9)]);
         for &host in unreadable {
             rig.hosts[host].replica.timeouts = Vec::from([test_block()]);
         }
@@ -115,7 +105,7 @@ fn resync_overwrites_abandoned_block_despite_read_errors() {
 fn peer_is_repair_source_unless_its_promotion_has_begun() {
     for (generation, is_taken) in [(4, true), (GENERATIONS_PER_LEAP + 1, false)] {
         let blocks = [CORRUPT, map_of(generation)];
-        let rig = before_resync([Rules::ALL; 2], [header(Alone), OUTRANKED], blocks);
+        let rig = before_resync(Rules::ALL, [header(Alone), OUTRANKED], blocks);
         assert!(outcome(rig) == [blocks[usize::from(is_taken)]; 2], "{generation}");
     }
 }
@@ -123,7 +113,7 @@ fn peer_is_repair_source_unless_its_promotion_has_begun() {
 #[test]
 fn resumed_resync_keeps_the_lineage_of_the_first_attempt() {
     for (own, expected) in [(header(Alone), map(9)), (PROMOTED, CORRUPT)] {
-        let mut rig = before_resync([Rules::ALL, OLD], [own, OUTRANKED], [CORRUPT, map(9)]);
+        let mut rig = before_resync(Rules::ALL, [own, OUTRANKED], [CORRUPT, map(9)]);
         rig.hosts[1].holds_io = reads_store;
         rig.notify_recovered(0);
         rig.run_for(Duration::from_millis(600));
@@ -136,7 +126,7 @@ fn resumed_resync_keeps_the_lineage_of_the_first_attempt() {
 const fn protected(epoch: u64) -> Head {
     Head {
         epoch,
-        witness: Some(legacy::PROMOTED),
+        witness: Some(rank::PROMOTED),
         ..PROMOTED
     }
 }
@@ -153,7 +143,10 @@ fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
 #[test]
 fn promoted_replica_does_not_yield_to_independent_promotion() {
     assert_eq!(after_missed_promotion(Rules::ALL), [(Alone, true); 2]);
-    assert_eq!(after_missed_promotion(OLD), [(Behind, false), (Alone, false)]);
+    assert_eq!(
+        after_missed_promotion(Rules::ALL.without(Rule::OwnHistory)),
+        [(Behind, false), (Alone, false)]
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod history_format;
 mod lineage;
 mod outages;
 mod promotion;
+mod refusal;
 mod resync;
 mod rig;
 
@@ -301,7 +302,7 @@ fn scenario(rule: Rule) -> Option<Scenario> {
         Rule::MarkFirst => resync::a_write_waits_for_its_mark,
         Rule::BothBitmaps => resync::an_unacknowledged_write_of_the_peer_is_reverted,
         Rule::SharedPoint => resync::a_restored_replica_is_compared_in_full,
-        Rule::NamedBitmap => resync::a_write_of_an_older_release_is_found,
+        Rule::NamedBitmap => resync::a_write_without_marks_is_found,
         Rule::FlushSyncPoint => resync::a_cached_write_outlives_its_mark,
         Rule::KeepOpenWrites => resync::a_hanging_write_stays_marked,
         Rule::KeepUncompared => resync::a_resumed_resync_skips_nothing,

@@ -10,7 +10,7 @@ use super::{before_resync, header, paired};
 use crate::blocks::{CopyLabel, LABELS, UNDO_HEADER, place, seat_history_block};
 use crate::history::{BRANCH_LEASE, BranchId, History};
 use crate::rules::Standing::{Alone, Behind, Paired};
-use crate::rules::{Head, Occasion, Rule, Rules};
+use crate::rules::{Head, Occasion, Rules};
 use crate::{
     Degraded, Device, Fallback, Obstacle, Redundancy, ReplicaTrouble, Stall, UndoPolicy, Verification,
 };
@@ -251,54 +251,29 @@ fn resync_without_undo_file_needs_an_intact_source() {
 }
 
 #[test]
-fn source_is_verified_before_it_invites_release_0_9_0() {
-    let corrupt = Verification::Corrupt(test_block());
-    for (verification, exports) in [(Verification::Intact, 0), (Verification::Failed, 1), (corrupt, 1)] {
-        let mut rig = standalone(paired(Rules::ALL), 0);
-        rig.hosts[1].mirror.node.io.settings.rules = Rules::ALL.without(Rule::VerifySource);
-        let mut rig = with_full_undo_file(rig, None);
-        assert!(rig.label(1).is_consistent && rig.hosts[1].replica.block(test_block()) == version(2));
-        rig.hosts[0].verification = Some(verification);
-        rig.run_for(SECOND);
-        assert_eq!(
-            (rig.replica_states(), rig.hosts[1].exports.len()),
-            ([Paired; 2], exports)
-        );
-        assert!(rig.hosts[1].exports.iter().all(|(_, saved)| *saved == version(2)));
-    }
-}
-
-#[test]
 fn replica_that_requires_its_undo_file_waits_for_it() {
     let stalled = Redundancy::One(Degraded::Stalled(Stall::Undo));
-    let release_0_9_0 = Rules::ALL.without(Rule::VerifySource);
-    for (rules, at_leader) in [
-        (Rules::ALL, stalled),
-        (release_0_9_0, Redundancy::One(Degraded::PeerReplica)),
-    ] {
-        let mut rig = standalone(paired(Rules::ALL), 0);
-        rig.hosts[0].mirror.node.io.settings.rules = rules;
-        rig.hosts[1].mirror.node.io.settings.undo_policy = UndoPolicy::Required;
-        let mut rig = with_full_undo_file(rig, Some(Verification::Intact));
-        assert!(rig.label(1).undo.is_some() && rig.hosts[1].replica.block(test_block()) == version(2));
-        assert_eq!(rig.report(0).replicas, at_leader);
-        let labels = rig.label(1).seq;
-        // A retry must not change what the operator sees.
-        let until = rig.now + SECOND.times(7);
-        while rig.now < until {
-            rig.step();
-            let report = rig.report(1);
-            assert_eq!(
-                (report.replicas, report.fallback),
-                (stalled, Some(Fallback::UndoFailed))
-            );
-        }
-        assert!((2..=3).contains(&(rig.label(1).seq - labels)));
-        rig.hosts[1].undo.is_full = false;
-        rig.run_for(SECOND.times(4));
-        assert!(rig.replica_states() == [Paired; 2] && rig.hosts[1].exports.is_empty());
-        assert_eq!(rig.report(0).fallback, Some(Fallback::Promotable));
+    let mut rig = standalone(paired(Rules::ALL), 0);
+    rig.hosts[1].mirror.node.io.settings.undo_policy = UndoPolicy::Required;
+    let mut rig = with_full_undo_file(rig, Some(Verification::Intact));
+    assert!(rig.label(1).undo.is_some() && rig.hosts[1].replica.block(test_block()) == version(2));
+    assert_eq!(rig.report(0).replicas, stalled);
+    let labels = rig.label(1).seq;
+    // A retry must not change what the operator sees.
+    let until = rig.now + SECOND.times(7);
+    while rig.now < until {
+        rig.step();
+        let report = rig.report(1);
+        assert_eq!(
+            (report.replicas, report.fallback),
+            (stalled, Some(Fallback::UndoFailed))
+        );
     }
+    assert!((2..=3).contains(&(rig.label(1).seq - labels)));
+    rig.hosts[1].undo.is_full = false;
+    rig.run_for(SECOND.times(4));
+    assert!(rig.replica_states() == [Paired; 2] && rig.hosts[1].exports.is_empty());
+    assert_eq!(rig.report(0).fallback, Some(Fallback::Promotable));
 }
 
 #[test]

@@ -97,7 +97,7 @@ pub(super) fn a_restored_replica_is_compared_in_full(rules: Rules) -> bool {
     both_have(&resync(standalone(rig, 0)), version(3))
 }
 
-pub(super) fn a_write_of_an_older_release_is_found(rules: Rules) -> bool {
+pub(super) fn a_write_without_marks_is_found(rules: Rules) -> bool {
     let mut rig = standalone(paired(rules), 0);
     rig.hosts[0].replica.durable.insert(test_block(), version(3));
     rig.put_label(

@@ -1,6 +1,6 @@
-//! The rules that only mixed and unmigrated pairs need (C18).
+//! Orders stored replicas that have no history (C18).
 //!
-//! Releases before 0.8.0 keep no history, so their replicas are ordered by *rank*: by epoch, and then
+//! Releases before 0.8.0 wrote no history, so their replicas are ordered by *rank*: by epoch, and then
 //! standalone above paired. Ranks order two promotions (forced failovers) only if the later one saw the
 //! earlier one on the witness. So a promoted replica yields to a higher rank only on proof of that, and
 //! otherwise reports split brain. A replica with a history needs that proof too, unless it has not left its
@@ -33,12 +33,6 @@ impl Rules {
     /// Whether the rank of the other seat proves split brain (C14).
     pub fn is_split(self, own: &Head, theirs: Option<Rank>) -> bool {
         own.standing == Standing::Alone && own.rank() == theirs && self.hold(Rule::HaltOnSplit)
-    }
-
-    /// Whether the target of a resync withholds its blocks. A promoted leader of release 0.5.0 or 0.6.0
-    /// would take them (C16).
-    pub const fn withholds_from(self, leader: &Head) -> bool {
-        leader.pair.is_none() && self.hold(Rule::OwnHistory)
     }
 }
 

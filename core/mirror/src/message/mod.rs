@@ -1,8 +1,10 @@
 //! The replication protocol: the messages that the two hosts exchange through a `Tunnel`.
 //!
-//! They are encoded with `postcard`, so variants and fields may only be appended. A peer whose status has
-//! no [`Extension`] runs release 0.5.0, and must not be sent any newer variant. One whose status has no
-//! [`HistoryUpdate`] must not be sent [`Command::PairWithHistory`].
+//! They are encoded with `postcard`, which numbers variants by position, so variants and fields may only be
+//! appended. Decoding is strict: the status of a release before 0.9.1 is too short, and that peer is refused.
+
+#[cfg(test)]
+mod tests;
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::blocks::{blocks_in, nth_block};
 use crate::history::{History, Position};
 use crate::regions::Regions;
-use crate::report::Fallback;
+use crate::report::{Fallback, Refusal};
 use crate::rules::{Head, Invitation, PairId, Rank, SyncPointId, WitnessId, checked_counter};
 use crate::version::Version;
 
@@ -27,21 +29,31 @@ pub(crate) type Ticket = u64;
 pub struct Message(pub(crate) Body);
 
 impl Message {
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes).ok().or_else(|| {
-            // An older release's status or request lacks its last fields. A zero stands for each.
-            const PADDING: [u8; 3] = [0; 3];
-            let padded: Self = postcard::from_bytes(&[bytes, &PADDING].concat()).ok()?;
-            let missing = match padded.0 {
-                Body::Command(_, Command::Open(_, UndoPolicy::Optional)) => 1,
-                Body::Status(status, HistoryUpdate::Unsupported, None) => {
-                    2 + usize::from(status.extension.is_none())
-                }
-                Body::Status(.., None) => 1,
-                _ => return None,
-            };
-            postcard::from_bytes(&[bytes, &PADDING[..missing]].concat()).ok()
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
+        postcard::from_bytes(bytes).map_err(|error| match error {
+            postcard::Error::DeserializeUnexpectedEnd => Refusal::OlderRelease,
+            _ => Refusal::UnknownMessage,
         })
+    }
+}
+
+/// The content of a variant that only keeps the numbers of the later ones. It cannot be sent or decoded.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Reserved {}
+
+/// Encodes a required field that is an `Option` on the wire.
+mod always_some {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_some(value)
+    }
+
+    pub(super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        Option::deserialize(from)?.ok_or_else(|| D::Error::custom("a required field is absent"))
     }
 }
 
@@ -50,8 +62,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) *
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// The policy is the sender's own. A release without one always drops a failed undo file.
-    Status(Status, HistoryUpdate, Option<UndoPolicy>),
+    /// The policy is the sender's own.
+    Status(Status, HistoryUpdate, #[serde(with = "always_some")] UndoPolicy),
     ShadowWrite(ShadowWrite),
     ShadowAck(Ticket),
     /// The ticket of a command or reply is the session id, which the leader chose.
@@ -64,7 +76,7 @@ impl Body {
     pub(crate) fn is_valid(&self) -> bool {
         match self {
             Self::Status(_, HistoryUpdate::Changed(history), _)
-            | Self::Command(_, Command::PairWithHistory(_, history))
+            | Self::Command(_, Command::Pair(_, history))
                 if !history.is_valid() =>
             {
                 false
@@ -76,14 +88,9 @@ impl Body {
                 },
                 ..,
             )
-            | Self::Command(
-                _,
-                Command::Open(
-                    SessionRequest::Invite(Invitation { epoch, .. })
-                    | SessionRequest::InviteIncremental(Invitation { epoch, .. }),
-                    _,
-                ),
-            ) => checked_counter(*epoch).is_some(),
+            | Self::Command(_, Command::Open(SessionRequest::Invite(Invitation { epoch, .. }), _)) => {
+                checked_counter(*epoch).is_some()
+            }
             Self::ShadowWrite(_) | Self::ShadowAck(_) | Self::Command(..) | Self::Reply(..) => true,
         }
     }
@@ -105,12 +112,7 @@ pub(crate) struct Status {
     /// Whether the sender leads, and has sent all its election blocks on this connection.
     pub(crate) is_serving: bool,
     pub(crate) resync_percent: Option<u8>,
-    pub(crate) extension: Option<Extension>,
-}
-
-/// The part of a status that release 0.5.0 ignores.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Extension {
+    #[serde(with = "always_some")]
     pub(crate) fallback: Fallback,
     /// The sender is shutting down, and waits for its peer to go standalone.
     pub(crate) is_shutting_down: bool,
@@ -118,10 +120,10 @@ pub(crate) struct Extension {
     pub(crate) extent: u64,
 }
 
-/// The history of the sender's replica (C10). Releases before 0.8.0 ignore it.
+/// The history of the sender's replica (C10).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum HistoryUpdate {
-    Unsupported,
+    Reserved(Reserved),
     /// The replica is blank, unmigrated or unusable.
     Absent,
     /// It has the same tip as in the previous status.
@@ -164,11 +166,13 @@ pub(crate) struct ShadowWrite {
 pub(crate) enum SessionRequest {
     /// Asks the peer to mark itself out of date, so that the leader may run standalone (C5). The ballot
     /// is a term and a rid. If two leaders ask each other, the lower ballot consents.
-    RequestConsent { pair: PairId, ballot: (u64, u64) },
-    /// Offers a full resync (C6).
+    RequestConsent {
+        pair: PairId,
+        ballot: (u64, u64),
+    },
+    Reserved(Reserved),
+    /// Offers a resync (C6). The peer accepts with its [`BitmapSummary`].
     Invite(Invitation),
-    /// Offers a bitmap-based resync. The peer accepts with its [`BitmapSummary`].
-    InviteIncremental(Invitation),
 }
 
 /// Whether a resync may continue after its target's undo file has failed (C21). The stricter host decides.
@@ -187,11 +191,11 @@ pub enum UndoPolicy {
 pub(crate) enum Command {
     Open(SessionRequest, UndoPolicy),
     Operation(Ticket, Operation),
-    /// The resync is complete, and the leader has recorded the pairing with this witness (C8).
-    Pair(Option<WitnessId>),
+    Reserved(Reserved),
     End,
-    /// Like `Pair`, with the history that both replicas have now.
-    PairWithHistory(Option<WitnessId>, History),
+    /// The resync is complete, and the leader has recorded the pairing with this witness (C8). Both replicas
+    /// have this history now.
+    Pair(Option<WitnessId>, History),
 }
 
 /// An operation on the follower's replica.
@@ -206,17 +210,12 @@ pub(crate) enum Operation {
     Flush,
     /// Accompanies a read on the leader. The reply proves that the peer still follows this session (C3).
     Confirm,
-    /// Asks for a hash of each block, to compare the replicas.
-    Hash {
-        first: u64,
-        count: u32,
-        seed: u64,
-    },
+    Reserved(Reserved),
     Fetch {
         first: u64,
         count: u32,
     },
-    /// Like `Hash`, with the version of each block.
+    /// Asks for the hash and the version of each block, to compare the replicas.
     Digest {
         first: u64,
         count: u32,
@@ -227,11 +226,12 @@ pub(crate) enum Operation {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// Accepts a session: the peer has durably marked its replica out of date.
+    /// Consents: the peer has durably marked its replica out of date.
     MarkedOutOfDate,
     Done(Ticket, OperationResult),
     /// The peer refuses the session, or leaves it.
     End,
+    /// Accepts an invitation, also after the replica is durably out of date.
     Accepted(BitmapSummary),
     /// Like `End`, because of [`UndoPolicy::Required`]. The peer has overwritten no unsaved block.
     UndoFailed(BitmapSummary),
@@ -241,7 +241,7 @@ pub(crate) enum Reply {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum OperationResult {
     Nothing,
-    Hashes(Vec<Option<u64>>),
+    Reserved(Reserved),
     Blocks(Blocks),
     Digests(Vec<Option<u64>>, Vec<Option<Version>>),
 }
@@ -284,57 +284,5 @@ impl Blocks {
     pub(crate) fn hashes(&self, seed: u64) -> Vec<Option<u64>> {
         let hash = |index| Some(xxh3_64_with_seed(self.get(index)?, seed));
         (0..self.count()).map(hash).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn status_of_release_0_5_0_has_no_extension() {
-        let bytes: [u8; 15] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0];
-        let Some(Message(Body::Status(status, HistoryUpdate::Unsupported, None))) = Message::decode(&bytes)
-        else {
-            panic!("no status");
-        };
-        assert_eq!(
-            (status.highest_rank.epoch, status.is_serving, status.extension),
-            (5, true, None)
-        );
-        assert!(Message::decode(&bytes[..14]).is_none());
-    }
-
-    #[test]
-    fn invitation_of_release_0_9_0_requires_no_undo_file() {
-        let bytes: [u8; 6] = [3, 9, 0, 2, 5, 7];
-        assert!(matches!(
-            Message::decode(&bytes),
-            Some(Message(Body::Command(
-                9,
-                Command::Open(SessionRequest::InviteIncremental(_), UndoPolicy::Optional)
-            )))
-        ));
-        assert!(Message::decode(&bytes[..5]).is_none());
-    }
-
-    #[test]
-    fn status_of_release_0_7_0_has_no_history() {
-        let bytes: [u8; 19] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0, 1, 0, 0, 77];
-        let Some(Message(Body::Status(status, HistoryUpdate::Unsupported, None))) = Message::decode(&bytes)
-        else {
-            panic!("no status");
-        };
-        assert_eq!(status.extension.map(|extension| extension.extent), Some(77));
-        assert!(Message::decode(&bytes[..18]).is_none());
-    }
-
-    #[test]
-    fn status_of_release_0_9_0_has_no_undo_policy() {
-        let bytes: [u8; 20] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0, 1, 0, 0, 77, 1];
-        assert!(matches!(
-            Message::decode(&bytes),
-            Some(Message(Body::Status(_, HistoryUpdate::Absent, None)))
-        ));
     }
 }
