@@ -1,61 +1,48 @@
 //! Clusters of released programs, upgraded as an operator would do it.
 
-use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::Duration;
 
 use ostrakon_harness::cargo::{build_with_gateway, cargo, target_dir};
-use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::event::Kind;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::cluster::{NodeId, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::gateways::wait_healthy;
 use ostrakon_harness::http;
 use ostrakon_harness::processes::{output, succeed};
-use ostrakon_harness::released::{
-    self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0, VERSION_0_5_0, VERSION_0_6_0,
-    VERSION_0_7_0, VERSION_0_8_0, VERSION_0_9_0,
-};
+use ostrakon_harness::released::{self, FIRST_LAYOUT, PREVIOUS, VERSION_0_9_0};
 use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
+use serde_json::{Value, json};
+
+/// The pause between two puts at one gateway.
+const PUT_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Each gateway acknowledges this many puts between two restarts.
+const PUTS_PER_STEP: usize = 20;
 
 pub(crate) fn check() -> Result<()> {
     let new = build_with_gateway(false)?;
-    for commit in [
-        VERSION_0_9_0,
-        VERSION_0_8_0,
-        VERSION_0_7_0,
-        VERSION_0_6_0,
-        VERSION_0_5_0,
-        VERSION_0_4_0,
-        VERSION_0_3_0,
-        VERSION_0_1_0,
-    ] {
-        let old = build_commit(commit)?;
-        store_host_by_host(
-            &old,
-            &new,
-            [VERSION_0_9_0, VERSION_0_8_0, VERSION_0_7_0, VERSION_0_6_0].contains(&commit),
-        )?;
-        service_on_both(&old, &new)?;
-        if [
-            VERSION_0_9_0,
-            VERSION_0_8_0,
-            VERSION_0_7_0,
-            VERSION_0_6_0,
-            VERSION_0_5_0,
-        ]
-        .contains(&commit)
-        {
-            replicas_on_both(&old, &new)?;
-        } else {
-            refuses_two_copies(&old)?;
-        }
-        if commit != VERSION_0_1_0 {
-            seats_with_gateways(&old, &new)?;
-        }
-        println!("hosts of {commit} interoperate with the current build");
+    let previous = build_commit(PREVIOUS)?;
+    for mode in [Mode::Seats, Mode::Fence, Mode::Replicas] {
+        let puts = rolling_upgrade(mode, &previous, &new)?;
+        println!("{mode:?}: a rolling upgrade from {PREVIOUS} keeps all {puts} acknowledged puts");
     }
+    service_on_both(&previous, &new)?;
+
+    let refused = build_commit(VERSION_0_9_0)?;
+    for old_host in 0..2 {
+        older_replica_is_refused(&refused, &new, old_host)?;
+    }
+    println!("a replica of {VERSION_0_9_0} is refused");
+
     first_layout(&build_commit(FIRST_LAYOUT)?, &new)
 }
 
@@ -73,188 +60,249 @@ fn build_commit(commit: &str) -> Result<PathBuf> {
     Ok(kept.join("bin/ostrakon"))
 }
 
-/// A release before 0.5.0 neither uses nor changes a replica or a witness.
-fn refuses_two_copies(old: &Path) -> Result<()> {
-    for name in ["0.5.0/witness.img", "0.5.0/copy1.img"] {
-        let trial = Trial::of_stored(old, name)?;
-        for line in [
-            "status IMAGE",
-            "mount IMAGE",
-            "upgrade IMAGE",
-            "format IMAGE --quorum-count 1",
-        ] {
-            let is_unchanged = || fs::read(trial.cluster.image()).ok() == released::stored(name).ok();
-            ensure(trial.run(line).is_err() && is_unchanged(), || {
-                format!("{line} accepts {name}")
-            })?;
-        }
-    }
-    Ok(())
+/// How two voters keep a former leader from the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Mode {
+    Seats,
+    Fence,
+    Replicas,
 }
 
-/// One replica has each release. Each resyncs the other, and then takes over with all acknowledged writes.
-/// Then the pair is upgraded, and rolled back host by host.
-fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
-    let mut trial = Trial::new(old)?;
-    trial.run("mirror create IMAGE --copy copy1 --size 16M")?;
-    let voter = |seat: u8| -> Result<String> {
-        let addr = trial.cluster.free_addr()?;
-        let copy_addr = trial.cluster.free_addr()?;
-        Ok(format!(
-            "mount IMAGE --json --copy copy{seat} --seat {seat} --server-addr {addr} --copy-addr {copy_addr}"
-        ))
-    };
-    let voters = [voter(1)?, voter(2)?];
-    let programs = [old, new].map(Cell::new);
-    let on_host = |trial: &mut Trial, host: usize, line: &str| {
-        programs[host].get().clone_into(&mut trial.program);
-        let mut command = trial.command(line);
-        let own = trial.cluster.dir().join(format!("host{host}"));
-        command
-            .env("OSTRAKON_RUNTIME_DIR", own.join("runtime"))
-            .env("OSTRAKON_STATE_DIR", own.join("state"));
-        command
-    };
-    let boot = |trial: &mut Trial, host: usize| {
-        let command = on_host(trial, host, &voters[host]);
-        let node = trial.start(command)?;
-        trial.wait(node, Kind::Connected).map(|_| node)
-    };
-    let mut nodes = [boot(&mut trial, 0)?, boot(&mut trial, 1)?];
-    let restarts: [(usize, &Path); 6] = [(0, old), (1, new), (0, new), (1, old), (0, old), (1, old)];
-    for (round, (lost, next)) in (1..).zip(restarts) {
-        let survivor = 1 - lost;
-        let mut status = on_host(&mut trial, lost, "status IMAGE --require-successor");
-        retry("the resync", || output(&mut status))?;
-        output(&mut on_host(
-            &mut trial,
-            lost,
-            &format!("kv put IMAGE paired{round} value"),
-        ))?;
-        trial.cluster.kill(nodes[lost])?;
-        output(&mut on_host(
-            &mut trial,
-            survivor,
-            &format!("kv put IMAGE degraded{round} value"),
-        ))?;
-        let found = output(&mut on_host(
-            &mut trial,
-            survivor,
-            "kv get IMAGE '' --prefix --count",
-        ))?;
-        ensure(found == (2 * round).to_string(), || {
-            format!("found {found} keys, expected {}", 2 * round)
+/// A store with two voting hosts, each of which can run any release.
+struct Hosts {
+    trial: Trial,
+    mode: Mode,
+    /// The options of each host's voter.
+    options: [String; 2],
+}
+
+impl Hosts {
+    fn format(mode: Mode, program: &Path) -> Result<Self> {
+        let trial = Trial::new(program)?;
+        trial.run(match mode {
+            Mode::Seats => "format IMAGE --size 16M --quorum-count 1 --store --no-fence",
+            Mode::Fence => "format IMAGE --size 16M --quorum-count 1 --store",
+            Mode::Replicas => "mirror create IMAGE --copy copy1 --size 16M",
         })?;
-        programs[lost].set(next);
-        nodes[lost] = boot(&mut trial, lost)?;
-    }
-    Ok(())
-}
 
-/// One seat has each release. Each leads in turn, and both gateways read what both have written.
-fn seats_with_gateways(old: &Path, new: &Path) -> Result<()> {
-    let mut trial = Trial::new(old)?;
-    trial.run("format IMAGE --size 16M --quorum-count 1 --store --no-fence")?;
-    let voters = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
-    let gateways = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
-    let boot = |trial: &mut Trial, program: &Path, host: usize| {
-        program.clone_into(&mut trial.program);
-        let voter = voters[host];
-        let gateway = gateways[host];
-        let seat = host + 1;
-        let line = format!("etcd IMAGE --json --server-addr {voter} --seat {seat}");
-        let node = trial.start(trial.command(&format!("{line} --listen-client-urls http://{gateway}")))?;
-        trial.wait(node, Kind::Connected)?;
-        wait_healthy(gateway).map(|()| node)
-    };
-    let mut nodes = [boot(&mut trial, old, 0)?, boot(&mut trial, new, 1)?];
-    let mut puts = 0;
-    for leader in [0, 1, 0] {
-        for (writer, reader) in [(0, 1), (1, 0)] {
-            puts += 1;
-            call(gateways[writer], "put")?;
-            has_version(gateways[reader], puts)?;
+        let options = |seat: u8| -> Result<String> {
+            let common = format!("--json --server-addr {}", trial.cluster.free_addr()?);
+            Ok(match mode {
+                Mode::Seats => format!("{common} --seat {seat}"),
+                Mode::Fence => common,
+                Mode::Replicas => {
+                    let addr = trial.cluster.free_addr()?;
+                    format!("{common} --seat {seat} --copy copy{seat} --copy-addr {addr}")
+                }
+            })
+        };
+        let options = [options(1)?, options(2)?];
+        Ok(Self { trial, mode, options })
+    }
+
+    fn command(&mut self, host: usize, program: &Path, line: &str) -> Command {
+        program.clone_into(&mut self.trial.program);
+        let mut command = self.trial.command(line);
+        if self.mode == Mode::Replicas {
+            let own = self.trial.cluster.dir().join(format!("host{host}"));
+            command
+                .env("OSTRAKON_RUNTIME_DIR", own.join("runtime"))
+                .env("OSTRAKON_STATE_DIR", own.join("state"));
         }
-        let mark = trial.cluster.log().mark();
-        trial.cluster.kill(nodes[leader])?;
-        trial.cluster.wait_event(nodes[1 - leader], Kind::Serving, mark)?;
-        has_version(gateways[1 - leader], puts)?;
-        nodes[leader] = boot(&mut trial, [old, new][leader], leader)?;
+        command
     }
-    trial.leave(&nodes)?;
-    new.clone_into(&mut trial.program);
-    trial.run("upgrade IMAGE --voters-are-stopped")?;
-    boot(&mut trial, new, 0)?;
-    has_version(gateways[0], puts)
+
+    /// Starts a line of `mount` or `etcd` as the voter of this host, and waits until it has joined.
+    fn boot(&mut self, host: usize, program: &Path, line: &str) -> Result<NodeId> {
+        let mut command = self.command(host, program, &format!("{line} {}", self.options[host]));
+        if self.mode == Mode::Fence {
+            command.args(["--fence", "agent:ostrakon fence-kill"]);
+        }
+        let node = self.trial.start(command)?;
+        self.trial.wait(node, Kind::Connected).map(|_| node)
+    }
+
+    fn wait_for_successor(&mut self, program: &Path) -> Result<()> {
+        let mut status = self.command(0, program, "status IMAGE --require-successor");
+        retry("a successor", || output(&mut status)).map(drop)
+    }
 }
 
-/// A call of etcd's JSON gateway for the key `a`.
-fn call(gateway: SocketAddr, verb: &str) -> Result<String> {
+/// A client that keeps putting new keys at one gateway.
+struct Writer {
+    gateway: SocketAddr,
+    acknowledged: Mutex<Vec<String>>,
+}
+
+impl Writer {
+    /// Runs until the sender of `stop` is dropped.
+    fn run(&self, host: usize, stop: &Receiver<()>) {
+        for number in 0.. {
+            if stop.recv_timeout(PUT_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+
+            // Any eight digits are valid base64.
+            let key = format!("{host}{number:07}");
+            if call(self.gateway, "put", &json!({ "key": key, "value": key })).is_ok() {
+                self.acknowledged.lock().expect("no writer panics").push(key);
+            }
+        }
+    }
+
+    fn keys(&self) -> Vec<String> {
+        self.acknowledged.lock().expect("no writer panics").clone()
+    }
+
+    fn wait_for_progress(&self) -> Result<()> {
+        let expected = self.keys().len() + PUTS_PER_STEP;
+        retry("acknowledged puts", || {
+            let found = self.keys().len();
+            ensure(found >= expected, || {
+                format!("{} has {found}, expected {expected}", self.gateway)
+            })
+        })
+    }
+}
+
+/// A call of etcd's JSON gateway.
+fn call(gateway: SocketAddr, verb: &str, request: &Value) -> Result<Value> {
     let (status, body) = http::post(
         gateway,
         &format!("/v3/kv/{verb}"),
-        r#"{"key":"YQ=="}"#,
+        &request.to_string(),
         TEST_TIMEOUT,
     )?;
-    ensure(status == 200, || format!("{verb} at {gateway}: {status}, {body}")).map(|()| body)
+    ensure(status == 200, || format!("{verb} at {gateway}: {status}, {body}"))?;
+    serde_json::from_str(&body).during(format!("reading the response to {verb}"))
 }
 
-fn has_version(gateway: SocketAddr, puts: u32) -> Result<()> {
-    let body = call(gateway, "range")?;
-    ensure(body.contains(&format!(r#""version":"{puts}""#)), || {
-        format!("expected {puts} puts, found {body}")
-    })
-}
+/// Checks that each gateway returns all acknowledged puts, and returns their number.
+fn has_acknowledged_puts(writers: &[Writer; 2]) -> Result<usize> {
+    let acknowledged: Vec<String> = writers.iter().flat_map(Writer::keys).collect();
+    let all_keys = json!({ "key": "AA==", "range_end": "AA==" });
 
-/// Each release takes over from a killed leader of the other, and serves the clients of both.
-fn store_host_by_host(old: &Path, new: &Path, knows_format_4: bool) -> Result<()> {
-    let mut trial = Trial::new(old)?;
-    trial.run("format IMAGE --size 16M --quorum-count 1 --store")?;
-    let mut leader = trial.elect(1)?.1.node;
-    let client = trial.start(trial.command("mount IMAGE --json"))?;
-    let mut puts = 0;
-    for successor in [new, old, new] {
-        successor.clone_into(&mut trial.program);
-        let standby = trial.voter("mount IMAGE")?;
-        trial.wait(standby, Kind::Connected)?;
-        let mark = trial.cluster.log().mark();
-        trial.cluster.kill(std::mem::replace(&mut leader, standby))?;
-        trial.cluster.wait_settled(&[leader, client], mark)?;
-        for program in [old, new] {
-            program.clone_into(&mut trial.program);
-            puts += 1;
-            trial.run(&format!("kv put IMAGE key{puts} value"))?;
-            has_keys(&trial, puts)?;
-        }
-    }
-    trial.leave(&[client, leader])?;
-    trial.run("upgrade IMAGE --store-for-linux")?;
-    old.clone_into(&mut trial.program);
-    if !knows_format_4 {
-        refuses_newest_store(&trial)?;
-    }
-    new.clone_into(&mut trial.program);
-    trial.elect(2)?;
-    has_keys(&trial, puts)
-}
-
-/// The tools of an older release do not change a store of format 4.
-fn refuses_newest_store(trial: &Trial) -> Result<()> {
-    let image = || fs::read(trial.cluster.image()).during("reading the image");
-    let before = image()?;
-    for line in ["kv repair IMAGE", "grow IMAGE --store"] {
-        ensure(trial.run(line).is_err() && image()? == before, || {
-            format!("{line} accepts format 4")
+    for writer in writers {
+        let range = retry("a read", || call(writer.gateway, "range", &all_keys))?;
+        let found: BTreeSet<&str> = (range["kvs"].as_array().into_iter().flatten())
+            .filter(|pair| pair["key"] == pair["value"])
+            .filter_map(|pair| pair["key"].as_str())
+            .collect();
+        let lost: Vec<_> = acknowledged
+            .iter()
+            .filter(|key| !found.contains(key.as_str()))
+            .collect();
+        ensure(lost.is_empty(), || {
+            format!("{} lacks the acknowledged keys {lost:?}", writer.gateway)
         })?;
     }
-    Ok(())
+    Ok(acknowledged.len())
 }
 
-fn has_keys(trial: &Trial, expected: u32) -> Result<()> {
-    let found = trial.run("kv get IMAGE key --prefix --count")?;
-    ensure(found == expected.to_string(), || {
-        format!("found {found} keys, expected {expected}")
-    })
+/// Upgrades one host at a time, while clients write at both. In between, each release takes over from a killed
+/// leader of the other. Returns the number of acknowledged puts.
+fn rolling_upgrade(mode: Mode, old: &Path, new: &Path) -> Result<usize> {
+    let mut hosts = Hosts::format(mode, old)?;
+    let gateways = [hosts.trial.cluster.free_addr()?, hosts.trial.cluster.free_addr()?];
+    let boot = |hosts: &mut Hosts, host: usize, program: &Path| {
+        let line = format!("etcd IMAGE --listen-client-urls http://{}", gateways[host]);
+        let node = hosts.boot(host, program, &line)?;
+        wait_healthy(gateways[host]).map(|()| node)
+    };
+    let mut nodes = [boot(&mut hosts, 0, old)?, boot(&mut hosts, 1, old)?];
+    let writers = gateways.map(|gateway| Writer {
+        gateway,
+        acknowledged: Mutex::default(),
+    });
+
+    std::thread::scope(|scope| -> Result<()> {
+        let _stop_on_drop = [0, 1].map(|host| {
+            let (sender, stop) = mpsc::channel();
+            let writer = &writers[host];
+            scope.spawn(move || writer.run(host, &stop));
+            sender
+        });
+
+        // Host 0 leads first, so each step but the first restarts the leader.
+        for (host, is_killed, next) in [(1, false, new), (0, true, old), (1, true, new), (0, false, new)] {
+            writers.iter().try_for_each(Writer::wait_for_progress)?;
+            hosts.wait_for_successor(old)?;
+            hosts.wait_for_successor(new)?;
+
+            if is_killed {
+                hosts.trial.cluster.kill(nodes[host])?;
+            } else {
+                hosts.trial.leave(&[nodes[host]])?;
+            }
+            writers[1 - host].wait_for_progress()?;
+
+            nodes[host] = boot(&mut hosts, host, next)?;
+            has_acknowledged_puts(&writers)?;
+        }
+
+        writers.iter().try_for_each(Writer::wait_for_progress)?;
+        hosts.wait_for_successor(new)
+    })?;
+    has_acknowledged_puts(&writers)
+}
+
+/// One host of an older pair is upgraded. It names the cause both as the standby and as the leader, and its
+/// peer is resynced only once that is upgraded too.
+fn older_replica_is_refused(old: &Path, new: &Path, old_host: usize) -> Result<()> {
+    const CAUSE: &str =
+        "runs release 0.9.0 or older, and replication needs 0.9.1 or later. Upgrade that host";
+
+    let new_host = 1 - old_host;
+    let mut hosts = Hosts::format(Mode::Replicas, old)?;
+    let mut nodes = [
+        hosts.boot(0, old, "mount IMAGE")?,
+        hosts.boot(1, old, "mount IMAGE")?,
+    ];
+    hosts.wait_for_successor(old)?;
+    output(&mut hosts.command(0, old, "kv put IMAGE paired value"))?;
+
+    let expect_refusal = |hosts: &mut Hosts, node: NodeId, from: Mark| -> Result<()> {
+        let mut status = hosts.command(new_host, new, "status IMAGE --require-successor");
+        retry("the cause in the status", || {
+            let result = status.output().during("running status")?;
+            let text = String::from_utf8_lossy(&result.stdout);
+            ensure(!result.status.success() && text.contains(CAUSE), || {
+                text.to_string()
+            })
+        })?;
+
+        retry("the cause in the log", || {
+            let found = hosts.trial.cluster.log().find(from, |record| {
+                (record.node == node && record.event.object.to_string().contains(CAUSE)).then_some(())
+            });
+            ensure(found.is_some(), || hosts.trial.cluster.tail(20))
+        })
+    };
+
+    // The older host leads.
+    hosts.trial.leave(&[nodes[new_host]])?;
+    nodes[new_host] = hosts.boot(new_host, new, "mount IMAGE")?;
+    expect_refusal(&mut hosts, nodes[new_host], Mark::START)?;
+    output(&mut hosts.command(new_host, new, "kv put IMAGE under-old value"))?;
+
+    hosts.trial.leave(&[nodes[old_host]])?;
+    nodes[old_host] = hosts.boot(old_host, new, "mount IMAGE")?;
+    hosts.wait_for_successor(new)?;
+
+    // It is rolled back, and the upgraded host leads.
+    hosts.trial.leave(&[nodes[old_host]])?;
+    let mark = hosts.trial.cluster.log().mark();
+    nodes[old_host] = hosts.boot(old_host, old, "mount IMAGE")?;
+    expect_refusal(&mut hosts, nodes[new_host], mark)?;
+    output(&mut hosts.command(new_host, new, "kv put IMAGE under-new value"))?;
+
+    hosts.trial.leave(&[nodes[old_host]])?;
+    hosts.boot(old_host, new, "mount IMAGE")?;
+    hosts.wait_for_successor(new)?;
+
+    hosts.trial.cluster.kill(nodes[new_host])?;
+    let found = output(&mut hosts.command(old_host, new, "kv get IMAGE '' --prefix --count"))?;
+    ensure(found == "3", || format!("found {found} keys, expected 3"))
 }
 
 /// The commands of each release move a service to a host of each release.
