@@ -71,7 +71,7 @@ fn without(rule: Rule) -> Option<(World, Violation)> {
     use Violation::{
         FalseCorruption, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, SplitBrain, Stale,
     };
-    use resync::Fault::{Fork, LostWrite, UnmarkedWrite, Restore};
+    use resync::Fault::{Fork, LostWrite, Restore, UnmarkedWrite};
     let rules = Rules::ALL.without(rule);
     let of_resync = |fault: resync::Fault| {
         World::Resync(Resync {
