@@ -11,49 +11,12 @@ use crate::processes::output;
 /// The commit that wrote the first volume layout.
 pub const FIRST_LAYOUT: &str = "5e30c49";
 
-/// The commit of version 0.1.0.
-pub const VERSION_0_1_0: &str = "c2783ba9";
-
-/// The last commit of version 0.2.0.
-pub const VERSION_0_2_0: &str = "322fef0c";
-
-/// The commit of version 0.3.0.
-pub const VERSION_0_3_0: &str = "3046abed";
-
-/// The commit of version 0.4.0.
-pub const VERSION_0_4_0: &str = "bce8b134";
-
-/// The commit of version 0.5.0.
-pub const VERSION_0_5_0: &str = "e92dfa57";
-
-/// The commit of version 0.6.0.
-pub const VERSION_0_6_0: &str = "3e0988e9";
-
-/// The commit of version 0.7.0.
-pub const VERSION_0_7_0: &str = "c0e7558b";
-
-/// The commit of version 0.8.0.
-pub const VERSION_0_8_0: &str = "99e00f8e";
-
-/// The commit of version 0.9.0.
+/// The commit of version 0.9.0, the newest release whose hosts are refused.
 pub const VERSION_0_9_0: &str = "8818343f";
 
 /// The commit of the previous release, 0.9.1. Its documented programs keep working, and its hosts can be upgraded
 /// one at a time.
 pub const PREVIOUS: &str = "1165d365";
-
-/// The commits whose interfaces must keep working, the newest first.
-pub const RELEASES: [&str; 9] = [
-    VERSION_0_9_0,
-    VERSION_0_8_0,
-    VERSION_0_7_0,
-    VERSION_0_6_0,
-    VERSION_0_5_0,
-    VERSION_0_4_0,
-    VERSION_0_3_0,
-    VERSION_0_2_0,
-    VERSION_0_1_0,
-];
 
 /// The content of a compressed file below `tests/released/stored`. `name` is without `.gz`.
 pub fn stored(name: &str) -> Result<Vec<u8>> {
