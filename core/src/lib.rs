@@ -24,8 +24,7 @@
 //! }
 //! ```
 //!
-//! In your own loop, call `turn` instead. After `unmount`, the run returns an [`Unmounted`]. **Do not pass
-//! the kit's `Kit` to `run` or `turn`:** they miss its checks for a lost disk or clock.
+//! In your own loop, call `turn` instead. After `unmount`, the run returns an [`Unmounted`].
 //!
 //! [`platform`] states what a port must guarantee, [`elector`] has a complete port, and [`safety`] explains
 //! the election and its rules. `docs/examples.md` in the repository lists all examples.

@@ -3,7 +3,7 @@
 //! Core must not block, so `submit` only records a request. `complete` executes it between two iterations
 //! of the event loop.
 
-use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
+use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
 #[cfg(feature = "kv")]
@@ -212,6 +212,10 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         Some(self.driver.sectors() >> sector_shift(self.driver.sector_bytes()))
     }
 
+    fn log_entries_max(&self, _: &Config) -> Result<Option<u8>, Error> {
+        Ok(None)
+    }
+
     fn restart(&mut self, write_time_max: Duration) {
         #[cfg(feature = "kv")]
         {
@@ -220,6 +224,12 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         self.pending = None;
         self.failures = FailureTracker::new(write_time_max);
     }
+
+    #[cfg(not(feature = "kv"))]
+    fn bind_volume(&mut self, _: ostrakon_core::VolumeId) {}
+
+    #[cfg(not(feature = "kv"))]
+    fn check_medium(&mut self, _: Instant) {}
 
     #[cfg(feature = "kv")]
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
@@ -273,6 +283,8 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     fn next_deadline(&self) -> Option<Instant> {
         self.pending.as_ref().map(|request| request.not_before)
     }
+
+    fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
     fn is_lost(&self, _: &impl Clock) -> bool {
         #[cfg(feature = "kv")]

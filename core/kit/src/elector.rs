@@ -1,4 +1,4 @@
-//! Runs an elector, which is a voter without a network, by implementing `ElectorPlatform` for `Kit`.
+//! Runs an elector, which is a voter without a network, on a `Kit`.
 //!
 //! Each *turn* (event loop iteration) lets core act on the disk completions and board commands delivered
 //! since the last one. `mount.rs` is the equivalent for nodes with a network.
@@ -11,7 +11,7 @@ use ostrakon_core::{
     Leadership, Remains, Unmounted,
 };
 
-use crate::kit::{StartEntropy, is_empty};
+use crate::kit::{KitPlatform, StartEntropy, is_empty};
 use crate::{Board, Clock, Disk, Error, Kit, Order};
 
 impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
@@ -64,21 +64,30 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 return outcome;
             }
             let deadline = elector.next_deadline();
-            ElectorPlatform::wait(self, elector, deadline);
+            self.wait(elector, deadline);
         }
     }
 
-    /// Runs one event loop iteration, for your own loop that also calls [`ElectorPlatform::wait`]. Once
+    /// Runs one event loop iteration, for your own loop that also calls [`wait`](Self::wait). Once
     /// the elector has ended, returns the result of [`run_elector`](Self::run_elector), after the same
     /// final step-down request.
     ///
     /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     #[doc(alias = "tick")]
     pub fn turn_elector(&mut self, elector: &mut Elector) -> Option<Result<Unmounted, Error>> {
-        let how = elector.turn(self);
+        let how = elector.turn(&mut KitPlatform { kit: self });
         let outcome = self.outcome(how)?;
         self.final_step_down();
         Some(outcome)
+    }
+
+    /// Sleeps in [`Board::sleep`] until `deadline` at the latest, and then delivers the input for the next
+    /// [`turn_elector`](Self::turn_elector). Pass `Elector::next_deadline`, or an earlier time.
+    pub fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>) {
+        self.report_leader(elector);
+        self.disk.scrub_between_turns(&self.clock, elector);
+        self.sleep(deadline, None);
+        self.deliver_elector_input(elector);
     }
 
     /// Delivers pending input and runs one event loop iteration, without calling [`Board::sleep`].
@@ -132,39 +141,36 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     }
 }
 
-impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
+impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, ()> {
     fn now(&self) -> Instant {
-        self.clock.now()
+        self.kit.clock.now()
     }
 
     fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>) {
-        self.report_leader(elector);
-        self.disk.scrub_between_turns(&self.clock, elector);
-        self.sleep(deadline, None);
-        self.deliver_elector_input(elector);
+        self.kit.wait(elector, deadline);
     }
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
-        self.lead_or_step_down(leadership)
+        self.kit.lead_or_step_down(leadership)
     }
 
     fn guard(&mut self, until: Option<Instant>) {
-        self.set_watchdog(until);
+        self.kit.set_watchdog(until);
     }
 
     fn tell(&mut self, event: Event) {
-        self.board.tell(&event);
+        self.kit.board.tell(&event);
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.fence_victim(request)
+        self.kit.fence_victim(request)
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-        self.disk.buffer()
+        self.kit.disk.buffer()
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        self.submit(request);
+        self.kit.submit(request);
     }
 }

@@ -16,8 +16,7 @@ use crate::{Board, Clock, Disk, Error};
 /// Entropy for one start: 8 bytes for the rid, then a 32-byte seed.
 pub(crate) type StartEntropy = [[u8; 8]; 5];
 
-/// One controller's clock, disk, board and network, combined into a platform for core. It implements
-/// [`ElectorPlatform`](ostrakon_core::ElectorPlatform), or `Platform` if it has a network.
+/// One controller's clock, disk, board and network, on which it runs an elector or a mount.
 ///
 /// # Driving a node
 ///
@@ -26,12 +25,11 @@ pub(crate) type StartEntropy = [[u8; 8]; 5];
 /// | your firmware | elector | mount | who sleeps |
 /// |---|---|---|---|
 /// | has a task or a main loop to spare. **Start with this** | [`Kit::run_elector`] | `run_mount` | the kit, in [`Board::sleep`] |
-/// | has a superloop with other work, and lets the kit wait | [`Kit::turn_elector`], then [`wait`](crate::ElectorPlatform::wait) | `turn_mount`, then `wait` | the kit, in [`Board::sleep`] |
+/// | has a superloop with other work, and lets the kit wait | [`Kit::turn_elector`], then [`Kit::wait`] | `turn_mount`, then `wait` | the kit, in [`Board::sleep`] |
 /// | has a superloop or a scheduler that sleeps by itself | [`Kit::poll_elector`] | `poll_mount` | you, for at most the returned time |
 /// | has an async executor | `run_elector_async`; on an FRAM `poll_elector_async` | `run_mount_async` | the executor |
 ///
-/// Core's `Elector::run` and `Elector::turn`, and those of `Mount`, are for a port without the kit. Do not
-/// pass them a `Kit`: they do not detect a lost disk or clock. A `kv::Node` drives its own mount.
+/// A `kv::Node` drives its own mount.
 ///
 /// # Formatting the volume
 ///
@@ -90,6 +88,33 @@ pub struct Kit<C, D, B, N = ()> {
     pub(crate) disk: D,
     pub(crate) board: B,
     pub(crate) network: N,
+}
+
+/// A kit as core's platform. It is private, because only the kit's own turns check for a lost disk, clock
+/// or network. So the first of these functions compiles, and the others do not:
+///
+/// ```
+/// # use ostrakon_kit::*;
+/// fn turn(kit: &mut Kit<impl Clock, impl Disk, impl Board>, elector: &mut Elector) {
+///     kit.turn_elector(elector);
+/// }
+/// ```
+///
+/// ```compile_fail,E0277
+/// # use ostrakon_kit::*;
+/// fn turn(kit: &mut Kit<impl Clock, impl Disk, impl Board>, elector: &mut Elector) {
+///     elector.turn(kit);
+/// }
+/// ```
+///
+/// ```compile_fail,E0277
+/// # use ostrakon_kit::*;
+/// fn turn(kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>, mount: &mut Mount<impl Memory, NoService>) {
+///     mount.turn(kit);
+/// }
+/// ```
+pub(crate) struct KitPlatform<'a, C, D, B, N> {
+    pub(crate) kit: &'a mut Kit<C, D, B, N>,
 }
 
 impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {

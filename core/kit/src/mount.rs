@@ -1,7 +1,10 @@
-//! Runs a mount, which is a node with a network, by implementing core's `Platform` for `Kit`.
+//! Runs a mount, which is a node with a network, on a `Kit`.
 //!
 //! Also defines the `Network` trait, which `link` and `tcp` implement. A *turn* is one event loop
 //! iteration, and a *rid* is a node's random ID.
+
+#[cfg(test)]
+mod tests;
 
 use core::mem::MaybeUninit;
 use core::net::SocketAddr;
@@ -14,7 +17,7 @@ use ostrakon_core::{
     VoterConfig,
 };
 
-use crate::kit::StartEntropy;
+use crate::kit::{KitPlatform, StartEntropy};
 use crate::{Board, Clock, Disk, Error, Kit, LinkState, Order};
 
 /// A leader counts as unreachable once its link's recent outages add up to this.
@@ -180,11 +183,11 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                 return outcome;
             }
             let deadline = mount.next_deadline();
-            Platform::wait(self, mount, deadline);
+            self.wait(mount, deadline);
         }
     }
 
-    /// Runs one event loop iteration, for your own loop that also calls [`Platform::wait`]. Once the
+    /// Runs one event loop iteration, for your own loop that also calls `wait`. Once the
     /// mount has ended, returns the result of [`run_mount`](Self::run_mount). If the board is still
     /// leading then, it receives one final step-down request.
     ///
@@ -194,7 +197,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         &mut self,
         mount: &mut Mount<M, S>,
     ) -> Option<Result<Unmounted, Error>> {
-        let how = mount.turn(self);
+        let how = mount.turn(&mut KitPlatform { kit: self });
         let outcome = match self.outcome(how) {
             Some(outcome) => outcome,
             None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
@@ -203,6 +206,14 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         self.final_step_down();
         self.network.flush(self.clock.now());
         Some(outcome)
+    }
+
+    /// Sleeps in [`Board::sleep`] until `deadline` at the latest, and then delivers the input for the next
+    /// [`turn_mount`](Self::turn_mount). Pass `Mount::next_deadline`, or an earlier time.
+    pub fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
+        let network = self.network.flush(self.clock.now());
+        self.sleep(deadline, network);
+        self.deliver_mount_input(mount);
     }
 
     /// Delivers pending input and runs one event loop iteration, without calling [`Board::sleep`].
@@ -294,23 +305,21 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     }
 }
 
-impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
+impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D, B, N> {
     fn now(&self) -> Instant {
-        self.clock.now()
+        self.kit.clock.now()
     }
 
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
-        let network = self.network.flush(self.clock.now());
-        self.sleep(deadline, network);
-        self.deliver_mount_input(mount);
+        self.kit.wait(mount, deadline);
     }
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
-        self.lead_or_step_down(leadership)
+        self.kit.lead_or_step_down(leadership)
     }
 
     fn guard(&mut self, until: Option<Instant>) {
-        self.set_watchdog(until);
+        self.kit.set_watchdog(until);
     }
 
     fn tell(&mut self, event: Event) {
@@ -320,42 +329,42 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
             addr: Some(_),
         } = &event
         {
-            self.last_seen_leader = Some(server.rid);
+            self.kit.last_seen_leader = Some(server.rid);
         }
         #[cfg(feature = "kv")]
         if let Event::Unmounting = event {
-            self.is_unmounting = true;
+            self.kit.is_unmounting = true;
         }
-        self.board.tell(&event);
+        self.kit.board.tell(&event);
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
-        let result = self.network.request(request);
+        let result = self.kit.network.request(request);
         #[cfg(feature = "kv")]
-        let result = self.listener.filter(request, result);
+        let result = self.kit.listener.filter(request, result);
         result
     }
 
     #[cfg(feature = "store")]
     fn abort_connection(&mut self, conn: ConnId) {
-        self.network.abort_connection(conn);
+        self.kit.network.abort_connection(conn);
     }
 
     fn message_buffer(&mut self) -> &mut [u8] {
-        self.network.message_buffer()
+        self.kit.network.message_buffer()
     }
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         // Drop the message: with a failed clock, core may have treated an expired lease as valid.
-        if self.clock.has_failed() {
+        if self.kit.clock.has_failed() {
             return Ok(());
         }
-        self.network.send(conn, length)
+        self.kit.network.send(conn, length)
     }
 
     #[cfg(feature = "store")]
     fn has_room(&mut self, conn: ConnId) -> bool {
-        self.network.has_room(conn)
+        self.kit.network.has_room(conn)
     }
 
     /// Firmware has no helper process that could notify the peers of a crash.
@@ -364,27 +373,27 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.fence_victim(request)
+        self.kit.fence_victim(request)
     }
 
     #[cfg(feature = "kv")]
     fn prepare_disk(&mut self, is_write_due: impl FnOnce(Instant) -> bool) {
-        let now = self.clock.now();
+        let now = self.kit.clock.now();
         // Core counts failed reads, so a burst of errors must pass before it tries again.
-        if self.has_disk_error || is_write_due(now) {
-            self.disk.check_medium(now);
+        if self.kit.has_disk_error || is_write_due(now) {
+            self.kit.disk.check_medium(now);
         }
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-        self.disk.buffer()
+        self.kit.disk.buffer()
     }
 
     fn disk(&mut self, request: DiskRequest) {
         #[cfg(feature = "kv")]
         {
-            self.has_new_write = matches!(request, DiskRequest::Write { .. });
+            self.kit.has_new_write = matches!(request, DiskRequest::Write { .. });
         }
-        self.submit(request);
+        self.kit.submit(request);
     }
 }

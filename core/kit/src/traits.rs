@@ -151,6 +151,27 @@ impl<F: Fn() -> Instant> Clock for F {
 /// - After a timeout, do not reuse the buffer until the device releases it.
 /// - A request succeeds or fails as a whole. Report `Medium` for bad blocks, but not for a lost device.
 ///
+/// A method on which safety depends has no default, so a wrapper around another disk cannot omit it:
+///
+/// ```compile_fail,E0046
+/// # use ostrakon_kit::*;
+/// struct Traced<D>(D);
+///
+/// impl<D: Disk> Disk for Traced<D> {
+///     // Everything except `bind_volume`, without which writes could go to a swapped card.
+/// #   fn transfer_blocks(&self) -> u32 { self.0.transfer_blocks() }
+/// #   fn log_entries_max(&self, config: &Config) -> Result<Option<u8>, Error> { self.0.log_entries_max(config) }
+/// #   fn restart(&mut self, time: Duration) { self.0.restart(time) }
+/// #   fn check_medium(&mut self, now: Instant) { self.0.check_medium(now) }
+/// #   fn buffer(&mut self) -> Option<&mut [u8]> { self.0.buffer() }
+/// #   fn submit(&mut self, now: Instant, request: DiskRequest) { self.0.submit(now, request) }
+/// #   fn complete(&mut self, clock: &impl Clock, answer: impl FnMut(IoId, DiskOutcome<'_>)) { self.0.complete(clock, answer) }
+/// #   fn next_deadline(&self) -> Option<Instant> { self.0.next_deadline() }
+/// #   fn is_lost(&self, clock: &impl Clock) -> bool { self.0.is_lost(clock) }
+/// #   fn scrub_between_turns(&mut self, clock: &impl Clock, elector: &mut Elector) { self.0.scrub_between_turns(clock, elector) }
+/// }
+/// ```
+///
 /// # Bus arbitration
 ///
 /// If the controllers share a bus, the driver arbitrates for it, fairly and for one transfer at a time.
@@ -168,13 +189,11 @@ pub trait Disk {
     }
 
     /// The most election log entries that one block can store for an elector with this configuration.
-    /// `None` for a disk that stores whole blocks. A wrapper around another disk must forward this call.
+    /// `None` for a disk that stores whole blocks.
     ///
     /// # Errors
     /// If the disk does not support the configuration.
-    fn log_entries_max(&self, _config: &Config) -> Result<Option<u8>, Error> {
-        Ok(None)
-    }
+    fn log_entries_max(&self, config: &Config) -> Result<Option<u8>, Error>;
 
     /// Resets the disk for a new elector or mount. Request IDs are reused, so completions of earlier
     /// requests must be discarded.
@@ -182,15 +201,15 @@ pub trait Disk {
 
     /// Names the volume that a store node has mounted, until the next [`restart`](Self::restart). A
     /// removable disk should fail writes to any other medium, and then count as [lost](Self::is_lost).
-    fn bind_volume(&mut self, _volume: ostrakon_core::VolumeId) {}
+    fn bind_volume(&mut self, volume: ostrakon_core::VolumeId);
 
     /// Follows [`bind_volume`](Self::bind_volume), and limits how long [`check_medium`](Self::check_medium)
     /// may wait for read errors to pass. A wrapper should forward this call.
     fn set_read_retry_time(&mut self, _time_max: Duration) {}
 
     /// A store node calls this before it authorizes a write, and after a failed request. The disk may check
-    /// its medium, and return no [`buffer`](Self::buffer) meanwhile. A wrapper should forward this call.
-    fn check_medium(&mut self, _now: Instant) {}
+    /// its medium, and return no [`buffer`](Self::buffer) meanwhile.
+    fn check_medium(&mut self, now: Instant);
 
     /// The buffer for the next request. `None` while no request can be submitted.
     fn buffer(&mut self) -> Option<&mut [u8]>;
@@ -205,9 +224,7 @@ pub trait Disk {
     fn next_deadline(&self) -> Option<Instant>;
 
     /// Whether the disk has failed permanently, which ends the run.
-    fn is_lost(&self, _clock: &impl Clock) -> bool {
-        false
-    }
+    fn is_lost(&self, clock: &impl Clock) -> bool;
 
     /// A fault that only the disk can diagnose, which an elector's kit passes to [`Board::tell`]. A wrapper
     /// around another disk should forward this call.
@@ -216,6 +233,6 @@ pub trait Disk {
     }
 
     /// Lets the disk check and repair its redundant data, after each turn of an elector. It may block until
-    /// the elector's next deadline. A wrapper around another disk should forward this call.
-    fn scrub_between_turns(&mut self, _clock: &impl Clock, _elector: &mut Elector) {}
+    /// the elector's next deadline.
+    fn scrub_between_turns(&mut self, clock: &impl Clock, elector: &mut Elector);
 }

@@ -52,8 +52,6 @@ pub trait ElectorPlatform {
 impl Elector {
     /// Drives this elector until it has ended, and returns how it ended. A platform with other
     /// duties calls [`turn`](Self::turn) in its own loop.
-    ///
-    /// With a `Kit`, call `Kit::run_elector` instead, which also detects a lost disk or clock.
     pub fn run(&mut self, platform: &mut impl ElectorPlatform) -> Unmounted {
         loop {
             if let Some(how) = self.turn(platform) {
@@ -69,8 +67,6 @@ impl Elector {
     ///
     /// Pass all pending input first. The next turn is due at
     /// [`next_deadline`](Self::next_deadline), or when input arrives.
-    ///
-    /// With a `Kit`, call `Kit::turn_elector` instead, which also detects a lost disk or clock.
     #[doc(alias = "tick")]
     pub fn turn(&mut self, platform: &mut impl ElectorPlatform) -> Option<Unmounted> {
         let now = platform.now();

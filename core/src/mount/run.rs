@@ -115,8 +115,6 @@ pub trait Platform {
 impl<M: Memory, S: Service> Mount<M, S> {
     /// Drives this node until it has ended, and returns how it ended. A platform with other duties
     /// calls [`turn`](Self::turn) in its own loop.
-    ///
-    /// With a `Kit`, call `Kit::run_mount` instead, which also detects a lost disk or clock.
     pub fn run(&mut self, platform: &mut impl Platform) -> Unmounted {
         let mut deadline = Some(platform.now());
         loop {
@@ -133,8 +131,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
     ///
     /// Pass all pending input first. The next turn is due at
     /// [`next_deadline`](Self::next_deadline), or when input arrives.
-    ///
-    /// With a `Kit`, call `Kit::turn_mount` instead, which also detects a lost disk or clock.
     #[doc(alias = "tick")]
     pub fn turn(&mut self, platform: &mut impl Platform) -> Option<Unmounted> {
         let now = platform.now();

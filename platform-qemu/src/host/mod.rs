@@ -7,7 +7,7 @@ use heapless::Deque;
 use ostrakon_core::server::{ClientSlot, ConnSlot};
 use ostrakon_core::{
     Config, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Memory, Mount,
-    Platform, Remains, Unmounted, platform::time::earliest,
+    Remains, Unmounted, platform::time::earliest,
 };
 use ostrakon_devices::{Disk, Entropy, Exit, Nic, TakeOnce};
 use ostrakon_kit::tcp::{Tcp, TcpMemory};

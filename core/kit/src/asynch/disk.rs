@@ -5,7 +5,7 @@
 
 use core::convert::Infallible;
 
-use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
+use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
 use super::{RunState, poll_until};
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
@@ -194,6 +194,10 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         Some(self.capacity_blocks)
     }
 
+    fn log_entries_max(&self, _: &Config) -> Result<Option<u8>, Error> {
+        Ok(None)
+    }
+
     fn restart(&mut self, write_time_max: Duration) {
         #[cfg(feature = "kv")]
         {
@@ -208,6 +212,12 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
             _ => RequestState::Idle,
         };
     }
+
+    #[cfg(not(feature = "kv"))]
+    fn bind_volume(&mut self, _: ostrakon_core::VolumeId) {}
+
+    #[cfg(not(feature = "kv"))]
+    fn check_medium(&mut self, _: Instant) {}
 
     #[cfg(feature = "kv")]
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
@@ -277,6 +287,8 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
             RequestState::Completed(..) => Some(Instant(0)),
         }
     }
+
+    fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
     fn is_lost(&self, clock: &impl Clock) -> bool {
         #[cfg(feature = "kv")]

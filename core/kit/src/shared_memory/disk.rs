@@ -170,6 +170,11 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         self.write_time_max = write_time_max;
     }
 
+    // All chips have the same volume ID, so `SwapDetector` checks the leader's claim instead.
+    fn bind_volume(&mut self, _: ostrakon_core::VolumeId) {}
+
+    fn check_medium(&mut self, _: Instant) {}
+
     fn buffer(&mut self) -> Option<&mut [u8]> {
         self.pending.is_none().then_some(self.block)
     }

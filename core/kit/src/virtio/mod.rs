@@ -7,7 +7,7 @@ mod requests;
 mod tests;
 mod transport;
 
-use ostrakon_core::{DiskOutcome, DiskRequest, Duration, Instant, IoId};
+use ostrakon_core::{Config, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId, VolumeId};
 /// The version of `virtio-drivers` whose `Hal` and transports the disk takes.
 pub use virtio_drivers;
 use virtio_drivers::Hal;
@@ -53,9 +53,18 @@ impl<H: Hal, T: Transport> Disk for VirtioDisk<H, T> {
         Some(self.blocks())
     }
 
+    fn log_entries_max(&self, _: &Config) -> Result<Option<u8>, Error> {
+        Ok(None)
+    }
+
     fn restart(&mut self, write_time_max: Duration) {
         self.0.restart(write_time_max);
     }
+
+    // A virtio-blk device has no removable medium.
+    fn bind_volume(&mut self, _: VolumeId) {}
+
+    fn check_medium(&mut self, _: Instant) {}
 
     fn buffer(&mut self) -> Option<&mut [u8]> {
         self.0.buffer()
@@ -72,6 +81,8 @@ impl<H: Hal, T: Transport> Disk for VirtioDisk<H, T> {
     fn next_deadline(&self) -> Option<Instant> {
         self.0.next_deadline()
     }
+
+    fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
     fn is_lost(&self, clock: &impl Clock) -> bool {
         self.0.is_lost(clock.now())

@@ -1,6 +1,6 @@
 //! Two voters elect and fail over: on a noisy serial line, and on simulated Ethernet.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use std::rc::Rc;
 use ostrakon_core::*;
 use ostrakon_fakes::{DiskCall, MockBoard, RamDisk, VirtualClock, fence_param};
 use ostrakon_kit::tcp::{Ethernet, Tcp, TcpMemory};
-use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Error, Kit, Network, Order};
+use ostrakon_kit::{BlockingDisk, Clock, Error, Kit, Network, Order};
 use smoltcp::phy::{self, Device, DeviceCapabilities};
 use smoltcp::time::Instant as NetTime;
 
@@ -171,23 +171,6 @@ fn duplicate_fence_parameter_is_not_mistaken_for_own_restart() {
     let (medium, [_, mut twin]) = leader_and_client(1);
     run(&medium, 20, &mut [&mut twin]);
     assert!(!twin.leads() && twin.kit.board().fenced.is_empty());
-}
-
-#[test]
-fn no_message_is_sent_after_clock_failure() {
-    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
-    let counter = Cell::new(1);
-    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
-    let link = line(&medium.time, 115_200, None, 1)[0].link(0);
-    let mut kit = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), link);
-    kit.net(NetRequest::Connect(ConnId::CLIENT, (ip(2), 7000).into()))
-        .unwrap();
-    counter.set(0);
-    assert_eq!(kit.now(), Instant(0));
-    for _ in 0..2 {
-        kit.send(ConnId::CLIENT, 1_000).unwrap();
-    }
-    assert!(kit.network().has_room(ConnId::CLIENT));
 }
 
 pub(crate) type Frames = Rc<RefCell<VecDeque<Vec<u8>>>>;

@@ -43,7 +43,7 @@ fn run(medium: &RamDisk, seconds: u64, controllers: &mut [&mut Controller]) {
 fn step(medium: &RamDisk, controllers: &mut [&mut Controller]) {
     medium.time.advance(Duration::from_millis(2));
     for Controller { kit, elector } in controllers.iter_mut() {
-        elector.turn(kit);
+        kit.turn_elector(elector);
         let deadline = elector.next_deadline();
         kit.wait(elector, deadline);
     }
@@ -132,13 +132,14 @@ fn restart_requires_completed_step_down() {
 fn restart_uses_new_node_id_and_drops_stale_completions() {
     let medium = RamDisk::formatted(&VirtualClock::default(), 0);
     let Controller { mut kit, elector } = start(&medium, 1, 1);
-    elector.turn(&mut kit);
-    assert!(kit.disk_buffer().is_none());
-    assert_ne!(
-        kit.start_elector(elector_memory(), |_| {}).unwrap().rid(),
-        elector.rid()
-    );
-    assert!(kit.disk_buffer().is_some());
+    kit.turn_elector(elector);
+    medium.calls.take();
+
+    let next = kit.start_elector(elector_memory(), |_| {}).unwrap();
+    kit.wait(next, None);
+
+    assert_ne!(next.rid(), elector.rid());
+    assert_eq!(medium.calls.take(), [] as [DiskCall; 0]);
 }
 
 #[test]
@@ -216,7 +217,7 @@ fn narrow_counter_limits_lease_and_failed_counter_blocks_start() {
     kit.wait(elector, None);
     assert_eq!(kit.board().longest_sleep.as_millis_ceil(), 4_000);
     counter.set(100);
-    elector.turn(&mut kit);
+    kit.turn_elector(elector);
     counter.set(99);
     assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
     assert_eq!(
@@ -244,7 +245,7 @@ fn freeze_beyond_counter_range_ends_lease() {
             .unwrap();
         for _ in 0..2_000 {
             counter.set(counter.get() + 8);
-            elector.turn(&mut kit);
+            kit.turn_elector(elector);
             kit.wait(elector, None);
         }
         assert!(kit.board().leads);
@@ -252,7 +253,7 @@ fn freeze_beyond_counter_range_ends_lease() {
         kit.board().longest_grant = Duration::ZERO;
         counter.set(counter.get() + 512);
         readings_left.set(freeze_at);
-        elector.turn(&mut kit);
+        kit.turn_elector(elector);
         kit.wait(elector, None);
         assert_eq!(kit.now(), Instant(0), "reading {freeze_at}");
         assert_eq!(medium.calls.take(), [] as [DiskCall; 0], "reading {freeze_at}");
@@ -275,19 +276,6 @@ fn backward_counter_reports_clock_lost() {
     counter.set(0);
     kit.board().orders.push(Order::Force);
     assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
-}
-
-#[test]
-fn no_disk_request_is_issued_after_clock_failure() {
-    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
-    let counter = Cell::new(1);
-    let clock = counter_clock(|| counter.get());
-    let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
-    counter.set(0);
-    let id = IoId(1);
-    let limit = Duration::from_secs(4);
-    kit.disk(DiskRequest::Flush { id, limit });
-    assert!(kit.disk_buffer().is_some());
 }
 
 /// A disk, and another medium for the two blocks of the heartbeat.
@@ -332,7 +320,7 @@ fn electors_fail_over_with_heartbeat_on_separate_medium() {
         for _ in 0..2_500 {
             time.advance(Duration::from_millis(2));
             for (elector, kit) in &mut pair[from..to] {
-                elector.turn(kit);
+                kit.turn_elector(elector);
                 kit.wait(elector, None);
             }
         }
@@ -360,7 +348,13 @@ impl Disk for LostDisk {
     fn transfer_blocks(&self) -> u32 {
         1
     }
+    fn log_entries_max(&self, _: &Config) -> Result<Option<u8>, Error> {
+        Ok(None)
+    }
     fn restart(&mut self, _: Duration) {}
+    fn bind_volume(&mut self, _: VolumeId) {}
+    fn check_medium(&mut self, _: Instant) {}
+    fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
     fn buffer(&mut self) -> Option<&mut [u8]> {
         None
     }

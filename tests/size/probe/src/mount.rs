@@ -83,7 +83,7 @@ pub fn ostrakon_probe_loop(
             return outcome;
         }
         let deadline = mount.next_deadline();
-        ostrakon_core::Platform::wait(kit, mount, deadline);
+        kit.wait(mount, deadline);
         store::serve(user, mount.service());
     }
 }
