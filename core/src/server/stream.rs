@@ -140,7 +140,7 @@ pub trait Backend {
     /// they may still run.
     fn start(&mut self, site: &Site);
     /// Follows each [`start`](Self::start). A write of an earlier leader may land until this time.
-    fn expect_late_writes(&mut self, _until: Instant) {}
+    fn expect_late_writes(&mut self, until: Instant);
 
     /// Whether the backend can serve this frame. If not, the server responds as if there were no backend.
     fn accepts(&self, _frame: &[u8]) -> bool {
@@ -201,8 +201,8 @@ pub trait Backend {
     fn end_stream(&mut self, seat: Seat);
     /// A client left or was evicted.
     fn client_gone(&mut self);
-    /// Reports a change of the membership. A backend that wraps another must forward this.
-    fn handle_membership(&mut self, _change: Membership) {}
+    /// Reports a change of the membership.
+    fn handle_membership(&mut self, change: Membership);
     /// Chooses the client for the next frame, among those whose connection can send (`has_room`).
     fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat>;
     /// Writes a frame for the client that was just chosen, and returns its length.
@@ -278,6 +278,7 @@ impl<S: Service, B: Backend, C: Caller> Service for WithStreams<S, B, C> {
 
 impl Backend for () {
     fn start(&mut self, _: &Site) {}
+    fn expect_late_writes(&mut self, _: Instant) {}
     fn stop(&mut self) {}
     fn poll(&mut self, _: Instant, _: Option<IsMounted<'_>>) -> Phase {
         Phase::Off
@@ -290,6 +291,7 @@ impl Backend for () {
     }
     fn end_stream(&mut self, _: Seat) {}
     fn client_gone(&mut self) {}
+    fn handle_membership(&mut self, _: Membership) {}
     fn choose_seat(&mut self, _: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
         None
     }

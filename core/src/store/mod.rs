@@ -121,7 +121,9 @@ use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
 use crate::platform::time::{Instant, earliest};
-use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use crate::server::stream::{
+    Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
+};
 use disk::{Opening, OwnSeat};
 use growth::Growth;
 use large_only::LargeOnly;
@@ -468,6 +470,9 @@ impl<M: StoreMemory> Backend for Store<M> {
             run.client_gone();
         }
     }
+
+    // The store finds departed clients through `poll`'s `is_mounted`.
+    fn handle_membership(&mut self, _: Membership) {}
 
     fn choose_seat(&mut self, can_send: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
         if self.is_paused() {

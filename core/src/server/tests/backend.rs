@@ -23,6 +23,8 @@ impl Backend for DepartureRecorder {
         Phase::Running
     }
     fn start(&mut self, _: &Site) {}
+    fn expect_late_writes(&mut self, _: Instant) {}
+    fn handle_membership(&mut self, _: crate::server::stream::Membership) {}
     fn stop(&mut self) {}
     fn next_deadline(&self) -> Option<Instant> {
         None

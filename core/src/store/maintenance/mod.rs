@@ -17,7 +17,9 @@ use super::{Lifecycle, Store, StoreMemory};
 use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::{Instant, earliest};
-use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use crate::server::stream::{
+    Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
+};
 use commands::{Commands, FrameKind, kind_of};
 
 #[derive(Clone, Debug)]
@@ -349,6 +351,10 @@ impl<M: StoreMemory> Backend for Maintained<M> {
 
     fn client_gone(&mut self) {
         self.store.client_gone();
+    }
+
+    fn handle_membership(&mut self, change: Membership) {
+        self.store.handle_membership(change);
     }
 
     fn choose_seat(&mut self, can_send: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {

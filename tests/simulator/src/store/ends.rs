@@ -4,7 +4,9 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::disk::DiskOutcome;
 use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use ostrakon_core::server::stream::{
+    Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
+};
 use ostrakon_core::store::{
     Application, Areas, Block, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN,
     LONG_KEY_CALL_BYTES, Lane, Layout, Needs, Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store,
@@ -166,6 +168,9 @@ impl Backend for Watched {
     }
     fn client_gone(&mut self) {
         self.store.client_gone();
+    }
+    fn handle_membership(&mut self, change: Membership) {
+        self.store.handle_membership(change);
     }
     fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
         self.drive().choose_seat(has_room)
