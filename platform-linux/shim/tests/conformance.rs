@@ -7,7 +7,7 @@ use std::time::Duration as StdDuration;
 
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::conformance::{Conformance, Side};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_linux_shim::clock;
 use ostrakon_linux_shim::disk::{Access, BlockIo, DeviceFile, IoError, Pool};
 
@@ -21,8 +21,14 @@ impl BlockIo for Plain {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.0.read_at(first, bytes)
     }
-    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        self.0.write_at(first, bytes, durable)
+    fn write_before(
+        &self,
+        deadline: Instant,
+        first: BlockNo,
+        bytes: &[u8],
+        durable: bool,
+    ) -> Result<(), IoError> {
+        self.0.write_before(Some(deadline), first, bytes, durable)
     }
     fn flush(&self) -> Result<(), IoError> {
         self.0.flush()

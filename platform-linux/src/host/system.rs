@@ -67,9 +67,6 @@ impl BlockIo for LockedDevice {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.device.read_at(first, bytes)
     }
-    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        self.device.write_at(first, bytes, durable)
-    }
     fn write_before(
         &self,
         deadline: Instant,

@@ -53,19 +53,14 @@ pub trait BlockIo: Send + Sync {
     /// Reads whole blocks, starting at `first`.
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError>;
     /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
-    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError>;
-    /// The write that a [`Pool`] calls. An implementation should not continue a short write after
-    /// `deadline`. The default ignores the deadline, and calls [`write`](Self::write).
+    /// A short write must not be continued after `deadline`, because core then assumes that it has ended.
     fn write_before(
         &self,
         deadline: Instant,
         first: BlockNo,
         bytes: &[u8],
         durable: bool,
-    ) -> Result<(), IoError> {
-        let _ = deadline;
-        self.write(first, bytes, durable)
-    }
+    ) -> Result<(), IoError>;
     /// Makes every completed write durable.
     fn flush(&self) -> Result<(), IoError>;
     /// The file descriptors for io_uring, which bypasses these methods. `None` unless raw I/O on the file
@@ -102,9 +97,6 @@ impl BlockIo for DeviceFile {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.read_at(first, bytes)
     }
-    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        self.write_at(first, bytes, durable)
-    }
     fn write_before(
         &self,
         deadline: Instant,
@@ -112,7 +104,7 @@ impl BlockIo for DeviceFile {
         bytes: &[u8],
         durable: bool,
     ) -> Result<(), IoError> {
-        // Unlike `write`, this skips the superblock remapping of `set_mirrored`, which only offline tools
+        // Unlike `write_at`, this skips the superblock remapping of `set_mirrored`, which only offline tools
         // use.
         DeviceFile::write_before(self, Some(deadline), first, bytes, durable)
     }

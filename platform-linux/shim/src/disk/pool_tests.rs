@@ -47,7 +47,7 @@ impl BlockIo for Gated {
         bytes.fill(first.0 as u8);
         Ok(())
     }
-    fn write(&self, first: BlockNo, _bytes: &[u8], _durable: bool) -> Result<(), IoError> {
+    fn write_before(&self, _: Instant, first: BlockNo, _bytes: &[u8], _durable: bool) -> Result<(), IoError> {
         self.pass();
         match first.0 {
             1 => Err(IoError::Os(Errno::IO)),

@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use mio::Poll;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::disk::IoId;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_harness::skipped;
 use tempfile::NamedTempFile;
 
@@ -26,7 +26,7 @@ impl BlockIo for Files {
     fn read(&self, _: BlockNo, _: &mut [u8]) -> Result<(), IoError> {
         unreachable!("a ring uses the file");
     }
-    fn write(&self, _: BlockNo, _: &[u8], _: bool) -> Result<(), IoError> {
+    fn write_before(&self, _: Instant, _: BlockNo, _: &[u8], _: bool) -> Result<(), IoError> {
         unreachable!("a ring uses the file");
     }
     fn flush(&self) -> Result<(), IoError> {

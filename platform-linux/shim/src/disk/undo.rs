@@ -12,6 +12,7 @@ use std::sync::{PoisonError, RwLock};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::platform::time::Instant;
 use ostrakon_core::store::{Block, SeatNumber};
 use ostrakon_mirror::blocks::{Codec, UNDO_HEADER, UndoId};
 use rustix::fs::{OFlags, StatVfs};
@@ -179,7 +180,8 @@ impl BlockIo for UndoFile {
             .map_err(io_error)
     }
 
-    fn write(&self, first: BlockNo, bytes: &[u8], _durable: bool) -> Result<(), IoError> {
+    /// The deadline protects blocks that another host may write next. Only this host writes its undo file.
+    fn write_before(&self, _: Instant, first: BlockNo, bytes: &[u8], _durable: bool) -> Result<(), IoError> {
         match first {
             UNDO_HEADER => self.replace(bytes).map_err(io_error),
             _ => self.save(first, bytes).map_err(io_error),

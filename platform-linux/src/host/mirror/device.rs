@@ -43,15 +43,21 @@ enum DeviceEvent {
 }
 
 /// An open replica or witness. io_uring keeps it open, with any lock, until the last request has
-/// completed. It uses the default `write_before`, so a short write is continued even after its deadline.
+/// completed.
 struct LockedFile(DeviceFile);
 
 impl BlockIo for LockedFile {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.0.read_at(first, bytes)
     }
-    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        self.0.write_at(first, bytes, durable)
+    fn write_before(
+        &self,
+        deadline: Instant,
+        first: BlockNo,
+        bytes: &[u8],
+        durable: bool,
+    ) -> Result<(), IoError> {
+        self.0.write_before(Some(deadline), first, bytes, durable)
     }
     fn flush(&self) -> Result<(), IoError> {
         self.0.flush()

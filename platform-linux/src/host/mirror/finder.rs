@@ -185,7 +185,7 @@ impl BlockIo for SuperblockFinder {
         Ok(())
     }
 
-    fn write(&self, _: BlockNo, _: &[u8], _: bool) -> Result<(), IoError> {
+    fn write_before(&self, _: Instant, _: BlockNo, _: &[u8], _: bool) -> Result<(), IoError> {
         Err(Errno::ROFS.into())
     }
 
