@@ -49,6 +49,8 @@ pub(crate) enum Blocker<'a> {
     ManualMount(&'a str),
     /// The replicas are not in sync.
     Degraded(&'a Copies),
+    /// The replicas are not in sync, and the leader is too old to learn why: it blames the network.
+    DegradedUnderOldLeader(UnsupportedRelease<'a>),
     NoQuorum {
         votes: usize,
         quorum: usize,
@@ -151,7 +153,11 @@ impl Blocker<'_> {
     /// Whether this also prevents a planned switchover.
     pub(crate) const fn blocks_move(&self) -> bool {
         match *self {
-            Self::NeedsConsent(_) | Self::RejectsClients(_) | Self::Checking | Self::Degraded(_) => false,
+            Self::NeedsConsent(_)
+            | Self::RejectsClients(_)
+            | Self::Checking
+            | Self::Degraded(_)
+            | Self::DegradedUnderOldLeader(_) => false,
             Self::NoQuorum { blocks_move, .. } => blocks_move,
             _ => true,
         }
@@ -186,6 +192,9 @@ impl fmt::Display for Blocker<'_> {
             ),
             Self::RejectsClients(gap) => gap.fmt(f),
             Self::Degraded(replicas) => replicas.fmt(f),
+            Self::DegradedUnderOldLeader(release) => {
+                write!(f, "the leader's replica serves alone: {release}")
+            }
             Self::NoQuorum { votes, quorum, .. } => write!(
                 f,
                 "a failover would elect no leader: the quorum is {quorum}, and {votes} of the other hosts can \

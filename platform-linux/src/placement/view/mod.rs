@@ -213,7 +213,8 @@ impl<'a> ClusterView<'a> {
             Some(Blocker::ManualMount(&host.node))
         } else if let Some(replicas) = self.replicas().filter(|replicas| replicas.count < 2) {
             // A frozen or partitioned standby has not reported yet that its replica is out of date.
-            Some(Blocker::Degraded(replicas))
+            let old_release = self.leader().and_then(HostView::unsupported_release);
+            Some(old_release.map_or(Blocker::Degraded(replicas), Blocker::DegradedUnderOldLeader))
         } else {
             // The old leader votes in a switchover. So may firmware, which no roster lists.
             let blocks_move =

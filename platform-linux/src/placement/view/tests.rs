@@ -243,6 +243,20 @@ fn old_leader_is_recognized_and_may_hand_over() {
 }
 
 #[test]
+fn old_leader_is_named_as_the_cause_of_a_single_replica() {
+    let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
+    reports.voter(0).copies = Some(Copies::default());
+    assert!(matches!(
+        reports.view(1).cluster_blocker(),
+        Some(Blocker::Degraded(_))
+    ));
+
+    reports.voter(0).release = Some("0.9.0".to_owned());
+    let advice = reports.view(1).cluster_blocker().unwrap().to_string();
+    assert!(advice.contains("release 0.9.0"), "{advice}");
+}
+
+#[test]
 fn service_host_that_is_missing_from_the_roster_is_no_successor() {
     let mut reports = Reports::of([(Role::Service, Fault::None); 3]);
     reports.roster.voters.remove(&1);
