@@ -3319,8 +3319,6 @@ ostrakon_error ostrakon_elector_set_peer_signal(struct ostrakon_elector *elector
 // With 1, a leader writes its heartbeat only every 5 s while its peer signal is ALIVE. A failure that
 // the standby's signal misses then takes 12 s to detect. Each start resets this to 0.
 //
-// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
-//
 // `elector` is null or comes from `ostrakon_elector_start`.
 ostrakon_error ostrakon_elector_allow_slow_heartbeat(struct ostrakon_elector *elector,
                                                      uint8_t allowed);

@@ -70,8 +70,6 @@ pub unsafe extern "C" fn ostrakon_elector_set_peer_signal(
 /// With 1, a leader writes its heartbeat only every 5 s while its peer signal is ALIVE. A failure that
 /// the standby's signal misses then takes 12 s to detect. Each start resets this to 0.
 ///
-/// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
-///
 /// # Safety
 /// `elector` is null or comes from `ostrakon_elector_start`.
 #[unsafe(no_mangle)]

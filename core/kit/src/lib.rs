@@ -129,11 +129,13 @@ pub use ticks::TickRate;
 pub use traits::{Board, Clock, Disk, LinkState, Order};
 
 // The types of core that the kit's signatures use, and those inside them.
+pub use ostrakon_core::format::{Mark, Offer};
 pub use ostrakon_core::{
-    Ballot, BlockNo, BootId, ChipPart, Config, ConfigError, DiskError, DiskOutcome, DiskRequest, DiskTrouble,
-    Duration, Eagerness, Elector, ElectorPlatform, Event, Fault, FenceOutcome, FenceParam, FenceRequest,
-    FenceStatus, GaveUp, Geometry, HostId, Instant, IoId, Leadership, LogEntry, NewVolume, PeerSignal,
-    Remains, Rid, Silenced, Spares, SuperBlock, Term, Unmounted, VolumeId, VolumeKey, VoterConfig,
+    Ballot, BlockNo, BootId, ChipPart, Config, ConfigError, Copies, DiskError, DiskOutcome, DiskRequest,
+    DiskTrouble, Duration, Eagerness, Elector, ElectorPlatform, Event, Fault, FenceOutcome, FenceParam,
+    FenceRequest, FenceStatus, GaveUp, Geometry, HostId, Instant, IoId, Leadership, LogEntry, NewVolume,
+    PeerSignal, Remains, Rid, Silenced, Spares, SuperBlock, SuperError, SuperView, Term, Unmounted, VolumeId,
+    VolumeKey, VoterConfig,
 };
 #[cfg(feature = "client")]
 pub use ostrakon_core::{

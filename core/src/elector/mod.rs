@@ -257,8 +257,6 @@ impl Elector {
 
     /// Lets this elector, as leader, write its heartbeat only every 5 s while its peer signal says
     /// [`Alive`](PeerSignal::Alive). A failure that the standby's signal misses then takes 12 s to detect.
-    ///
-    /// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
     pub const fn allow_slow_heartbeat(&mut self, is_allowed: bool) {
         self.heartbeat.may_slow_down = is_allowed;
     }

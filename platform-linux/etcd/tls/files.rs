@@ -65,7 +65,8 @@ impl TlsFile<'_> {
             (Ok(blocks), _) if blocks.len() == begun => Ok(blocks),
             (_, Some(line)) => Err(self.error(format_args!(
                 "line {line}: found indentation or other text before -----BEGIN or -----END, expected it at \
-                 the start of a line. Remove the indentation, or add a line break"
+                 the start of a line. If it is commented out, delete it. Otherwise remove the indentation, or \
+                 add a line break"
             ))),
             (_, None) => Err(self.error("a PEM block is truncated or corrupt. Copy the file again")),
         }
