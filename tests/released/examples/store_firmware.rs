@@ -1,5 +1,5 @@
-//! Firmware that leads a store, on the board and the sockets of core's examples. It may only use the
-//! interface of release 0.3.0, because the check `guides` builds it with the examples of each release.
+//! Firmware that leads a store, on the board and the sockets of core's examples. The check `guides`
+//! builds the previous release's copy of this file.
 
 #![forbid(unsafe_code)]
 
