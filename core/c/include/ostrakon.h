@@ -2117,7 +2117,7 @@ typedef struct ostrakon_pins {
     // 1 if no write outlives the peer's reset, so that a failover need not wait for W. This holds for an
     // FRAM, but not for an SD card. It must be the same on both controllers.
     uint32_t is_drained;
-    // The length of the reset pulse, for a debounced reset input. Values below 1000, such as 0, mean 1000.
+    // The pulse length that the peer's reset input needs. Values below 1000, such as 0, mean 25000.
     uint32_t reset_pulse_us;
 } ostrakon_pins;
 #endif

@@ -423,7 +423,7 @@ fn rejects_incomplete_or_repeated_setup() {
 
 #[test]
 fn reset_pulse_is_configurable() {
-    for (configured_us, expected_us) in [(0, 1_000), (30_000, 30_000)] {
+    for (configured_us, expected_us) in [(0, 25_000), (999, 25_000), (1_000, 1_000), (30_000, 30_000)] {
         let mut port = Port::new();
         port.pins.reset_pulse_us = configured_us;
         assert_eq!(port.init(), 0);

@@ -10,6 +10,9 @@ use super::delay_at_least;
 /// Long enough to discharge the usual capacitor on a reset input.
 const PULSE_US_MIN: u32 = 1_000;
 
+/// A debounced reset input, such as a TC1232 supervisor's, needs up to 20 ms.
+const PULSE_US_DEFAULT: u32 = 25_000;
+
 /// A way to reset the other board. Implemented for `&ResetLine` and for any `FnMut() -> bool`.
 pub trait ResetPeer {
     /// Returns `true` only once the peer's program has stopped and its outputs are released.
@@ -38,7 +41,7 @@ impl<F: FnMut() -> bool> ResetPeer for F {
     }
 }
 
-/// An open-drain pin that is wired to the peer's active-low reset input. It is pulsed for 1 ms, and read
+/// An open-drain pin that is wired to the peer's active-low reset input. It is pulsed for 25 ms, and read
 /// back while it is low.
 ///
 /// The line must stay high while this board is in reset or has no power, so give it an external pull-up.
@@ -53,16 +56,20 @@ impl<P: OutputPin + InputPin, D: DelayNs> ResetLine<P, D> {
     pub const fn new(pin: P, delay: D) -> Self {
         Self {
             parts: RefCell::new((pin, delay)),
-            pulse_us: PULSE_US_MIN,
+            pulse_us: PULSE_US_DEFAULT,
             is_low: Cell::new(false),
         }
     }
 
-    /// Lengthens the pulse beyond 1 ms, for a debounced reset input. The read-back cannot detect that the
-    /// peer has ignored a short pulse.
+    /// Sets the pulse length that the peer's reset input needs. The read-back cannot detect that the peer
+    /// has ignored a short pulse. Values below 1 ms select the default of 25 ms.
     #[must_use]
     pub fn with_pulse_us(mut self, pulse_us: u32) -> Self {
-        self.pulse_us = pulse_us.max(PULSE_US_MIN);
+        self.pulse_us = if pulse_us < PULSE_US_MIN {
+            PULSE_US_DEFAULT
+        } else {
+            pulse_us
+        };
         self
     }
 }

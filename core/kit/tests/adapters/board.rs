@@ -46,7 +46,7 @@ fn fences_only_its_peer_and_drains_only_on_request() {
         (FenceOutcome::Failed, 0)
     );
     assert_eq!(fence(&mut board, fence_param(Slot::Second)), FenceOutcome::Done);
-    assert_eq!((level.get(), low_us.get()), (true, 1_000));
+    assert_eq!((level.get(), low_us.get()), (true, 25_000));
     assert_eq!(
         fence(&mut board.drained(), fence_param(Slot::Second)),
         FenceOutcome::Drained

@@ -67,7 +67,7 @@ pub struct ostrakon_pins {
     /// 1 if no write outlives the peer's reset, so that a failover need not wait for W. This holds for an
     /// FRAM, but not for an SD card. It must be the same on both controllers.
     pub is_drained: u32,
-    /// The length of the reset pulse, for a debounced reset input. Values below 1000, such as 0, mean 1000.
+    /// The pulse length that the peer's reset input needs. Values below 1000, such as 0, mean 25000.
     pub reset_pulse_us: u32,
 }
 
