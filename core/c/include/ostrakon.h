@@ -1891,7 +1891,7 @@ typedef struct ostrakon_board {
     // Sleeps until there is input, for at most `time_max_us`, which may be 0. Used by `ostrakon_kit_run`
     // and `ostrakon_kv_...`. If null, the kit busy-polls.
     void (*sleep)(void *context, uint64_t time_max_us);
-    // Arms the lease watchdog, like `guard` in `ostrakon_platform`. May be null.
+    // Arms the lease watchdog, like `guard` in `ostrakon_platform`. May be null without a lease.
     void (*guard)(void *context, uint64_t now_us, uint64_t until_us);
     // Receives an event. May be null.
     void (*tell)(void *context, const struct ostrakon_event *event);

@@ -117,7 +117,8 @@ impl fmt::Display for Error {
             }
             Self::Entropy => "the RNG failed or returned constant bytes: give Board::random or WithRng a \
                 hardware source",
-            Self::Lease => "this board cannot enforce a lease: disable it",
+            Self::Lease => "this board cannot enforce a lease: disable it, or implement Board::guard and \
+                supports_lease",
             Self::StillLeads => "tasks of an earlier term may still be running: reset the board",
             Self::ClockWrapsTooSoon => {
                 "the counter wraps too soon, expected a period of more than twice the sum of write_time_max, \

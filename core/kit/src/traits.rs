@@ -61,10 +61,10 @@ pub trait Board {
         None
     }
 
-    /// Whether the leader's work stops on its own when a lease ends. If not, a run with a lease fails to
-    /// start, with [`Error::Lease`]. A wrapper must forward this call.
+    /// Whether the leader's work stops on its own when a lease ends, even if the firmware hangs. That takes
+    /// a watchdog in [`guard`](Self::guard). By default, a run with a lease fails to start, with [`Error::Lease`].
     fn supports_lease(&self) -> bool {
-        true
+        false
     }
 
     /// Arms the lease watchdog. See [`ElectorPlatform::guard`](ostrakon_core::ElectorPlatform::guard).

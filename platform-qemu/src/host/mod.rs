@@ -149,6 +149,11 @@ impl Board for Host {
         Some(Remains::Nothing)
     }
 
+    /// Core stops the store when the lease expires, and `sleep` feeds the watchdog of `watchdog-ms=`.
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn sleep(&mut self, time_max: Duration) {
         self.control.transmit();
         let feed_at = self.watchdog.as_ref().map(Watchdog::next_deadline);

@@ -110,6 +110,10 @@ impl Board for MockBoard {
         self.orders.pop()
     }
 
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn guard(&mut self, now: Instant, until: Option<Instant>) {
         self.longest_grant = self.longest_grant.max(until.unwrap_or(now).since(now));
         self.watchdog_deadline = until;

@@ -93,7 +93,7 @@ pub struct ostrakon_board {
     /// Sleeps until there is input, for at most `time_max_us`, which may be 0. Used by `ostrakon_kit_run`
     /// and `ostrakon_kv_...`. If null, the kit busy-polls.
     pub sleep: Option<unsafe extern "C" fn(context: *mut c_void, time_max_us: u64)>,
-    /// Arms the lease watchdog, like `guard` in `ostrakon_platform`. May be null.
+    /// Arms the lease watchdog, like `guard` in `ostrakon_platform`. May be null without a lease.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, now_us: u64, until_us: u64)>,
     /// Receives an event. May be null.
     pub tell: Option<unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event)>,
@@ -297,7 +297,7 @@ impl Board for BoardCalls {
     }
 
     fn supports_lease(&self) -> bool {
-        !super::pins::is_pin_board(self.board.follow)
+        self.board.guard.is_some() && !super::pins::is_pin_board(self.board.follow)
     }
 
     fn guard(&mut self, now: Instant, until: Option<Instant>) {

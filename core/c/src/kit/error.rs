@@ -160,7 +160,7 @@ impl ostrakon_kit_error {
                 and an is_drained of 0 or 1",
             171 => c"the board already has a fence, follow or fence_param: leave them 0, and call ostrakon_pin_board_init once",
             172 => c"the FRAM driver needs an initialized pin board without a chip, a transfer function, and on I2C a 7-bit address such as 0x50",
-            173 => c"a pin board cannot enforce a lease: set lease_us to 0",
+            173 => c"a lease needs a board with a guard callback, and no pin board: add one, or set lease_us to 0",
             174 => c"the peer keeps hanging on the bus, and is held in reset: repair or replace that board",
             #[cfg(feature = "store")]
             200.. => return crate::ostrakon_kv_error::text(code),

@@ -105,6 +105,18 @@ fn lease_arms_watchdog() {
 }
 
 #[test]
+fn lease_without_guard_is_refused() {
+    for kind in KINDS {
+        let mut pair = Pair::new(kind);
+        pair.a.board.guard = None;
+        pair.a.config.lease_us = 2 * SECOND;
+
+        assert_eq!(pair.a.init(), 0);
+        assert_eq!(pair.a.start(), ostrakon_kit_error::Lease as i32);
+    }
+}
+
+#[test]
 fn broken_cable_reports_link_down() {
     let mut pair = Pair::running(Kind::Mount);
     let a = pair.a.hardware;

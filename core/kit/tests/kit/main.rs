@@ -4,6 +4,7 @@
 
 mod asynch;
 mod bad_blocks;
+mod board_defaults;
 mod cable;
 mod clock;
 mod disk;

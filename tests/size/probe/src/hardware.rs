@@ -78,6 +78,10 @@ impl Board for AnyBoard {
         self.0.next_order(now)
     }
 
+    fn supports_lease(&self) -> bool {
+        self.0.supports_lease()
+    }
+
     fn guard(&mut self, now: Instant, until: Option<Instant>) {
         self.0.guard(now, until);
     }

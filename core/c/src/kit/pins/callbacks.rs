@@ -103,7 +103,7 @@ type Follow = unsafe extern "C" fn(*mut c_void, u64, *const ostrakon_leadership)
 /// A function can have several addresses, so every pin board uses this one.
 pub(super) static FOLLOW: Follow = follow;
 
-/// Recognizes a pin board by its callback, because `ostrakon_board` cannot gain a field.
+/// Recognizes a pin board by its callback.
 pub(in crate::kit) fn is_pin_board(callback: Follow) -> bool {
     core::ptr::fn_addr_eq(callback, FOLLOW)
 }
