@@ -53,9 +53,6 @@ pub const QUIET_MS_MAX: u32 = (1 << 31) - 1;
 /// Writers of the region that a voter remembers: P active ones, and P that are gone.
 pub(crate) const PEERS_MAX: usize = 2 * VOTERS_MAX;
 
-/// Electors of one volume for which [`Limits::ELECTOR`] promises progress. Safety holds for P.
-pub const ELECTORS_MAX: usize = 8;
-
 /// Capacities of a voter's in-memory summary of the quorum region. They affect progress, not safety.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -71,7 +68,7 @@ impl Limits {
     /// The limits of an elector, in every build. With them it fits in 12 KiB of RAM.
     pub const ELECTOR: Self = Self {
         log_entries: 22,
-        peers: 2 * ELECTORS_MAX,
+        peers: VOTERS_MAX + 2,
     };
 
     /// The capacities of a voter's arrays, and the limits of a voting `Mount`. Without the `voter`
@@ -431,8 +428,8 @@ const _: () = assert!(
     "a new candidate leaves room for P entries"
 );
 const _: () = assert!(
-    Limits::ELECTOR.log_entries >= 2 * ELECTORS_MAX,
-    "a new candidate leaves room for an entry of each elector"
+    Limits::ELECTOR.log_entries > VOTERS_MAX,
+    "a purged log has room for the named server and an entry of each elector"
 );
 const _: () = assert!(
     Limits::ELECTOR.peers >= VOTERS_MAX,

@@ -294,6 +294,7 @@ impl Election {
         }
         let seals = self.stage.ballot_in_log().is_some();
         let may_evict = self.stage.may_evict(voter);
+        voter.seen.purge.voters = voter.count_voters(now) as u8;
         voter
             .seen
             .advance_purge(now, voter.victims_write_time, seals, may_evict);

@@ -16,6 +16,8 @@ pub(super) struct Purge {
     pub(super) has_new_fence: bool,
     /// The next write leaves the fenced leaders out.
     is_on: bool,
+    /// The voters that were active in the last collect, including this one.
+    pub(super) voters: u8,
     /// No write of a fenced leader in the log can land after this time (A4).
     quiet_at: Instant,
     /// The blocks that may list a fenced leader.
@@ -26,6 +28,7 @@ impl Purge {
     pub(super) const NEW: Self = Self {
         has_new_fence: false,
         is_on: false,
+        voters: 1,
         quiet_at: Instant(0),
         holders: Blocks::ALL,
     };
@@ -53,7 +56,7 @@ impl Observed {
     pub(super) fn purges(&self, rid: Option<Rid>) -> bool {
         let is_it =
             |entry: &PackedEntry| rid.is_none_or(|rid| entry.ballot().rid == rid) && self.is_purged(entry);
-        self.log.is_half_full() && self.log.entries().iter().any(is_it)
+        self.log.needs_purge(self.purge.voters.into()) && self.log.entries().iter().any(is_it)
     }
 
     /// Starts a collect's search for the blocks that list a fenced leader.

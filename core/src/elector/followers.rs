@@ -4,7 +4,7 @@
 //!
 //! Both sides count beats and not time, so a slow disk causes no false alarm.
 
-use crate::bounds::ELECTORS_MAX;
+use crate::bounds::VOTERS_MAX;
 use crate::format::ids::Rid;
 use crate::platform::event::Spares;
 
@@ -39,7 +39,7 @@ struct Follower {
 
 /// The followers that have reported recently.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Followers([Follower; ELECTORS_MAX - 1]);
+pub(super) struct Followers([Follower; VOTERS_MAX - 1]);
 
 impl Followers {
     /// Ages all entries by one round: a beat in each doorbell, at the default interval.

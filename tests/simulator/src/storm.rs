@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::bounds::{LOG_ENTRIES_MAX, Limits};
+use ostrakon_core::bounds::{LOG_ENTRIES_MAX, Limits, VOTERS_MAX};
 use ostrakon_core::format::RegionBlock;
 use ostrakon_core::format::ids::{Ballot, BlockNo};
 use ostrakon_core::platform::checksum::portable;
@@ -19,6 +19,9 @@ use super::world::{SimEvent, World};
 /// The longest time between two resets.
 const ROUND_TIME_MAX: Time = 8_000_000;
 
+/// These runs have so many electors that their log lacks room before it is half full.
+const CROWD_ONE_IN: u64 = 16;
+
 /// The state of a storm.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Storm {
@@ -32,7 +35,10 @@ pub struct Storm {
 pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
     let mut dice = Dice::new(seed);
     let quorum = dice.between(1, 2);
-    let spare = dice.between(quorum, 3);
+    let mut spare = dice.between(quorum, 3);
+    if seed % CROWD_ONE_IN == CROWD_ONE_IN - 1 {
+        spare = dice.between(12, VOTERS_MAX as u64) - quorum;
+    }
     let mut options = voters((quorum + spare) as usize).quorum(quorum as u16).options;
     options.write_time_max_ms = dice.between(2_000, 3_000);
     options.disk.latency = Span(500, dice.scattered(1_000, 4_000));

@@ -128,9 +128,14 @@ impl Log {
         self.entries.len() >= usize::from(self.limit / 4)
     }
 
-    /// Whether the log is so full that voters purge fenced leaders from it (R11).
-    pub(crate) fn is_half_full(&self) -> bool {
-        self.entries.len() > usize::from(self.limit / 2)
+    /// Whether the log is so full that voters purge fenced leaders from it (R11): it is more than half
+    /// full, or may lack [room](Self::has_room_for) for the `active` voters.
+    ///
+    /// Those count twice, because a voter that sees fewer of them than the winner does must not write the
+    /// purged entries back.
+    pub(crate) fn needs_purge(&self, active: usize) -> bool {
+        let limit = usize::from(self.limit);
+        self.entries.len() > limit / 2 || self.entries.len() + (2 * active).min(VOTERS_MAX) > limit
     }
 
     /// Drops the entries whose fence was confirmed, except that of the `named` server (R11).

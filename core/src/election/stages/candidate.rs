@@ -66,10 +66,17 @@ impl Candidate {
 }
 
 impl Voter {
+    /// The active voters, including this one.
+    pub(in crate::election) fn count_voters(&self, now: Instant) -> usize {
+        1 + self.seen.peers.count_active(self.recently(now))
+    }
+
     /// Whether the log has a free entry for each active voter.
     pub(super) fn has_log_space(&self, now: Instant) -> bool {
-        let active = 1 + self.seen.peers.count_active(self.recently(now));
-        self.seen.log.has_room_for(self.config.rid, active) && !self.seen.overflow.is_partial
+        self.seen
+            .log
+            .has_room_for(self.config.rid, self.count_voters(now))
+            && !self.seen.overflow.is_partial
     }
 
     /// With seats, safety does not depend on the seal. So a ballot that the log lists needs none, unless a rival

@@ -1,7 +1,7 @@
 //! An elector at its limits. See `docs/internals/design.md#the-limits-of-an-elector`.
 
 use super::*;
-use crate::bounds::{ELECTORS_MAX, LOG_ENTRIES_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};
+use crate::bounds::{LOG_ENTRIES_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};
 use crate::format::{PackedEntry, RegionBlock, SUPER_COPIES};
 
 const ENTRIES: usize = Limits::ELECTOR.log_entries;
@@ -154,7 +154,7 @@ fn leader_whose_fence_is_not_confirmed_stays_in_the_log() {
 /// Each block has a different dead writer, so the writer table overflows. Every vote is needed.
 #[test]
 fn electors_fence_all_leaders_of_nearly_full_log() {
-    for count in [1, ELECTORS_MAX] {
+    for count in [1, VOTERS_MAX / 2] {
         let mut world = World::electors(count as u16, count, |_| {});
         let log = leftovers(ENTRIES - count);
         for index in 0..REGION_BLOCKS {
@@ -165,6 +165,21 @@ fn electors_fence_all_leaders_of_nearly_full_log() {
         fenced.sort_unstable();
         assert_eq!(fenced, log);
     }
+}
+
+/// The log is not half full, but lacks an entry for each elector. Every vote is needed, so all are active.
+/// Covers safety rule R11.
+#[test]
+fn log_without_room_for_all_electors_is_purged() {
+    let mut world = World::electors(VOTERS_MAX as u16, VOTERS_MAX, |config| {
+        config.write_time_max = Duration::from_millis(250);
+    });
+    for index in 0..REGION_BLOCKS {
+        world.write_region(index, 1, &leftovers(ENTRIES / 2));
+    }
+
+    world.expect_lead(SECOND.times(20));
+    assert!(entries_in_blocks(&world).all(|entries| entries + VOTERS_MAX <= ENTRIES));
 }
 
 /// A5. The superblock names a leader, but its heartbeat was never heard.

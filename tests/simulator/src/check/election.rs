@@ -1,6 +1,6 @@
 //! Checks of the election: the region, seals and fences.
 
-use ostrakon_core::bounds::{ELECTORS_MAX, LEFT_OUT_MAX, LOG_ENTRIES_MAX, Limits, SEAL_BLOCKS, VOTERS_MAX};
+use ostrakon_core::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, Limits, SEAL_BLOCKS, VOTERS_MAX};
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::{QuorumHead, RegionBlock};
 
@@ -187,9 +187,8 @@ impl World {
             .filter(|(ballot, carriers)| stands(**ballot, **carriers))
             .count();
         if self.uses_electors() {
-            // A few runs have more electors than the limits are made for.
-            let electors = self.options.voters.max(ELECTORS_MAX);
-            return left + electors < Limits::ELECTOR.log_entries - ELECTORS_MAX / 2;
+            let electors = self.options.voters.max(VOTERS_MAX / 2);
+            return left + electors < Limits::ELECTOR.log_entries - VOTERS_MAX / 4;
         }
         left + VOTERS_MAX < LOG_ENTRIES_MAX - VOTERS_MAX / 2
     }
