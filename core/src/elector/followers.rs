@@ -15,6 +15,9 @@ const REPORT_ROUNDS_MIN: u8 = 5;
 /// comes before the leader's read, so this allows for about ten.
 const FORGET_ROUNDS: u8 = 100;
 
+/// The sequence number of a leaving follower's reports. No other report has it, because writes count from 1.
+pub(super) const FAREWELL: u64 = ring_number(0, false);
+
 /// The rounds until a follower's next report. They vary, or two followers would always collide.
 pub(super) const fn rounds_to_report(rid: Rid, written: u64) -> u8 {
     let mixed = (rid.value() as u32 | 1)
@@ -26,6 +29,35 @@ pub(super) const fn rounds_to_report(rid: Rid, written: u64) -> u8 {
 /// The sequence number in a follower's report. It is odd if the follower would not lead.
 pub(super) const fn ring_number(written: u64, would_lead: bool) -> u64 {
     2 * written + !would_lead as u64
+}
+
+/// A leaving follower's progress in telling its leader. The leader reads the second doorbell before it writes
+/// there, so its next beat acknowledges a report, unless the report landed between the two.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Farewell {
+    /// The beats to await in the second doorbell. A report follows each but the last.
+    beats_left: u8,
+    /// Bounds the farewell if that doorbell is bad.
+    reads_left: u8,
+}
+
+impl Farewell {
+    /// Two reports, because one may be lost.
+    pub(super) const BEGUN: Self = Self {
+        beats_left: 3,
+        reads_left: 16,
+    };
+
+    pub(super) const fn is_running(self) -> bool {
+        self.beats_left > 0 && self.reads_left > 0
+    }
+
+    /// Counts a doorbell read. Returns whether a report is due.
+    pub(super) const fn note_read(&mut self, has_second_beat: bool) -> bool {
+        self.reads_left -= 1;
+        self.beats_left -= has_second_beat as u8;
+        has_second_beat && self.is_running()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,7 +81,7 @@ impl Followers {
         }
     }
 
-    /// Records a follower's report in its own slot, or else in the one that expires first.
+    /// Records a follower's report in its own slot, or else in the one that expires first. A farewell frees it.
     pub(super) fn note(&mut self, rid: Rid, number: u64) {
         let short_rid = rid.value() as u32;
         let slot = crate::base::least(self.0.iter_mut(), |follower| {
@@ -62,7 +94,7 @@ impl Followers {
         if let Some(slot) = slot {
             *slot = Follower {
                 short_rid,
-                rounds_left: FORGET_ROUNDS,
+                rounds_left: if number == FAREWELL { 0 } else { FORGET_ROUNDS },
                 would_lead: number.is_multiple_of(2),
             };
         }

@@ -6,7 +6,7 @@
 
 use core::num::NonZeroU64;
 
-use super::followers::{self, Followers};
+use super::followers::{self, Farewell, Followers};
 use crate::bounds::{ALARM_INTERVAL, BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES};
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{Doorbell, SuperBlock};
@@ -73,6 +73,7 @@ struct Watch {
     /// The doorbells that this follower has written successfully since the last beat.
     rung: [bool; 2],
     verdict: Verdict,
+    farewell: Farewell,
 }
 
 /// What a follower concludes about its leader.
@@ -99,6 +100,8 @@ pub(super) struct Heartbeat {
     /// The leader has read a doorbell, and writes it next.
     has_read_bell: bool,
     followers: Followers,
+    /// A follower has said farewell since the standbys were last counted.
+    pub(super) has_lost_standby: bool,
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
     pub(super) would_lead: Option<bool>,
     /// Whether the next request is for the second doorbell.
@@ -133,6 +136,7 @@ impl Heartbeat {
             read_took: Duration::ZERO,
             has_read_bell: false,
             followers: Followers::default(),
+            has_lost_standby: false,
             would_lead: Some(true),
             is_second_bell: false,
             watch: Watch::default(),
@@ -172,6 +176,18 @@ impl Heartbeat {
             watch.rings_due = 2;
             self.wake();
         }
+    }
+
+    /// Makes a follower tell its leader that it leaves. The leader would otherwise count it for 20 s.
+    pub(super) const fn begin_farewell(&mut self) {
+        if self.written > 0 {
+            self.watch.farewell = Farewell::BEGUN;
+        }
+    }
+
+    /// Whether this follower is still telling a live leader that it leaves.
+    pub(super) const fn is_saying_farewell(&self) -> bool {
+        self.watch.farewell.is_running() && self.live_leader().is_some()
     }
 
     /// Whether only the peer signal says that the leader is dead. That allows an election, but no fence.
@@ -285,6 +301,9 @@ impl Heartbeat {
                 let slow = if self.is_slow(now) { SLOW } else { 0 };
                 (own.term, written | self.detection.announcement() | slow)
             }
+            Role::Watches(leader) if self.watch.rings_due > 0 && self.is_saying_farewell() => {
+                (leader.term, followers::FAREWELL)
+            }
             Role::Watches(leader) if self.watch.rings_due > 0 => (
                 leader.term,
                 followers::ring_number(written, self.would_lead == Some(true)),
@@ -382,6 +401,8 @@ impl Heartbeat {
             self.next_bell();
         }
         let error = error?;
+        // Each further request could take W.
+        self.watch.farewell = Farewell::default();
         (!was_failing).then_some(Fault::Disk { first, write, error })
     }
 
@@ -412,6 +433,7 @@ impl Heartbeat {
         }
         if self.is_second_bell {
             self.followers.note(rid, ring);
+            self.has_lost_standby |= ring == followers::FAREWELL;
         } else {
             // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
             // signal for a while.
@@ -447,8 +469,13 @@ impl Heartbeat {
             watch.announced = Detection::announced_in(ring.get());
             watch.is_slow = ring.get() & SLOW != 0;
         }
-        // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
-        if new_beat.is_some() || watch.is_slow && ring.is_some() {
+        if watch.farewell.is_running() {
+            watch.rings_due = watch
+                .farewell
+                .note_read(self.is_second_bell && ring.is_some())
+                .into();
+        } else if new_beat.is_some() || watch.is_slow && ring.is_some() {
+            // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
             let is_known = watch.verdict == Verdict::Confirmed;
             if !self.is_second_bell {
                 watch.report_after = watch.report_after.saturating_sub(1);

@@ -71,14 +71,15 @@ impl Elector {
         }
     }
 
-    /// Leaves cleanly, as [`Unmounted::Farewell`]. A leader steps down first. An elector needs no
-    /// other host to leave.
+    /// Leaves cleanly, as [`Unmounted::Farewell`]. A leader steps down first. A standby tells a live leader
+    /// first, which takes up to six heartbeats.
     #[doc(alias("shutdown", "leave"))]
     pub fn unmount(&mut self, now: Instant) {
         if self.lifecycle != Lifecycle::Running {
             return;
         }
         self.election.emit(Event::Unmounting);
+        self.heartbeat.begin_farewell();
         let mut begins = now;
         if let Some(state) = self.leading.as_mut().filter(|office| office.role.is_active()) {
             begins += self.step_down_time;
@@ -180,7 +181,8 @@ impl Elector {
 
     pub(super) fn end_if_due(&mut self, now: Instant) {
         let is_over = |time: Option<Instant>| time.is_some_and(|time| now >= time);
-        let is_off = self.election.is_off() && self.leading.is_none() && !self.heartbeat.is_writing();
+        let uses_doorbell = self.heartbeat.is_writing() || self.heartbeat.is_saying_farewell();
+        let is_off = self.election.is_off() && self.leading.is_none() && !uses_doorbell;
         if is_over(self.step_down_deadline()) {
             self.end(Unmounted::NotSteppedDown);
         } else if self.is_leaving() && (is_off || is_over(self.gives_up_at())) {

@@ -398,7 +398,9 @@ impl Elector {
         let other = named.filter(|leader| leader.rid != self.rid());
         let role = match (self.beating_ballot(now), other) {
             (Some(own), _) => Role::Beats(own),
-            (None, Some(leader)) if !self.is_leaving() => Role::Watches(leader),
+            (None, Some(leader)) if !self.is_leaving() || self.heartbeat.is_saying_farewell() => {
+                Role::Watches(leader)
+            }
             (None, _) => Role::Idle,
         };
         self.heartbeat.set_role(role);
@@ -439,6 +441,9 @@ impl Elector {
         let (Some(_), Some(view)) = (election.elected(), self.supers.view()) else {
             return self.standbys.restart(now);
         };
+        if core::mem::take(&mut self.heartbeat.has_lost_standby) {
+            self.standbys.recount();
+        }
         if self.standbys.is_due(now) {
             let found = self.heartbeat.standbys(view.state.quorum_count);
             if self.standbys.note(now, found) {

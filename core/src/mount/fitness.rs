@@ -164,6 +164,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !sees_writes || election.disk_trouble().is_some() {
             Readiness::Unfit
         } else if election.is_willing(now)
+            && !self.client.is_leaving()
             && !self.fitness.is_backend_unfit()
             && (!self.has_seats() || election.may_use_seat())
         {
@@ -238,6 +239,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let lacks_backend =
             self.server.take_backend_offer() && !fitness.has_other_job && !fitness.is_backend_required();
         fitness.lacks_backend |= lacks_backend;
+        if self.server.take_lost_standby() {
+            fitness.standbys.recount();
+        }
         if fitness.standbys.is_due(now) {
             let found = self.server.count_standbys(Instant(0), needed);
             if fitness.standbys.note(now, found) {

@@ -39,6 +39,13 @@ impl StandbyCount {
         };
     }
 
+    /// Makes a count due at once, because a standby has announced its departure.
+    pub(crate) const fn recount(&mut self) {
+        if self.reported != 0 {
+            self.due = Instant(0);
+        }
+    }
+
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.due <= now
     }

@@ -107,6 +107,8 @@ pub(super) struct Run {
     pub(super) released_all: bool,
     /// A standby has reported a backend that the cluster needs.
     pub(super) has_backend_offer: bool,
+    /// A voter has said farewell since the standbys were last counted.
+    pub(super) has_lost_standby: bool,
     /// No slot below this one is free.
     pub(super) free_from: usize,
     pub(super) listen_tries: u32,
@@ -151,6 +153,7 @@ impl Run {
             remote_seen: false,
             released_all: false,
             has_backend_offer: false,
+            has_lost_standby: false,
             #[cfg(feature = "store")]
             backend: super::backend::BackendRun::default(),
             timers: Timers::STOPPED,

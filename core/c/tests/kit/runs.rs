@@ -57,6 +57,28 @@ fn unmounted_leader_needs_no_fence_and_can_restart() {
 }
 
 #[test]
+fn leader_reports_a_leaving_standby_before_that_has_ended() {
+    for kind in KINDS {
+        let mut pair = Pair::running(kind);
+        pair.run_for(15 * SECOND);
+        pair.a.hardware.events.take();
+
+        // SAFETY: the kit is alive.
+        assert_eq!(unsafe { ostrakon_kit_unmount(pair.b.kit()) }, 0);
+        pair.b.turn();
+        pair.run_until(|pair| pair.b.result == NOTHING);
+        // The standby count is an event of this kind.
+        assert!(
+            pair.a
+                .hardware
+                .events
+                .borrow()
+                .contains(&ostrakon_event_kind::Other)
+        );
+    }
+}
+
+#[test]
 fn any_persistent_driver_error_ends_in_disk_lost() {
     for fault in [ostrakon_disk_outcome::Failed as u32, -5_i32 as u32] {
         let mut pair = Pair::running(Kind::Elector);

@@ -72,6 +72,18 @@ fn unreadable_client_table_is_not_mistaken_for_cloned_disk() {
 }
 
 #[test]
+fn readiness_ends_before_the_standby_has_left() {
+    let mut world = World::with_voters(1, 2);
+    world.pass(SECOND.times(10));
+    assert_eq!(world.nodes[0].spares().map(|spares| spares.ready), Some(1));
+
+    world.nodes[1].unmount(world.now);
+    assert!(!world.nodes[1].could_lead(world.now));
+    assert!(world.run_until(SECOND, |world| world.nodes[1].has_ended()));
+    assert_eq!(world.nodes[0].spares().map(|spares| spares.ready), Some(0));
+}
+
+#[test]
 fn standby_reports_disk_failure_and_recovery_once() {
     for (trouble, told) in [(FAILS, DiskTrouble::Fails), (Trouble::Hangs, DiskTrouble::Hangs)] {
         let mut world = World::with_voters(1, 2);

@@ -294,6 +294,8 @@ impl<S: Service> Parts<'_, S> {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
                 self.run.farewells.changed = true;
                 self.run.farewells.waiting = true;
+                conn.readiness = Readiness::Unfit;
+                self.run.has_lost_standby |= client.is_voter();
                 // `probe_voters` visits every client, so skip it for repeated and simultaneous farewells.
                 if is_first && client.is_voter() && self.run.farewells.probed_at != now {
                     self.probe_voters(now);

@@ -80,6 +80,13 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
+    /// Whether a voter has said farewell since the last call.
+    pub(crate) fn take_lost_standby(&mut self) -> bool {
+        self.run
+            .as_mut()
+            .is_some_and(|run| core::mem::take(&mut run.has_lost_standby))
+    }
+
     /// Whether a standby has reported a required backend since the last call, while this server runs none.
     pub(crate) fn take_backend_offer(&mut self) -> bool {
         let Some(run) = &mut self.run else { return false };

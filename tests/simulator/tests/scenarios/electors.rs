@@ -58,6 +58,26 @@ fn idle_pair_stays_within_documented_io_rate() {
     });
 }
 
+#[test]
+fn readiness_ends_before_the_standby_has_left() {
+    let slow_disk = electors(2).disk_latency(1_000, 30_000);
+    for scenario in [electors(2), electors(3), slow_disk] {
+        scenario.seeds(12).run(|world| {
+            let leader = settled(world);
+            let standby = usize::from(leader == 0);
+            world.run_for(15_000 + world.procs[0].rid.value() % 200);
+            let mut expected = elector(world, leader).spares().expect("a count");
+            expected.ready -= 1;
+
+            world.unmount(standby);
+            world.expect_within(1_500, "the departure", |world| {
+                world.hosts[standby].process.is_none()
+            });
+            assert_eq!(elector(world, leader).spares(), Some(expected));
+        });
+    }
+}
+
 /// `docs/firmware/kit.md#elector-limits-and-timing` has the timeout and the disk requests behind these bounds.
 #[test]
 fn takeover_completes_within_documented_time() {
