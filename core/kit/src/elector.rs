@@ -109,10 +109,12 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// Records the live leader for duplicate fence parameter detection, and reports the followed leader
     /// to the board. Called before each sleep.
     fn report_leader(&mut self, elector: &Elector) {
-        self.last_seen_leader = elector
-            .sees_alive()
-            .map(|leader| leader.rid)
-            .or(self.last_seen_leader);
+        if let Some(leader) = elector.sees_alive() {
+            self.note_leader(leader.rid);
+            if elector.follows_namesake() {
+                self.note_twin();
+            }
+        }
         self.board.hear(elector.follows());
     }
 

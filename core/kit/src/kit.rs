@@ -56,6 +56,8 @@ pub struct Kit<C, D, B, N = ()> {
     leading_ballot: Option<Ballot>,
     /// The most recent other leader seen alive. `fence_victim` uses it to detect duplicate parameters.
     pub(crate) last_seen_leader: Option<Rid>,
+    /// That leader has this board's fence parameter or slot.
+    has_twin: bool,
     /// The last [`Order::Reachable`](crate::Order::Reachable).
     #[cfg(feature = "client")]
     pub(crate) is_reachable: bool,
@@ -123,6 +125,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         Self {
             leading_ballot: None,
             last_seen_leader: None,
+            has_twin: false,
             #[cfg(feature = "client")]
             is_reachable: true,
             #[cfg(feature = "client")]
@@ -296,6 +299,20 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
     }
 
+    /// Records another leader that is seen alive.
+    pub(crate) fn note_leader(&mut self, leader: Rid) {
+        if self.last_seen_leader.replace(leader) != Some(leader) {
+            self.has_twin = false;
+        }
+    }
+
+    /// Records that this leader has the board's own identity, and warns once.
+    pub(crate) fn note_twin(&mut self) {
+        if !core::mem::replace(&mut self.has_twin, true) {
+            self.board.warn(Error::Twin);
+        }
+    }
+
     /// Passes a fence request to the board, unless the board would fence itself.
     pub(crate) fn fence_victim(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         let victim = &request.victim;
@@ -305,8 +322,9 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
         // The victim has our own parameter, so it is normally an earlier run of this controller. Return
         // `Done` rather than `Drained`, because its last write may still be in flight. But if we saw it
-        // alive, it is a peer with a duplicate parameter, and the fence must fail.
-        if self.last_seen_leader != Some(victim.ballot.rid) {
+        // alive, it is a peer with a duplicate parameter, and the fence must fail. So it must for any
+        // later boot of that peer.
+        if !self.has_twin && self.last_seen_leader != Some(victim.ballot.rid) {
             return Some(FenceOutcome::Done);
         }
         self.board.warn(Error::Twin);

@@ -270,6 +270,12 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                         // Only a leader gets a grace period, and not if the board itself reported the outage.
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
                         mount.set_reachable(now, health.is_reachable(has_grace));
+                        if let Some((leader, _)) = mount.connected_to()
+                            && mount.follows_twin()
+                        {
+                            self.note_leader(leader.rid);
+                            self.note_twin();
+                        }
                     }
                     return self.report_link_change();
                 }
@@ -329,7 +335,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
             addr: Some(_),
         } = &event
         {
-            self.kit.last_seen_leader = Some(server.rid);
+            self.kit.note_leader(server.rid);
         }
         #[cfg(feature = "kv")]
         if let Event::Unmounting = event {

@@ -9,7 +9,8 @@ use super::stages::fence_predecessors::Victim;
 use super::stages::follow::TimerKind;
 use super::voter::Voter;
 use crate::bounds::{ACTIVITY_WINDOW, STALLED_MIN};
-use crate::format::{PackedEntry, SUPER_COPIES};
+use crate::format::ids::Ballot;
+use crate::format::{FenceParam, PackedEntry, SUPER_COPIES};
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::SuperView;
 
@@ -27,6 +28,22 @@ impl Election {
     pub(crate) const fn use_board_timing(&mut self, is_power_on: bool) {
         self.voter.inputs.is_power_on = is_power_on;
         self.voter.inputs.is_board = true;
+    }
+
+    /// Notes the log entry of a leader that a superblock copy names.
+    pub(crate) fn note_named(&mut self, entry: &PackedEntry) {
+        self.voter.note_named(entry);
+    }
+
+    /// Records that this leader has this board's slot.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(crate) const fn set_namesake(&mut self, leader: Ballot) {
+        self.voter.namesake = Some(leader);
+    }
+
+    /// Whether this leader has this board's identity. If it is alive, the board could never take over from it.
+    pub(crate) fn is_namesake(&self, leader: Ballot) -> bool {
+        Ballot::same(&self.voter.namesake, &Some(leader))
     }
 
     /// Makes a leader read the region, and overwrite one block that counts as damaged (R10).
@@ -73,6 +90,19 @@ impl Election {
 }
 
 impl Voter {
+    /// Remembers another run's leader that has this board's fence parameter, unless that is all zeros.
+    pub(super) fn note_named(&mut self, entry: &PackedEntry) {
+        let leader = entry.ballot();
+        if self.inputs.is_board
+            && leader.rid != self.config.rid
+            && entry.has_fence_param(&self.settings.fence_param)
+            && !entry.has_fence_param(&FenceParam::default())
+            && self.namesake.is_none_or(|known| known < leader)
+        {
+            self.namesake = Some(leader);
+        }
+    }
+
     /// Whether this voter skips its first election timer. An elector takes part only once it knows that
     /// nobody leads, and on a board's bus that timer takes seconds.
     pub(super) const fn is_board_elector(&self) -> bool {

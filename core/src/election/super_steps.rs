@@ -58,6 +58,7 @@ impl Election {
         let voter = &mut self.voter;
         // R1: each copy of the superblock holds the log entry of its server.
         let mut merge = |entry: &PackedEntry| {
+            voter.note_named(entry);
             if safety::holds(Rule::SilenceNamed) {
                 voter.merge(entry);
             }

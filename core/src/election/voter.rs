@@ -156,6 +156,9 @@ pub(super) struct Voter {
     /// The leader that was presumed dead, and when. The `PreVote` stage sets this, and `Silence` then
     /// fences that leader without a grace period.
     pub(super) dead: Option<(Ballot, Instant)>,
+    /// The highest leader of another rid with this board's identity. It is a twin if it is alive, and
+    /// otherwise an earlier boot.
+    pub(super) namesake: Option<Ballot>,
     /// When the lease expires. Unused without a lease.
     pub(super) lease_until: Instant,
     pub(super) failed_writes: FailedWrites,
@@ -237,6 +240,7 @@ impl Voter {
             },
             victims: Victims::new(),
             dead: None,
+            namesake: None,
             lease_until: Instant(0),
             failed_writes: FailedWrites::new(),
             victims_quiet_at: Instant(0),

@@ -122,6 +122,7 @@ use core::mem::MaybeUninit;
 
 use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, Limits, VOTERS_MAX};
 use crate::election::{Eagerness, Election, LeaderFacts, Lost};
+use crate::format::PackedEntry;
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::Config;
 use crate::platform::detection::PeerSignal;
@@ -197,8 +198,9 @@ impl Elector {
             self.election.handle_disk(now, &mut self.supers, id, outcome);
             return self.election.leave_bus_to_peer(now);
         }
-        let config = self.election.config();
-        let fault = match self.supers.handle_read(id, outcome, config.checksum, &mut |_| {}) {
+        let checksum = self.election.config().checksum;
+        let mut note_named = |entry: &PackedEntry| self.election.note_named(entry);
+        let fault = match self.supers.handle_read(id, outcome, checksum, &mut note_named) {
             Some(result) => {
                 self.reads_super_at = match result {
                     Ok(_) => now.wrap_watch_start().if_ever(),
@@ -215,7 +217,7 @@ impl Elector {
             }
             None => self.supers.view().and_then(|view| {
                 self.heartbeat
-                    .handle_disk(now, id, outcome, (config, &view.state))
+                    .handle_disk(now, id, outcome, (self.election.config(), &view.state))
             }),
         };
         if let Some(fault) = fault {
@@ -308,6 +310,14 @@ impl Elector {
     pub fn sees_alive(&self) -> Option<Ballot> {
         let leader = self.follows()?;
         self.heartbeat.is_confirmed_alive().then_some(leader)
+    }
+
+    /// For the firmware kit: whether the superblock names a live ballot of another run with this board's fence
+    /// parameter. That is a twin if [`sees_alive`](Self::sees_alive) confirms it.
+    #[doc(hidden)]
+    pub fn follows_namesake(&self) -> bool {
+        let leader = self.supers.view().and_then(SuperView::live_server);
+        leader.is_some_and(|leader| self.election.is_namesake(leader))
     }
 
     /// The disk's trouble, from [`Fault::DiskTrouble`] to [`Event::DiskReturned`].
@@ -433,11 +443,12 @@ impl Elector {
 
     /// Sets what a follower reports about itself. On a leader, counts those reports, and emits any change.
     fn count_standbys(&mut self, now: Instant) {
+        let is_twin = self.follows_namesake();
         let election = &mut self.election;
         self.heartbeat.would_lead = election
             .disk_trouble()
             .is_none()
-            .then(|| election.is_willing(now));
+            .then(|| election.is_willing(now) && !is_twin);
         let (Some(_), Some(view)) = (election.elected(), self.supers.view()) else {
             return self.standbys.restart(now);
         };

@@ -145,6 +145,24 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.has_other_job = has_other_job;
     }
 
+    /// For the kit: whether this voter is connected to a leader with its own fence parameter or slot.
+    #[doc(hidden)]
+    pub fn follows_twin(&self) -> bool {
+        match (&self.election, self.client.connected_to()) {
+            (Some(election), Some((leader, Some(_)))) => election.is_namesake(leader),
+            _ => false,
+        }
+    }
+
+    /// For the kit, which has found that this leader has the board's own slot.
+    #[doc(hidden)]
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub const fn mark_twin(&mut self, leader: Ballot) {
+        if let Some(election) = &mut self.election {
+            election.set_namesake(leader);
+        }
+    }
+
     /// Whether this voter could take over from its leader, according to its checks so far.
     pub fn could_lead(&self, now: Instant) -> bool {
         matches!(self.readiness(now), Readiness::Leads | Readiness::Serves)
@@ -165,6 +183,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             Readiness::Unfit
         } else if election.is_willing(now)
             && !self.client.is_leaving()
+            && !self.follows_twin()
             && !self.fitness.is_backend_unfit()
             && (!self.has_seats() || election.may_use_seat())
         {

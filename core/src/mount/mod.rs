@@ -254,7 +254,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             Some(Owner::Client) => {
                 let checksum = self.client.config().checksum;
-                if let Some(result) = self.supers.handle_read(id, outcome, checksum, &mut |_| {}) {
+                let mut note_named = |entry: &crate::format::PackedEntry| {
+                    if let Some(election) = &mut self.election {
+                        election.note_named(entry);
+                    }
+                };
+                if let Some(result) = self.supers.handle_read(id, outcome, checksum, &mut note_named) {
                     if let (Err(error), Some(election)) = (&result, &mut self.election) {
                         election.reading_failed(now, error);
                     }

@@ -32,6 +32,7 @@ impl Election {
         set_eagerness(&mut self, Eagerness);
         set_others_write_time(&mut self, Duration);
         use_board_timing(&mut self, bool);
+        note_named(&mut self, &crate::format::PackedEntry);
         reached_server(&mut self);
         server_is_silent(&mut self, Instant);
         set_facts(&mut self, Instant, LeaderFacts);
@@ -66,6 +67,7 @@ impl Election {
         awaited_attempt(&self, Instant) -> Option<(Ballot, Instant)>;
         own(&self) -> Option<Ballot>;
         wrote_since(&self, Rid, Instant) -> bool;
+        is_namesake(&self, Ballot) -> bool;
         is_replaced(&self, Ballot) -> bool;
         is_disk_failing(&self) -> bool;
         bell_since(&self) -> Option<Instant>;

@@ -127,6 +127,20 @@ fn lease_arms_watchdog() {
 }
 
 #[test]
+fn twin_warns_while_its_peer_leads() {
+    for kind in KINDS {
+        let mut pair = Pair::new(kind);
+        pair.b.board.fence_param = pair.a.board.fence_param;
+        pair.a.switch_on();
+        pair.run_until(|pair| pair.a.leads());
+
+        pair.b.switch_on();
+        pair.run_for(5 * SECOND);
+        assert_eq!(pair.b.hardware.warnings.take(), [ostrakon_kit_error::Twin as i32]);
+    }
+}
+
+#[test]
 fn lease_without_guard_is_refused() {
     for kind in KINDS {
         let mut pair = Pair::new(kind);

@@ -127,6 +127,19 @@ fn voters_fail_over_on_a_noisy_line_of_any_speed() {
 }
 
 #[test]
+fn twin_warns_at_once_and_is_never_ready() {
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+    let ports = line(&medium.time, 115_200, None, 1);
+    let mut first = Voter::start(&medium, 1, 1, ports[0].link(0));
+    run(&medium, 3, &mut [&mut first]);
+
+    let mut twin = Voter::start(&medium, 1, 2, ports[1].link(0));
+    run(&medium, 12, &mut [&mut first, &mut twin]);
+    assert_eq!(twin.kit.board().warning, Some(Error::Twin));
+    assert_eq!(first.mount.spares().map(|spares| spares.ready), Some(0));
+}
+
+#[test]
 fn voters_fail_over_with_slow_disk_and_small_queues() {
     let mut medium = RamDisk::formatted(&VirtualClock::default(), 8);
     medium.latency = Duration::from_millis(20);

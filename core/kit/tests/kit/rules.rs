@@ -100,6 +100,34 @@ fn late_heartbeat_after_reset_is_not_mistaken_for_duplicate_node() {
     assert!(again.elector.follows().is_some());
     run(&medium, 10, &mut [&mut again]);
     assert!(again.kit.board().leads);
+    assert_eq!(again.kit.board().warning, None);
+}
+
+#[test]
+fn twin_warns_at_once_and_is_never_ready() {
+    for (number, warning, ready) in [(1, Some(Error::Twin), 0), (2, None, 1)] {
+        let (medium, mut first) = start_leader();
+        let mut second = start(&medium, number, 2);
+        run(&medium, 2, &mut [&mut first, &mut second]);
+        assert_eq!(second.kit.board().warning, warning);
+
+        run(&medium, 12, &mut [&mut first, &mut second]);
+        assert_eq!(first.elector.spares().map(|spares| spares.ready), Some(ready));
+    }
+}
+
+#[test]
+fn later_boot_of_a_twin_is_not_taken_for_an_own_boot() {
+    let (medium, mut first) = start_leader();
+    let mut twin = start(&medium, 1, 2);
+    run(&medium, 2, &mut [&mut first, &mut twin]);
+
+    // The twin misses the whole leadership of its peer's next boot, which then hangs.
+    let mut again = start(&medium, 1, 3);
+    run(&medium, 8, &mut [&mut again]);
+    assert!(again.kit.board().leads);
+    run(&medium, 10, &mut [&mut twin]);
+    assert!(!twin.kit.board().leads);
 }
 
 #[test]

@@ -341,6 +341,13 @@ impl Engine {
             self.listens_at = self.polled_at + LISTEN_INTERVAL;
             kit.retry_listen(voter.server_addr);
         }
+        // On a link, the leader's address stands for its slot.
+        if let Some((leader, Some(addr))) = mount.connected_to()
+            && kit.network.is_point_to_point()
+            && addr == Options::serial(self.options.slot).server_addr
+        {
+            mount.mark_twin(leader);
+        }
         let polled = kit.poll_mount(mount);
         let store: &mut Store<Pool> = mount.service().server.as_mut();
         while let Some(notice) = &store.poll_notice() {

@@ -173,3 +173,21 @@ fn reformat_continues_past_call_timeout() {
         assert_eq!(find_on_disk(&chassis, b"FAT32"), []);
     }
 }
+
+#[test]
+fn spare_with_the_slot_of_its_peer_warns_and_is_never_ready() {
+    let (chassis, active, standby) = Chassis::pair();
+    chassis.boot_with(standby, options(active)).unwrap();
+    let end = chassis.medium.time.now() + Duration::from_secs(20);
+    while chassis.medium.time.now() < end {
+        chassis.step(STEP);
+    }
+
+    assert_eq!(
+        chassis.node(standby).board().warning,
+        Some(ostrakon_kit::Error::Twin)
+    );
+    for slot in [active, standby] {
+        assert!(!chassis.node(slot).pair_state().is_standby_ready);
+    }
+}
