@@ -1079,7 +1079,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_CLOCK_LOST = 113,
     // All disk requests have failed for `write_time_max_us`.
     OSTRAKON_KIT_ERROR_DISK_LOST = 114,
-    // A warning: another controller has this board's fence parameter.
+    // A warning: the leader has this board's fence parameter, or its slot on a link. This board is not ready.
     OSTRAKON_KIT_ERROR_TWIN = 115,
     // A warning: the other controller does not respond on the link.
     OSTRAKON_KIT_ERROR_LINK_DOWN = 116,
@@ -1137,7 +1137,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_PIN_BOARD = 171,
     // The pin board is not initialized or has a chip, `transfer` is null, or the I2C address exceeds 7 bits.
     OSTRAKON_KIT_ERROR_FRAM = 172,
-    // The configuration has a lease, which a pin board cannot enforce.
+    // The configuration has a lease, but the board has no `guard`, or is a pin board.
     OSTRAKON_KIT_ERROR_LEASE = 173,
     // A warning, at most once a minute: the peer keeps hanging on the bus, and is held in reset.
     OSTRAKON_KIT_ERROR_PEER_HANGS = 174,

@@ -43,7 +43,7 @@ pub enum ostrakon_kit_error {
     ClockLost = 113,
     /// All disk requests have failed for `write_time_max_us`.
     DiskLost = 114,
-    /// A warning: another controller has this board's fence parameter.
+    /// A warning: the leader has this board's fence parameter, or its slot on a link. This board is not ready.
     Twin = 115,
     /// A warning: the other controller does not respond on the link.
     LinkDown = 116,
@@ -101,7 +101,7 @@ pub enum ostrakon_kit_error {
     PinBoard = 171,
     /// The pin board is not initialized or has a chip, `transfer` is null, or the I2C address exceeds 7 bits.
     Fram = 172,
-    /// The configuration has a lease, which a pin board cannot enforce.
+    /// The configuration has a lease, but the board has no `guard`, or is a pin board.
     Lease = 173,
     /// A warning, at most once a minute: the peer keeps hanging on the bus, and is held in reset.
     PeerHangs = 174,
@@ -127,7 +127,7 @@ impl ostrakon_kit_error {
             113 => c"the counter went backwards, or was not read for half its period: check that it counts \
                 up and has counter_bits bits, and reset the board",
             114 => c"the disk was down for longer than the write timeout: reset the board",
-            115 => c"cannot fence a peer with this board's fence_param: give each board its own",
+            115 => c"the peer has this board's fence_param or slot: give each board its own",
             116 => c"the peer is not responding on the link: check its power, the cable and the baud rate",
             117 => c"the link echoes the bytes sent, expected full duplex: check the cable",
             118 => c"less memory than OSTRAKON_KIT_ELECTOR_BYTES, OSTRAKON_KIT_MOUNT_BYTES(clients), or the \
