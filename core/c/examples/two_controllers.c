@@ -350,6 +350,7 @@ static const ostrakon_platform platform = {
     .fence = fence,
     .disk_buffer = disk_buffer,
     .disk = disk_begin,
+    .is_fence_immediate = 1,
 };
 
 /* Runs one mount to its end, and returns the reason. */

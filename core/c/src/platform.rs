@@ -65,6 +65,10 @@ pub struct ostrakon_platform {
     /// The buffer is free again after `ostrakon_handle_disk`, or after TIMED_OUT only once the device has
     /// released it.
     pub disk: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_disk_request),
+    /// 1 if no fence can act after the call or the process that has begun it. With 0, the fence may be a slow
+    /// power switch, which must act within `fence_time_max_us`. If a candidate dies during a takeover, its
+    /// successor then waits that long, so that the two do not power each other off.
+    pub is_fence_immediate: u32,
 }
 
 /// Offsets of the callbacks that must not be null.
@@ -80,7 +84,7 @@ const REQUIRED: [usize; 8] = [
 ];
 
 const _: () = assert!(
-    size_of::<ostrakon_platform>() == (REQUIRED.len() + 4) * size_of::<usize>(),
+    offset_of!(ostrakon_platform, is_fence_immediate) == (REQUIRED.len() + 4) * size_of::<usize>(),
     "every function is needed, but `wait`, `guard` and `entrust`"
 );
 
@@ -96,6 +100,7 @@ impl ostrakon_platform {
             fence: self.fence,
             disk_buffer: self.disk_buffer,
             disk: self.disk,
+            is_fence_immediate: self.is_fence_immediate,
         }
     }
 
@@ -206,6 +211,10 @@ impl Platform for PlatformAdapter<'_> {
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         self.shared.fence(request)
+    }
+
+    fn has_power_fence(&self) -> bool {
+        self.shared.has_power_fence()
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {

@@ -168,6 +168,10 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, (
         self.kit.fence_victim(request)
     }
 
+    fn has_power_fence(&self) -> bool {
+        !self.kit.board.is_fence_immediate()
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         self.kit.disk.buffer()
     }

@@ -382,6 +382,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
         self.kit.fence_victim(request)
     }
 
+    fn has_power_fence(&self) -> bool {
+        !self.kit.board.is_fence_immediate()
+    }
+
     #[cfg(feature = "kv")]
     fn prepare_disk(&mut self, is_write_due: impl FnOnce(Instant) -> bool) {
         let now = self.kit.clock.now();

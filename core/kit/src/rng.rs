@@ -75,6 +75,10 @@ impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
         self.board.fence(now, request)
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        self.board.is_fence_immediate()
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         self.board.follow(now, leadership)
     }

@@ -35,6 +35,14 @@ pub trait Board {
     /// The kit itself handles a victim with this board's own parameter, unless that is all zeros.
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome>;
 
+    /// Whether no fence can act after [`fence`](Self::fence) has returned, as with a reset line.
+    ///
+    /// By default, the fence may be a slow power switch, which must act within `fence_time_max`. If a candidate
+    /// dies during a takeover, its successor then waits that long, so that the two do not power each other off.
+    fn is_fence_immediate(&self) -> bool {
+        false
+    }
+
     /// Applies the leadership state, by starting or stopping the leader's work. Called in every event
     /// loop iteration.
     ///

@@ -2,9 +2,10 @@
 //! and fence. A *turn* is one iteration of that loop.
 
 use super::{Elector, Lifecycle};
+use crate::format::ids::Ballot;
 use crate::platform::disk::DiskRequest;
 use crate::platform::event::{Event, Unmounted};
-use crate::platform::fence::{FenceOutcome, FenceRequest};
+use crate::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 use crate::platform::leadership::{ContractBreach, Leadership, Remains};
 use crate::platform::logging;
 use crate::platform::time::Instant;
@@ -40,6 +41,16 @@ pub trait ElectorPlatform {
     /// Begins to fence a victim. Returns the outcome if it is known at once; otherwise
     /// [`Elector::handle_fence`] takes it later.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
+
+    /// Whether a fence may leave its victim off, and may act after this elector has died. A new leader then
+    /// waits, for at most `fence_time_max`, until no attempt of an earlier candidate can be running. Otherwise
+    /// the two could power each other off.
+    ///
+    /// Such a platform must end each attempt within `fence_time_max` of its request. Return `false` if no fence
+    /// can act after the call or the process that has begun it.
+    fn has_power_fence(&self) -> bool {
+        true
+    }
 
     /// The buffer for the next disk request, `transfer_blocks` blocks long. `None` while all are in use.
     fn disk_buffer(&mut self) -> Option<&mut [u8]>;
@@ -88,6 +99,17 @@ impl Elector {
         }
     }
 
+    /// Whether the requested fence of `victim` is still needed. A platform that can cancel a
+    /// [power fence](ElectorPlatform::has_power_fence) asks after each turn, until it has reported the outcome.
+    ///
+    /// `start` is when the attempt became ready: at its request, or after the platform's own delay.
+    pub fn fence_status(&self, victim: Ballot, start: Instant) -> FenceStatus {
+        match self.lifecycle {
+            Lifecycle::Running => self.election.fence_status(victim, start),
+            Lifecycle::Leaving { .. } | Lifecycle::Ended(_) => FenceStatus::Leaving,
+        }
+    }
+
     fn check_platform_contract(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {
         let breach = ContractBreach::find(now, self.polled_at, self.election.is_rid_in_use(&self.supers));
         if let Some(breach) = breach
@@ -114,7 +136,8 @@ impl Elector {
     }
 
     fn dispatch_requests(&mut self, platform: &mut impl ElectorPlatform) {
-        while let Some(request) = self.election.poll_fence(platform.now()) {
+        let may_fence = !platform.has_power_fence() || self.election.await_fence_attempts(platform.now());
+        while may_fence && let Some(request) = self.election.poll_fence(platform.now()) {
             if let Some(outcome) = platform.fence(&request) {
                 self.handle_fence(platform.now(), request.victim.ballot, outcome);
             }

@@ -93,9 +93,10 @@ pub trait Platform {
     /// two could power each other off.
     ///
     /// Such a platform must end each attempt within `fence_time_max` of its request, and follow
-    /// [`Mount::fence_status`].
+    /// [`Mount::fence_status`] if it can cancel one. Return `false` if no fence can act after the call or the
+    /// process that has begun it.
     fn has_power_fence(&self) -> bool {
-        false
+        true
     }
 
     /// Precedes each [`disk_buffer`](Self::disk_buffer). `is_write_due` estimates whether core is about to

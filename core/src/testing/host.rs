@@ -178,6 +178,10 @@ impl Platform for Host {
         None
     }
 
+    fn has_power_fence(&self) -> bool {
+        false
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         Some(&mut self.blocks)
     }

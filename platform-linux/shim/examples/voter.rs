@@ -74,6 +74,10 @@ impl Platform for Linux {
             _ => Some(FenceOutcome::Failed),
         }
     }
+
+    fn has_power_fence(&self) -> bool {
+        false
+    }
     fn tell(&mut self, event: Event) {
         println!("{event:?}");
     }

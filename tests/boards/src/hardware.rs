@@ -179,6 +179,10 @@ impl Board for Hardware {
         }
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: &Event) {
         if let Event::Connected { addr, .. } = event {
             self.own().serves.set(addr.is_none());

@@ -92,6 +92,10 @@ impl Board for MockBoard {
         None
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         if let Leadership::Lead { until, .. } | Leadership::StepDown { until, .. } = leadership {
             self.longest_grant = self.longest_grant.max(until.since(now));

@@ -473,6 +473,10 @@ impl Platform for SimPlatform<'_> {
         unreachable!("the volume has no fence");
     }
 
+    fn has_power_fence(&self) -> bool {
+        false
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         Some(&mut self.world.buffer)
     }

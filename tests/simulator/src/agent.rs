@@ -119,7 +119,7 @@ impl Options {
         let mut dice = Dice::new(seed ^ SEED);
         let is_pair = self.voters == 2 && self.silence == Silence::Fence && self.partitioned.is_empty();
         let can_fence = matches!(self.silence, Silence::Fence | Silence::Both(_));
-        if self.rules != Rules::Ours
+        if !matches!(self.rules, Rules::Ours | Rules::Electors)
             || !can_fence
             || !dice.one_in(if is_pair { PAIRS_ONE_IN } else { ONE_IN })
         {
@@ -192,17 +192,14 @@ impl World {
             .is_some_and(|proc| self.procs[proc].host == 0);
         let delay = if is_first_host { profile.delay } else { 0 };
         let limit = self.options.fence_time_max_ms * 1_000;
-        let mut own = self.check.leaders.values().filter(|leader| leader.proc == by);
         let attempt = Attempt {
             by,
             victim,
             ready_at: self.hosts[self.procs[by].host].clock.local(self.now) + Duration(delay),
             deadline: self.now + limit,
             phase: Phase::Waiting,
-            // With a crowded log, a winner fences before its seal. A lease ends the wait for an attempt.
-            is_covered: own.next_back().is_some_and(|leader| leader.sealed)
-                && !self.options.silence.has_lease()
-                && self.now >= self.agents.unreliable_until,
+            // A lease ends the wait for an attempt.
+            is_covered: !self.options.silence.has_lease() && self.now >= self.agents.unreliable_until,
         };
         self.agents.off.remove(&self.procs[by].host);
         self.agents.count += 1;
@@ -212,17 +209,21 @@ impl World {
 
     /// Starts, skips and cancels the attempts of a process after its turn.
     pub(crate) fn supervise_attempts(&mut self, process: &Process, now: Instant) {
-        let (Some(profile), Machine::Ours(mount)) = (self.options.agents, &process.mount) else {
+        let Some(profile) = self.options.agents else {
             return;
         };
         for (number, attempt) in self.agents.attempts.clone() {
             if attempt.by != process.id {
                 continue;
             }
-            let status = if profile.follows_status {
-                mount.fence_status(attempt.victim, attempt.ready_at)
-            } else {
-                FenceStatus::Needed
+            let status = match &process.mount {
+                Machine::Ours(mount) if profile.follows_status => {
+                    mount.fence_status(attempt.victim, attempt.ready_at)
+                }
+                Machine::Elector(elector) if profile.follows_status => {
+                    elector.fence_status(attempt.victim, attempt.ready_at)
+                }
+                _ => FenceStatus::Needed,
             };
             let name = &self.procs[attempt.by].name;
             let phase = match (attempt.phase, status) {
@@ -245,7 +246,21 @@ impl World {
                 }
                 _ => continue,
             };
-            self.agents.attempts.insert(number, Attempt { phase, ..attempt });
+            // With a crowded log, a winner fences before its seal. An elector reports the seal after the request.
+            let mut own = self
+                .check
+                .leaders
+                .values()
+                .filter(|leader| leader.proc == attempt.by);
+            let is_covered = attempt.is_covered && own.next_back().is_some_and(|leader| leader.sealed);
+            self.agents.attempts.insert(
+                number,
+                Attempt {
+                    phase,
+                    is_covered,
+                    ..attempt
+                },
+            );
         }
     }
 

@@ -187,6 +187,10 @@ impl ElectorPlatform for Port<'_> {
         Platform::fence(self, request)
     }
 
+    fn has_power_fence(&self) -> bool {
+        Platform::has_power_fence(self)
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         Platform::disk_buffer(self)
     }

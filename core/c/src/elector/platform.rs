@@ -44,6 +44,8 @@ pub struct ostrakon_elector_platform {
     pub disk_buffer: unsafe extern "C" fn(context: *mut c_void) -> *mut u8,
     /// Submits a disk request.
     pub disk: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_disk_request),
+    /// 1 if no fence can act after the call or the process that has begun it.
+    pub is_fence_immediate: u32,
 }
 
 /// Offsets of the callbacks that must not be null.
@@ -57,7 +59,7 @@ const REQUIRED: [usize; 6] = [
 ];
 
 const _: () = assert!(
-    size_of::<ostrakon_elector_platform>() == (REQUIRED.len() + 3) * size_of::<usize>(),
+    offset_of!(ostrakon_elector_platform, is_fence_immediate) == (REQUIRED.len() + 3) * size_of::<usize>(),
     "every function is needed, but `wait` and `guard`"
 );
 
@@ -118,6 +120,10 @@ impl ElectorPlatform for ElectorAdapter<'_> {
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         // SAFETY: see `ElectorAdapter`.
         immediate_fence_outcome(unsafe { (self.platform.fence)(self.platform.context, &request.into()) })
+    }
+
+    fn has_power_fence(&self) -> bool {
+        self.platform.is_fence_immediate != 1
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {

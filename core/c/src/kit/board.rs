@@ -102,6 +102,10 @@ pub struct ostrakon_board {
     /// Electors: receives, in every turn, the other leader whose disk heartbeat is visible. The ballot is
     /// all 0 if there is none. May be null.
     pub hear: Option<unsafe extern "C" fn(context: *mut c_void, leader: ostrakon_ballot)>,
+    /// 1 if no fence can act after `fence` has returned, as with a reset line. With 0, the fence may be a slow
+    /// power switch, which must act within `fence_time_max_us`. If a candidate dies during a takeover, its
+    /// successor then waits that long, so that the two do not power each other off.
+    pub is_fence_immediate: u32,
 }
 
 /// Offsets of the callbacks that must not be null.
@@ -124,7 +128,7 @@ impl ostrakon_board {
     pub(super) unsafe fn read(board: *const Self) -> Outcome<Self> {
         // SAFETY: the caller guarantees the pointer.
         let board = unsafe { read_callbacks(board, &REQUIRED) }?;
-        (board.reserved == 0)
+        (board.reserved == 0 && board.is_fence_immediate <= 1)
             .then_some(board)
             .ok_or(crate::ostrakon_error::UnknownValue)
     }
@@ -145,6 +149,7 @@ impl ostrakon_board {
             link_changed: link.and_then(|link| Some((link.changed?, link.context))),
             peer_signal: None,
             reachable: None,
+            is_fence_immediate: self.is_fence_immediate == 1,
         }
     }
 
@@ -266,6 +271,7 @@ pub(super) struct BoardCalls {
     pub(super) peer_signal: Option<PeerSignal>,
     /// A pending `Order::Reachable`. Storing a full `Order` would exceed `OSTRAKON_KIT_BASE_BYTES`.
     pub(super) reachable: Option<bool>,
+    is_fence_immediate: bool,
 }
 
 impl Board for BoardCalls {
@@ -281,6 +287,10 @@ impl Board for BoardCalls {
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
         // SAFETY: see `BoardCalls`.
         immediate_fence_outcome(unsafe { (self.board.fence)(self.board.context, now.0, &request.into()) })
+    }
+
+    fn is_fence_immediate(&self) -> bool {
+        self.is_fence_immediate
     }
 
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {

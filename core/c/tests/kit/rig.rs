@@ -245,6 +245,7 @@ impl Controller {
             tell: Some(tell),
             warn: Some(warn),
             hear: Some(hear),
+            is_fence_immediate: 1,
         };
         let link = ostrakon_link {
             context,

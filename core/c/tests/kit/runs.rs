@@ -41,6 +41,26 @@ fn standby_fences_then_takes_over_after_counter_wrap() {
 }
 
 #[test]
+fn successor_waits_out_an_earlier_attempt_unless_the_fence_is_immediate() {
+    for kind in KINDS {
+        for is_fence_immediate in [0, 1] {
+            let mut pair = Pair::running(kind);
+            pair.a.is_on = false;
+            pair.run_until(|pair| pair.b.hardware.fence.get().is_some());
+            pair.b.is_on = false;
+
+            let began_us = pair.world.now_us.get();
+            pair.a.board.is_fence_immediate = is_fence_immediate;
+            pair.a.memory.fill(0);
+            pair.a.switch_on();
+            pair.run_until(|pair| pair.a.hardware.fence.get().is_some());
+            let has_waited = pair.world.now_us.get() - began_us > 30 * SECOND;
+            assert_eq!(has_waited, is_fence_immediate == 0);
+        }
+    }
+}
+
+#[test]
 fn unmounted_leader_needs_no_fence_and_can_restart() {
     for kind in KINDS {
         let mut pair = Pair::running(kind);

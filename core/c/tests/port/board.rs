@@ -123,6 +123,7 @@ impl Board {
             fence,
             disk_buffer,
             disk,
+            is_fence_immediate: 1,
         }
     }
 
@@ -138,6 +139,7 @@ impl Board {
             fence,
             disk_buffer,
             disk,
+            is_fence_immediate: 1,
         }
     }
 

@@ -21,6 +21,7 @@ fn rejects_platform_with_missing_function() {
         std::mem::offset_of!(ostrakon_platform, context),
         std::mem::offset_of!(ostrakon_platform, guard),
         std::mem::offset_of!(ostrakon_platform, entrust),
+        std::mem::offset_of!(ostrakon_platform, is_fence_immediate),
     ];
     let wait = std::mem::offset_of!(ostrakon_platform, wait);
     let mut deadline = 0;

@@ -41,6 +41,10 @@ impl Board for Controller {
         Some(FenceOutcome::Done)
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
         let leads = matches!(leadership, Leadership::Lead { .. });
         self.0.set_active(leads);

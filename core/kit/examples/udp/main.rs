@@ -53,6 +53,10 @@ impl Board for Controller<'_> {
         Some(FenceOutcome::Done)
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
         self.bay.set_active(matches!(leadership, Leadership::Lead { .. }));
         Some(Remains::Nothing)

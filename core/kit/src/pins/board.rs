@@ -102,6 +102,10 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         })
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         if self.reset.is_peer_in_reset() && now >= self.reports_peer_from {
             self.reports_peer_from = now + REPORT_INTERVAL;

@@ -39,6 +39,10 @@ impl Board for SharedBoard {
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
         self.0.board.borrow_mut().fence(now, request)
     }
+
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         self.0.turns.set(self.0.turns.get() + 1);
         self.0.board.borrow_mut().follow(now, leadership)

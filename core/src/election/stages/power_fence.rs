@@ -41,7 +41,11 @@ impl Election {
             // This expires before the next attempt is due, so an overdue candidate withdraws between two.
             silence.until = silence.until.max(now + FENCE_RETRY_PAUSE);
         }
-        !waits
+        // A board cannot cancel an attempt. After a stall, it first looks for a successor that may have
+        // stopped waiting.
+        let is_checked =
+            voter.seen.seal.has_completed() && now.since(voter.seen.collect_began).times(2) <= timeout;
+        !waits && (is_checked || !voter.inputs.is_board)
     }
 
     /// A predecessor whose fence request may still act, and until when.

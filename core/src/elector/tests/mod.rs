@@ -65,6 +65,10 @@ impl ElectorPlatform for Port<'_> {
         self.1.fence_outcome.or_else(|| self.0.fence(request))
     }
 
+    fn has_power_fence(&self) -> bool {
+        false
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         self.0.ios.is_empty().then(|| &mut self.0.blocks[..BLOCK_BYTES])
     }

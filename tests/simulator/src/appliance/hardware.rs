@@ -178,6 +178,10 @@ impl Board for Hardware<'_> {
         None
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
         // The destructors of a dead firmware run, but a real reset would skip them.

@@ -9,7 +9,7 @@ use ostrakon_simulator::run::{Verdict, has_condition, random_world};
 use ostrakon_simulator::scenario::Scenario;
 use ostrakon_simulator::trace::TraceMode;
 use ostrakon_simulator::world::RunFailure;
-use ostrakon_simulator::{World, voters};
+use ostrakon_simulator::{Options, World, voters};
 
 const TIMEOUT_MS: u64 = 20_000;
 
@@ -118,6 +118,25 @@ fn successor_waits_for_request_of_dead_or_frozen_candidate() {
         });
         assert_all_off(without_wait(SLOW), script);
     }
+}
+
+#[test]
+fn elector_waits_for_request_of_dead_candidate() {
+    let script = |world: &mut World| {
+        start(world);
+        crash_leader(world);
+        world.run_for(1_000);
+        world.crash(1);
+        world.run_for(2 * TIMEOUT_MS);
+    };
+    let electors = |agents| pair(agents).with(Options::for_electors);
+
+    electors(SLOW).run(|world| {
+        script(world);
+        assert!(world.hosts[1].power && !world.hosts[0].power);
+    });
+    let failure = electors(without_wait(SLOW)).find(script);
+    assert!(failure.as_ref().is_some_and(leaves_all_off), "{failure:?}");
 }
 
 #[test]

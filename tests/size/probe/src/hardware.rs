@@ -66,6 +66,10 @@ impl Board for AnyBoard {
         self.0.fence(now, request)
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        self.0.is_fence_immediate()
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         self.0.follow(now, leadership)
     }

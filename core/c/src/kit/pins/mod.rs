@@ -177,6 +177,7 @@ unsafe fn read_board(board: *const ostrakon_board, slot: Slot) -> KitOutcome<ost
         (&raw mut (*copy).fence).write(callbacks::fence);
         (&raw mut (*copy).follow).write(callbacks::FOLLOW);
         (*copy).fence_param = fence_param(slot).0;
+        (*copy).is_fence_immediate = 1;
         Ok(match (*board).sector_bytes {
             0 => read_diskless_board(copy)?,
             _ => ostrakon_board::read(copy)?,

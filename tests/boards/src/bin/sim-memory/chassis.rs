@@ -333,6 +333,10 @@ impl Board for Hardware {
         Some(chassis.setup.fence)
     }
 
+    fn is_fence_immediate(&self) -> bool {
+        true
+    }
+
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
         let chassis = &mut self.chassis();
         let leads = matches!(leadership, Leadership::Lead { .. });
