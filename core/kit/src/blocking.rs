@@ -6,8 +6,9 @@
 use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
-#[cfg(feature = "kv")]
-use crate::swap_guard::{PROBES_MAX, SavedBlock, SwapGuard};
+use crate::swap_guard::SwapGuard;
+#[cfg(feature = "client")]
+use crate::swap_guard::{PROBES_MAX, SavedBlock};
 use crate::{Clock, Disk, Error};
 
 /// A blocking driver for the shared disk.
@@ -112,7 +113,6 @@ pub struct BlockingDisk<'a, D> {
     /// The submitted request. It is deferred to [`Disk::complete`], where the kit may block.
     pending: Option<PendingRequest>,
     failures: FailureTracker,
-    #[cfg(feature = "kv")]
     guard: SwapGuard,
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     needs_flush: bool,
@@ -132,7 +132,6 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         Ok(Self {
             pending: None,
             failures: FailureTracker::new(Duration(u64::MAX)),
-            #[cfg(feature = "kv")]
             guard: SwapGuard::new(Duration(u64::MAX)),
             needs_flush: false,
             buffer,
@@ -171,7 +170,6 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
     }
 }
 
-#[cfg(feature = "kv")]
 impl<D: Driver> BlockingDisk<'_, D> {
     /// Like `execute`, and shows the result to the swap guard.
     fn execute_guarded(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<usize, DiskError> {
@@ -183,17 +181,19 @@ impl<D: Driver> BlockingDisk<'_, D> {
 
     /// Fails a write unless the disk still holds the bound volume.
     fn confirm_volume(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<(), DiskError> {
+        #[cfg(feature = "client")]
         for _ in 0..PROBES_MAX {
             match self.guard.probe_before(|| clock.now(), request) {
                 // A probe without time would fail unread, and skip an anchor that works.
                 Some(probe) => probe.time_left(clock).map(|_| self.probe(clock, &probe))?,
-                None => return Ok(()),
+                None => break,
             }
         }
-        Err(DiskError::Failed)
+        self.guard.admit(|| clock.now(), request)
     }
 
     // Not inlined, so that the saved block is on the stack only during a probe.
+    #[cfg(feature = "client")]
     #[inline(never)]
     fn probe(&mut self, clock: &impl Clock, probe: &PendingRequest) {
         let mut saved: SavedBlock = [0; _];
@@ -217,31 +217,23 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
-        #[cfg(feature = "kv")]
-        {
-            self.guard = SwapGuard::new(write_time_max);
-        }
+        self.guard = SwapGuard::new(write_time_max);
         self.pending = None;
         self.failures = FailureTracker::new(write_time_max);
     }
 
-    #[cfg(not(feature = "kv"))]
-    fn bind_volume(&mut self, _: ostrakon_core::VolumeId) {}
-
-    #[cfg(not(feature = "kv"))]
-    fn check_medium(&mut self, _: Instant) {}
-
-    #[cfg(feature = "kv")]
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
-        self.guard.bind(volume, &mut self.failures);
+        self.guard.bind(volume);
     }
 
-    #[cfg(feature = "kv")]
+    fn announce_all_writes(&mut self) {
+        self.guard.are_writes_announced = true;
+    }
+
     fn set_read_retry_time(&mut self, time_max: Duration) {
-        self.guard.set_retry_time(time_max);
+        self.guard.set_retry_time(time_max, &mut self.failures);
     }
 
-    #[cfg(feature = "kv")]
     fn check_medium(&mut self, now: Instant) {
         self.pending = self.pending.or_else(|| self.guard.early_probe(now));
     }
@@ -260,12 +252,9 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
             Some(request) if request.not_before <= now => request.attempt(),
             _ => return,
         };
-        #[cfg(feature = "kv")]
         let length = self
             .confirm_volume(clock, &request)
             .and_then(|()| self.execute_guarded(clock, &request));
-        #[cfg(not(feature = "kv"))]
-        let length = self.execute(clock, &request);
         let error = length.err();
         let now = clock.now();
         self.failures.record(&|| now, error);
@@ -273,10 +262,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
             && !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete)
         {
             self.pending = None;
-            #[cfg(feature = "kv")]
-            {
-                self.pending = self.guard.data_probe(now);
-            }
+            self.pending = self.guard.data_probe(now);
         }
     }
 
@@ -287,7 +273,6 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
     fn is_lost(&self, _: &impl Clock) -> bool {
-        #[cfg(feature = "kv")]
         if self.guard.is_swapped {
             return true;
         }

@@ -140,6 +140,13 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 None => break,
             }
         }
+        // An elector writes nothing before it has read the superblock.
+        if !self.is_volume_bound
+            && let Some(view) = elector.super_view()
+        {
+            self.bind_volume(view.state.volume);
+            self.disk.announce_all_writes();
+        }
     }
 }
 
@@ -170,6 +177,10 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, (
 
     fn has_power_fence(&self) -> bool {
         !self.kit.board.is_fence_immediate()
+    }
+
+    fn prepare_write(&mut self, now: Instant) {
+        self.kit.disk.check_medium(now);
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {

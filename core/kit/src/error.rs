@@ -40,8 +40,8 @@ pub enum Error {
     NoDisk,
     /// The disk is read-only.
     ReadOnlyDisk,
-    /// A timed-out request stayed outstanding, or all requests failed, for `write_time_max`. Or the disk of a
-    /// store node was swapped. Shared memory is lost after at least 4 s of failures, or when it is swapped.
+    /// A timed-out request stayed outstanding, or all requests failed, for `write_time_max`. Or the disk
+    /// was swapped. Shared memory is lost after at least 4 s of failures, or when it is swapped.
     DiskLost,
     /// The network interface's address configuration is invalid.
     Address,

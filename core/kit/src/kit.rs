@@ -58,6 +58,8 @@ pub struct Kit<C, D, B, N = ()> {
     pub(crate) last_seen_leader: Option<Rid>,
     /// That leader has this board's fence parameter or slot.
     has_twin: bool,
+    /// The disk knows this run's volume.
+    pub(crate) is_volume_bound: bool,
     /// The last [`Order::Reachable`](crate::Order::Reachable).
     #[cfg(feature = "client")]
     pub(crate) is_reachable: bool,
@@ -126,6 +128,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             leading_ballot: None,
             last_seen_leader: None,
             has_twin: false,
+            is_volume_bound: false,
             #[cfg(feature = "client")]
             is_reachable: true,
             #[cfg(feature = "client")]
@@ -218,7 +221,14 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             self.has_lost_chip = false;
         }
         self.disk.restart(config.write_time_max);
+        self.is_volume_bound = false;
         Ok(())
+    }
+
+    /// Makes the disk refuse writes to any other medium, for the rest of this run (V9).
+    pub(crate) fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
+        self.is_volume_bound = true;
+        self.disk.bind_volume(volume);
     }
 
     /// Sleeps until the earliest deadline of core, the network, the disk and the next counter reading.

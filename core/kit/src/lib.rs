@@ -96,7 +96,7 @@ pub mod sdmmc;
 mod sectors;
 #[cfg(feature = "shared-memory")]
 pub mod shared_memory;
-#[cfg(all(feature = "kv", any(feature = "blocking", feature = "async")))]
+#[cfg(any(feature = "blocking", feature = "async"))]
 mod swap_guard;
 #[cfg(feature = "tcp")]
 pub mod tcp;

@@ -244,6 +244,12 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         }
         // Disk first: it may block, and the other input must be fresh when the next turn runs.
         self.complete_disk(|now, id, outcome| mount.handle_disk(now, id, outcome));
+        // A mount writes nothing before it has read the superblock.
+        if !self.is_volume_bound
+            && let Some(view) = mount.super_view()
+        {
+            self.bind_volume(view.state.volume);
+        }
         let clock = &self.clock;
         if let Some(signal) = self.board.peer_signal() {
             mount.set_peer_signal(clock.now(), signal);
@@ -386,11 +392,14 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
         !self.kit.board.is_fence_immediate()
     }
 
-    #[cfg(feature = "kv")]
     fn prepare_disk(&mut self, is_write_due: impl FnOnce(Instant) -> bool) {
         let now = self.kit.clock.now();
         // Core counts failed reads, so a burst of errors must pass before it tries again.
-        if self.kit.has_disk_error || is_write_due(now) {
+        #[cfg(feature = "kv")]
+        if self.kit.has_disk_error {
+            return self.kit.disk.check_medium(now);
+        }
+        if is_write_due(now) {
             self.kit.disk.check_medium(now);
         }
     }

@@ -16,7 +16,6 @@ const RETRY_TIME_DIVISOR: u64 = 16;
 const RETRY_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
-#[cfg(feature = "kv")]
 pub(crate) const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// log2 of the number of sectors per block.
@@ -67,7 +66,6 @@ pub(crate) struct PendingRequest {
     /// When the next attempt may begin.
     pub(crate) not_before: Instant,
     /// The swap guard has made this request, so core gets no completion.
-    #[cfg(feature = "kv")]
     pub(crate) is_early_probe: bool,
 }
 
@@ -106,13 +104,11 @@ impl PendingRequest {
             not_before: Instant(0),
             retry: Retry::NEW,
             diagnosis: Diagnosis::NEW,
-            #[cfg(feature = "kv")]
             is_early_probe: false,
         }
     }
 
     /// A read of one block, for the swap guard.
-    #[cfg(feature = "kv")]
     pub(crate) fn read_of(first: ostrakon_core::BlockNo, deadline: Instant) -> Self {
         let id = IoId(0);
         let count: u32 = 1;
@@ -149,7 +145,6 @@ impl PendingRequest {
         buffer: &[u8],
         on_complete: impl FnOnce(IoId, DiskOutcome<'_>),
     ) -> bool {
-        #[cfg(feature = "kv")]
         if self.is_early_probe {
             return false;
         }
@@ -263,7 +258,6 @@ impl FailureTracker {
 
     /// How long continuous failure is tolerated.
     pub(crate) fn grace_period(&self) -> Duration {
-        #[cfg(feature = "kv")]
         if self.has_probes {
             return self.write_time_max.max(GLITCH_TIME_MAX);
         }

@@ -4,9 +4,10 @@
 //! read the volume's ID again. Each block's header has that ID, so most writes need no probe.
 //!
 //! An *early* probe runs before core authorizes the write, so the write keeps all of W. Safety rests on
-//! [`SwapGuard::probe_before`], which covers a write that was not announced, or that has waited since.
+//! [`SwapGuard::admit`]. A mount's write that was not announced, or that has waited since, gets a *late* probe
+//! first. That needs a copy of its block, for which an elector's stack has no room.
 //!
-//! Early probes also hold core back during a glitch. Core rereads an invalid block 16 times without a pause,
+//! On a store node, early probes also hold core back during a glitch. Core rereads an invalid block 16 times without a pause,
 //! and then takes it for corrupt. So some repeated reads are verified here, and after a bad one, nothing else
 //! is read until a probe has returned an intact block.
 
@@ -26,10 +27,14 @@ const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 /// An announced write is expected to begin within this time.
 const LEAD_TIME: Duration = Duration::from_millis(10);
 
+/// Without late probes, a write may wait this much longer for the application's main loop. Then it fails.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// Blocks that every volume has: both superblocks, and a block of the quorum region.
 const ANCHORS: [BlockNo; 3] = [SUPER_COPIES[0], SUPER_COPIES[1], BlockNo(64)];
 
 /// An authorized write fails after this many reads that do not confirm the volume.
+#[cfg(feature = "client")]
 pub(crate) const PROBES_MAX: usize = 4 * ANCHORS.len();
 
 /// The disk counts as swapped after this many anchors in a row without the volume's ID, if they span
@@ -40,10 +45,11 @@ const MISSES_MAX: u8 = 32;
 const VERIFY_INTERVAL: u8 = 8;
 
 /// The first block of a write, which is saved while a probe uses the disk's only buffer.
+#[cfg(feature = "client")]
 pub(crate) type SavedBlock = [u8; BLOCK_BYTES];
 
 pub(crate) struct SwapGuard {
-    /// A write that begins before this time needs no probe.
+    /// A write that begins before this time needs no probe. Zero after a request that has failed to confirm.
     confirmed_until: Instant,
     /// Set by the first miss or early probe after a confirmation.
     glitch_since: Instant,
@@ -62,6 +68,10 @@ pub(crate) struct SwapGuard {
     repeats: u8,
     /// A verified read was corrupt, so only an intact block confirms the volume.
     suspects_data: bool,
+    /// Some repeated reads are verified.
+    verifies_data: bool,
+    /// Every write is announced, so none gets a late probe.
+    pub(crate) are_writes_announced: bool,
     /// The last request was an early probe, and has confirmed the volume.
     pub(crate) is_write_cleared: bool,
     pub(crate) is_swapped: bool,
@@ -81,18 +91,22 @@ impl SwapGuard {
             last_read: 0,
             repeats: 0,
             suspects_data: false,
+            verifies_data: false,
+            are_writes_announced: !cfg!(feature = "client"),
             is_write_cleared: false,
             is_swapped: false,
         }
     }
 
-    pub(crate) fn bind(&mut self, volume: VolumeId, failures: &mut FailureTracker) {
-        failures.has_probes = true;
+    pub(crate) fn bind(&mut self, volume: VolumeId) {
         *self = Self::new(self.write_time_max);
         self.volume = Some(volume);
     }
 
-    pub(crate) fn set_retry_time(&mut self, time_max: Duration) {
+    /// Makes early probes wait out glitches of up to this time.
+    pub(crate) fn set_retry_time(&mut self, time_max: Duration, failures: &mut FailureTracker) {
+        failures.has_probes = true;
+        self.verifies_data = true;
         self.retry_time_us = time_max.min(GLITCH_TIME_MAX).0 as u32;
     }
 
@@ -118,18 +132,32 @@ impl SwapGuard {
 
     /// The early probe that must follow a request, because reads may be returning wrong data.
     pub(crate) fn data_probe(&mut self, now: Instant) -> Option<PendingRequest> {
-        self.suspects_data.then(|| self.early_probe(now))?
+        (cfg!(feature = "kv") && self.suspects_data).then(|| self.early_probe(now))?
     }
 
-    /// The read that must confirm the volume before `request` may begin, within the same deadline.
+    /// The late probe that must confirm the volume before `request` may begin, within the same deadline.
+    #[cfg(feature = "client")]
     pub(crate) fn probe_before(
         &self,
         now: impl Fn() -> Instant,
         request: &PendingRequest,
     ) -> Option<PendingRequest> {
-        let is_write = matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush);
-        (is_write && self.volume.is_some() && now() >= self.confirmed_until)
-            .then(|| self.probe(request.deadline))
+        let is_due = !self.are_writes_announced && self.guards(request) && now() >= self.confirmed_until;
+        is_due.then(|| self.probe(request.deadline))
+    }
+
+    /// Fails a write unless the volume was confirmed recently, and no request has failed since.
+    pub(crate) fn admit(&self, now: impl Fn() -> Instant, request: &PendingRequest) -> Result<(), DiskError> {
+        if self.guards(request)
+            && (self.confirmed_until == Instant(0) || now() >= self.confirmed_until + DELAY_MAX)
+        {
+            return Err(DiskError::Failed);
+        }
+        Ok(())
+    }
+
+    const fn guards(&self, request: &PendingRequest) -> bool {
+        matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush) && self.volume.is_some()
     }
 
     fn probe(&self, deadline: Instant) -> PendingRequest {
@@ -143,6 +171,9 @@ impl SwapGuard {
 
     /// Whether these bytes, which a read has returned, give no reason to doubt the disk's data.
     fn seems_intact(&mut self, first_block: u64, bytes: &[u8]) -> bool {
+        if !(cfg!(feature = "kv") && self.verifies_data) {
+            return true;
+        }
         let is_repeat = replace(&mut self.last_read, first_block as u32) == first_block as u32;
         self.repeats = self.repeats.wrapping_add(is_repeat.into());
         if self.suspects_data || is_repeat && self.repeats.is_multiple_of(VERIFY_INTERVAL) {

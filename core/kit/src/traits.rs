@@ -207,16 +207,20 @@ pub trait Disk {
     /// requests must be discarded.
     fn restart(&mut self, write_time_max: Duration);
 
-    /// Names the volume that a store node has mounted, until the next [`restart`](Self::restart). A
+    /// Names the volume that an elector or a mount runs on, until the next [`restart`](Self::restart). A
     /// removable disk should fail writes to any other medium, and then count as [lost](Self::is_lost).
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId);
 
-    /// Follows [`bind_volume`](Self::bind_volume), and limits how long [`check_medium`](Self::check_medium)
+    /// An elector calls this after [`bind_volume`](Self::bind_volume): [`check_medium`](Self::check_medium) will
+    /// precede each write. The kit's adapters then need 4 KiB less stack, so a wrapper should forward this call.
+    fn announce_all_writes(&mut self) {}
+
+    /// A store node calls this after [`bind_volume`](Self::bind_volume). It limits how long [`check_medium`](Self::check_medium)
     /// may wait for read errors to pass. A wrapper should forward this call.
     fn set_read_retry_time(&mut self, _time_max: Duration) {}
 
-    /// A store node calls this before it authorizes a write, and after a failed request. The disk may check
-    /// its medium, and return no [`buffer`](Self::buffer) meanwhile.
+    /// Precedes the authorization of a write. A store node also calls it after a failed request. The disk may
+    /// check its medium, and return no [`buffer`](Self::buffer) meanwhile.
     fn check_medium(&mut self, now: Instant);
 
     /// The buffer for the next request. `None` while no request can be submitted.

@@ -166,7 +166,6 @@ impl Election {
         self.step = CycleStep::Collect;
     }
 
-    #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) const fn is_write_due(&self) -> bool {
         matches!(
             self.step,

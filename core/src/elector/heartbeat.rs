@@ -283,6 +283,15 @@ impl Heartbeat {
         }
     }
 
+    /// Whether `poll_disk` would return a write.
+    pub(super) fn is_write_due(&self, now: Instant) -> bool {
+        let writes = match self.role {
+            Role::Beats(_) => !self.reads_before_beat(now),
+            Role::Watches(_) | Role::Idle => self.watch.rings_due > 0,
+        };
+        writes && self.next_deadline().is_some_and(|at| at <= now)
+    }
+
     /// The next disk request; a write is put into `buffer`.
     pub(super) fn poll_disk(
         &mut self,

@@ -52,6 +52,10 @@ pub trait ElectorPlatform {
         true
     }
 
+    /// Precedes the [`disk_buffer`](Self::disk_buffer) of each write. A platform that must check its disk first
+    /// can then withhold the buffer.
+    fn prepare_write(&mut self, _now: Instant) {}
+
     /// The buffer for the next disk request, `transfer_blocks` blocks long. `None` while all are in use.
     fn disk_buffer(&mut self) -> Option<&mut [u8]>;
 
@@ -144,6 +148,9 @@ impl Elector {
         }
         loop {
             let now = platform.now();
+            if self.heartbeat.is_write_due(now) || self.election.is_write_due() {
+                platform.prepare_write(now);
+            }
             let buffer = platform.disk_buffer();
             self.lacks_buffer = buffer.is_none();
             let Some(request) = buffer.and_then(|buffer| self.poll_disk(now, buffer)) else {

@@ -102,7 +102,6 @@ pub trait Platform {
     /// Precedes each [`disk_buffer`](Self::disk_buffer). `is_write_due` estimates whether core is about to
     /// authorize a write. A platform that must check its disk first can then withhold the buffer, so that
     /// the check does not count towards the write's limit.
-    #[cfg(feature = "store")]
     fn prepare_disk(&mut self, _is_write_due: impl FnOnce(Instant) -> bool) {}
 
     /// The buffer for the next disk request, `transfer_blocks` blocks long. `None` while all are in use.
@@ -159,7 +158,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
         }
         loop {
-            #[cfg(all(feature = "store", feature = "voter"))]
+            #[cfg(feature = "voter")]
             platform.prepare_disk(|now| self.is_write_due(now));
             let now = platform.now();
             let Some(buffer) = platform.disk_buffer() else {
@@ -212,7 +211,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Whether `poll_disk` is likely to return a write. Safety does not depend on this.
-    #[cfg(all(feature = "store", feature = "voter"))]
+    #[cfg(feature = "voter")]
     fn is_write_due(&mut self, now: Instant) -> bool {
         self.election
             .as_ref()

@@ -77,7 +77,7 @@ impl BackendRun {
         }
     }
 
-    fn active<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
+    pub(super) fn active<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
         let backend = service.backend()?;
         (self.state != BackendState::Off).then_some(backend)
     }
@@ -182,20 +182,6 @@ impl<M: Memory, S: Service> Server<M, S> {
             return None;
         }
         earliest(&[backend.next_deadline(), run.finishes_by()])
-    }
-
-    /// Whether the superblock, the client table or the backend has a write to issue.
-    #[cfg(feature = "voter")]
-    pub(crate) fn is_write_due(&mut self, writer: &crate::superblock::SuperWriter) -> bool {
-        self.parts().is_some_and(|parts| {
-            parts.run.publisher.is_write_due(writer)
-                || matches!(&parts.run.table, super::run::Table::Ready(committer) if committer.is_write_due())
-                || parts
-                    .run
-                    .backend
-                    .active(parts.service)
-                    .is_some_and(|backend| backend.is_write_due())
-        })
     }
 
     /// The backend's next disk request. The caller has checked the right to act.

@@ -92,7 +92,7 @@ impl Publisher {
     }
 
     /// Like `is_due`, without starting the update.
-    #[cfg(all(feature = "store", feature = "voter"))]
+    #[cfg(feature = "voter")]
     pub(super) const fn is_write_due(&self, writer: &SuperWriter) -> bool {
         self.update.is_some() || self.is_published && writer.is_undone()
     }

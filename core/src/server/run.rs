@@ -431,3 +431,22 @@ impl<S: Service> Parts<'_, S> {
         index::find(self.clients, rid)
     }
 }
+
+#[cfg(feature = "voter")]
+impl<M: super::Memory, S: Service> super::Server<M, S> {
+    /// Whether the superblock, the client table or the backend has a write to issue.
+    pub(crate) fn is_write_due(&mut self, writer: &SuperWriter) -> bool {
+        let Some(parts) = self.parts() else { return false };
+        #[cfg(feature = "store")]
+        if parts
+            .run
+            .backend
+            .active(parts.service)
+            .is_some_and(|backend| backend.is_write_due())
+        {
+            return true;
+        }
+        parts.run.publisher.is_write_due(writer)
+            || matches!(&parts.run.table, Table::Ready(committer) if committer.is_write_due())
+    }
+}

@@ -116,6 +116,18 @@ fn any_persistent_driver_error_ends_in_disk_lost() {
 }
 
 #[test]
+fn electors_write_nothing_to_another_card() {
+    let mut pair = Pair::running(Kind::Elector);
+    let foreign = vec![0x5a; pair.world.disk.borrow().len()];
+    pair.world.disk.replace(foreign.clone());
+    pair.world.now_us.set(pair.world.now_us.get() + 2 * SECOND);
+
+    let lost = ostrakon_kit_error::DiskLost as i32;
+    pair.run_until(|pair| pair.a.result == lost && pair.b.result == lost);
+    assert!(*pair.world.disk.borrow() == foreign);
+}
+
+#[test]
 fn backward_counter_step_reports_clock_lost() {
     for kind in KINDS {
         let mut pair = Pair::running(kind);

@@ -9,8 +9,9 @@ use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elect
 
 use super::{RunState, poll_until};
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
-#[cfg(feature = "kv")]
-use crate::swap_guard::{PROBES_MAX, SavedBlock, SwapGuard};
+use crate::swap_guard::SwapGuard;
+#[cfg(feature = "client")]
+use crate::swap_guard::{PROBES_MAX, SavedBlock};
 use crate::{Clock, Disk, Error};
 
 /// An async driver for the shared disk.
@@ -111,7 +112,6 @@ impl RequestState {
 pub struct AsyncDisk<'a, D> {
     state: RequestState,
     failures: FailureTracker,
-    #[cfg(feature = "kv")]
     guard: SwapGuard,
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     needs_flush: bool,
@@ -135,7 +135,6 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         Ok(Self {
             state: RequestState::Idle,
             failures: FailureTracker::new(Duration(u64::MAX)),
-            #[cfg(feature = "kv")]
             guard: SwapGuard::new(Duration(u64::MAX)),
             needs_flush: false,
             transfer_blocks: sectors::transfer_blocks(buffer),
@@ -152,7 +151,6 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
 
     /// Whether a probe has just confirmed the volume for a write.
     pub(super) const fn is_write_cleared(&self) -> bool {
-        #[cfg(feature = "kv")]
         if let RequestState::Completed(..) = self.state {
             return self.guard.is_write_cleared;
         }
@@ -199,10 +197,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
-        #[cfg(feature = "kv")]
-        {
-            self.guard = SwapGuard::new(write_time_max);
-        }
+        self.guard = SwapGuard::new(write_time_max);
         self.failures = FailureTracker::new(write_time_max);
         self.state = match self.state {
             // Discard its completion, but keep tracking it: if it never completes, the disk is lost.
@@ -213,23 +208,18 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         };
     }
 
-    #[cfg(not(feature = "kv"))]
-    fn bind_volume(&mut self, _: ostrakon_core::VolumeId) {}
-
-    #[cfg(not(feature = "kv"))]
-    fn check_medium(&mut self, _: Instant) {}
-
-    #[cfg(feature = "kv")]
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
-        self.guard.bind(volume, &mut self.failures);
+        self.guard.bind(volume);
     }
 
-    #[cfg(feature = "kv")]
+    fn announce_all_writes(&mut self) {
+        self.guard.are_writes_announced = true;
+    }
+
     fn set_read_retry_time(&mut self, time_max: Duration) {
-        self.guard.set_retry_time(time_max);
+        self.guard.set_retry_time(time_max, &mut self.failures);
     }
 
-    #[cfg(feature = "kv")]
     fn check_medium(&mut self, now: Instant) {
         if let RequestState::Idle = self.state
             && let Some(probe) = self.guard.early_probe(now)
@@ -270,7 +260,6 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         if request.end_attempt(now, &mut self.failures, transferred.err(), buffer, on_complete) {
             self.state = RequestState::waiting(request, now);
         }
-        #[cfg(feature = "kv")]
         if let RequestState::Idle = self.state
             && let Some(probe) = self.guard.data_probe(now)
         {
@@ -291,7 +280,6 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
     fn is_lost(&self, clock: &impl Clock) -> bool {
-        #[cfg(feature = "kv")]
         if self.guard.is_swapped {
             return true;
         }
@@ -307,15 +295,18 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
 ) -> Infallible {
     loop {
         let (request, buffer, mut needs_flush) = poll_until(|| shared.with(|kit| kit.disk.begin())).await;
-        #[cfg(feature = "kv")]
-        if let Err(error) = confirm_volume(shared, driver, &request, buffer).await {
+        #[cfg(feature = "client")]
+        let probed = probe_volume(shared, driver, &request, buffer).await;
+        #[cfg(not(feature = "client"))]
+        let probed = Ok(());
+        let admit = |()| shared.with(|kit| kit.disk.guard.admit(|| kit.clock.now(), &request));
+        if let Err(error) = probed.and_then(admit) {
             shared.with(|kit| kit.disk.end(Err(error), buffer, needs_flush));
             shared.has_input.set(true);
             continue;
         }
         let time_left = || shared.with(|kit| request.time_left(&kit.clock));
         let transferred = execute(driver, &request, buffer, &mut needs_flush, time_left).await;
-        #[cfg(feature = "kv")]
         shared.with(|kit| {
             kit.disk.guard.record(
                 || kit.clock.now(),
@@ -328,9 +319,9 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
     }
 }
 
-/// Fails a write unless the disk still holds the bound volume.
-#[cfg(feature = "kv")]
-async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
+/// Probes the disk for a write that finds the bound volume unconfirmed.
+#[cfg(feature = "client")]
+async fn probe_volume<C: Clock, D: AsyncDriver, B, N>(
     shared: &RunState<'_, '_, C, D, B, N>,
     driver: &mut D,
     request: &PendingRequest,
@@ -353,7 +344,7 @@ async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
         });
         *block = saved;
     }
-    Err(DiskError::Failed)
+    Ok(())
 }
 
 /// Executes one request and returns the number of bytes transferred. A late success is a timeout.

@@ -53,6 +53,9 @@ impl Board for SharedBoard {
     fn tell(&mut self, event: &Event) {
         self.0.board.borrow_mut().tell(event);
     }
+    fn warn(&mut self, error: Error) {
+        self.0.board.borrow_mut().warn(error);
+    }
     fn link_changed(&mut self, state: LinkState) {
         self.0.board.borrow_mut().link_changed(state);
     }
@@ -294,4 +297,29 @@ fn port_eof_does_not_spin_or_break_next_mount() {
         "{:?}",
         board.events
     );
+}
+
+#[test]
+fn elector_writes_nothing_to_another_card() {
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let mut task = Task::start(&medium, 1, None);
+    run(&medium, 3, &mut [&mut task]);
+    assert!(task.leads());
+
+    let foreign = crate::swaps::swap(&medium);
+    run(&medium, 10, &mut [&mut task]);
+    assert!(*medium.bytes.borrow() == foreign);
+    assert_eq!(task.ended, Some(Err(Error::DiskLost)));
+}
+
+#[test]
+fn elector_warns_of_its_twin() {
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let mut first = Task::start(&medium, 1, None);
+    run(&medium, 3, &mut [&mut first]);
+
+    let mut twin = Task::start(&medium, 2, None);
+    twin.state.board.borrow_mut().param = fence_param(1);
+    run(&medium, 2, &mut [&mut first, &mut twin]);
+    assert_eq!(twin.state.board.borrow().warning, Some(Error::Twin));
 }

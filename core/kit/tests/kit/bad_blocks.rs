@@ -67,6 +67,7 @@ fn read_volume(
     disk.restart(WRITE_TIME_MAX);
     if let Some(volume) = volume {
         disk.bind_volume(volume);
+        disk.set_read_retry_time(WRITE_TIME_MAX);
     }
     disk.submit(
         time.now(),

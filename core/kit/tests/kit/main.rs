@@ -18,3 +18,4 @@ mod sd_card;
 mod sd_model;
 mod stack;
 mod standard;
+mod swaps;

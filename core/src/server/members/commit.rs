@@ -116,7 +116,7 @@ impl Committer {
         self.step == Step::Idle
     }
 
-    #[cfg(all(feature = "store", feature = "voter"))]
+    #[cfg(feature = "voter")]
     pub(crate) const fn is_write_due(&self) -> bool {
         self.waiting || matches!(self.step, Step::Writing { .. })
     }

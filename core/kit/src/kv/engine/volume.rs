@@ -104,7 +104,7 @@ impl Engine {
         let jobs = take(self.jobs());
         let areas = take(pool(self.mount));
         if let Some(volume) = self.volume.id {
-            kit.disk.bind_volume(volume);
+            kit.bind_volume(volume);
             // A leader that waits still answers pings, so the wait adds to the failover time.
             kit.disk
                 .set_read_retry_time(self.config.silence_max.times(2).divided(3));
