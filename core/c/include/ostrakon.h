@@ -177,7 +177,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
-#define OSTRAKON_ELECTOR_BYTES 11584
+#define OSTRAKON_ELECTOR_BYTES 11648
 
 // The `count` of SUPER_DAMAGED: a read failed, so the volume may still be intact.
 #define OSTRAKON_SUPER_UNREADABLE 1
@@ -244,7 +244,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_KIT)
 // Size of a kit, excluding its elector, mount and link.
-#define OSTRAKON_KIT_BASE_BYTES 512
+#define OSTRAKON_KIT_BASE_BYTES 528
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -1830,6 +1830,8 @@ typedef struct ostrakon_elector_platform {
     uint8_t *(*disk_buffer)(void *context);
     // Submits a disk request.
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
+    // 1 if no fence can act after the call or the process that has begun it.
+    uint32_t is_fence_immediate;
 } ostrakon_elector_platform;
 
 #if defined(OSTRAKON_KIT)
@@ -1900,6 +1902,10 @@ typedef struct ostrakon_board {
     // Electors: receives, in every turn, the other leader whose disk heartbeat is visible. The ballot is
     // all 0 if there is none. May be null.
     void (*hear)(void *context, struct ostrakon_ballot leader);
+    // 1 if no fence can act after `fence` has returned, as with a reset line. With 0, the fence may be a slow
+    // power switch, which must act within `fence_time_max_us`. If a candidate dies during a takeover, its
+    // successor then waits that long, so that the two do not power each other off.
+    uint32_t is_fence_immediate;
 } ostrakon_board;
 #endif
 
@@ -2232,6 +2238,10 @@ typedef struct ostrakon_platform {
     // The buffer is free again after `ostrakon_handle_disk`, or after TIMED_OUT only once the device has
     // released it.
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
+    // 1 if no fence can act after the call or the process that has begun it. With 0, the fence may be a slow
+    // power switch, which must act within `fence_time_max_us`. If a candidate dies during a takeover, its
+    // successor then waits that long, so that the two do not power each other off.
+    uint32_t is_fence_immediate;
 } ostrakon_platform;
 
 #if defined(OSTRAKON_STORE)
