@@ -15,7 +15,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cluster::TEST_TIMEOUT;
 use crate::failure::{During, Result, ensure};
-use crate::processes::{Wrapper, run};
+use crate::processes::{Wrapper, has_exited, run};
 
 const PORT: u16 = 7000;
 
@@ -115,11 +115,17 @@ impl Lan {
     /// Kills all processes of this host. A thread that entered the host is not killed.
     pub fn kill(&self, host: usize) -> Result<()> {
         let started_at = Instant::now();
+        let mut killed: Vec<Pid> = Vec::new();
+
         loop {
+            // A dying process leaves its namespace before it closes its ports and devices.
             let pids = self.pids(host)?;
-            if pids.is_empty() {
+            killed.extend(&pids);
+            killed.retain(|&pid| !has_exited(pid));
+            if pids.is_empty() && killed.is_empty() {
                 return Ok(());
             }
+
             signal(&pids, Signal::KILL)?;
             ensure(started_at.elapsed() < TEST_TIMEOUT, || {
                 format!("processes of host {host} were killed but do not exit")

@@ -128,6 +128,15 @@ pub fn children(process: impl Display) -> Vec<Pid> {
     pids.filter_map(Pid::from_raw).collect()
 }
 
+/// Whether a process is gone, or is a zombie whose threads have all ended.
+pub(crate) fn has_exited(process: Pid) -> bool {
+    let path = format!("/proc/{}/status", process.as_raw_nonzero());
+    let Ok(status) = fs::read_to_string(path) else {
+        return true;
+    };
+    status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

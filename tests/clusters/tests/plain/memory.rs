@@ -1,6 +1,6 @@
 //! A voter that cannot allocate memory at takeover reports that, and recovers without a restart.
 
-use ostrakon_harness::fixture::{Fixture, Node};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::Value;
 
@@ -15,7 +15,12 @@ fn take_over_without_memory(clients_max: &str) -> (Fixture, Node, Node) {
     let mut leader = fixture.voter(&[]);
     leader.wait("store_ready");
     fixture.expect(0, &["kv", "put", "IMAGE", "key", "value"]);
-    let mut standby = fixture.voter(&[]);
+
+    let mut command = fixture.command(&["mount", "IMAGE", "--json", "--server-addr", &free_addr()]);
+    command.args(["--fence", "agent:ostrakon fence-kill"]);
+    // A thread that starts late would otherwise reserve 64 MiB for an arena of its own, and use up the limit.
+    command.env("MALLOC_ARENA_MAX", "1");
+    let mut standby = Node::start(command);
     standby.wait("connected");
     let statm = std::fs::read_to_string(format!("/proc/{}/statm", standby.pid().as_raw_nonzero())).unwrap();
     let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use ostrakon_harness::fixture::{Fixture, free_addr};
 use ostrakon_harness::loop_device::LoopDevice;
-use ostrakon_harness::skipped;
+use ostrakon_harness::{skipped, wait};
 use rustix::fs::OFlags;
 use rustix::process::Signal;
 use serde_json::json;
@@ -164,7 +164,8 @@ fn node_opens_block_device_exclusively_or_warns() {
         assert_eq!(mount.wait_exit().code(), Some(0));
         assert!(mount.all().iter().all(|event| event["event"] != "device_in_use"));
     }
-    let _other = claim().unwrap();
+    // The kernel may release the device some time after the exit.
+    let _other = wait::find("the device to be free", || claim().ok());
     let mut third = fixture.voter(&[]);
     third.wait("device_in_use");
     third.expect_clean_stop();
