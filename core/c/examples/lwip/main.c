@@ -88,8 +88,7 @@ int main(void) {
         .sectors = disk_sectors(), .sector_bytes = 512,
         .disk_buffer = disk_buffer, .disk_buffer_bytes = sizeof disk_buffer,
         .random = true_random, .fence_param = {board_slot()},
-        .fence = fence, .is_fence_immediate = 1,
-        .follow = follow, .sleep = idle, .tell = tell, .warn = warn,
+        .fence = fence, .follow = follow, .sleep = idle, .tell = tell, .warn = warn,
     };
     const uint8_t slot = board_slot() == 'A' ? 1 : 2;
     ostrakon_config config;

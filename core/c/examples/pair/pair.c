@@ -46,8 +46,7 @@ int main(void) {
         .sectors = disk_sectors(), .sector_bytes = 512,
         .disk_buffer = disk_buffer, .disk_buffer_bytes = sizeof disk_buffer,
         .random = true_random, .fence_param = {board_slot()},
-        .fence = fence, .is_fence_immediate = 1,
-        .follow = follow, .tell = tell, .warn = warn, .hear = hear,
+        .fence = fence, .follow = follow, .tell = tell, .warn = warn, .hear = hear,
     };
     ostrakon_kit *kit;
     ostrakon_config config;
