@@ -10,7 +10,6 @@ pub(super) mod clean_stop;
 pub(super) mod fence_predecessors;
 pub(super) mod follow;
 pub(super) mod lead;
-#[cfg(feature = "voter")]
 mod power_fence;
 pub(super) mod prevote;
 
