@@ -7,7 +7,7 @@ use core::num::NonZeroU16;
 use crate::bounds::CLIENTS_LIMIT;
 #[cfg(feature = "store")]
 use crate::store::{Layout, REQUEST_BYTES_LIMIT};
-use crate::{Geometry, SuperBlock, VolumeId, VolumeKey};
+use crate::{BlockNo, Geometry, SuperBlock, VolumeId, VolumeKey};
 
 /// The parameters of a new volume. All methods are `const`, so a plan can size static memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,6 +101,15 @@ impl VolumePlan {
     #[cfg(feature = "store")]
     pub const fn layout(&self) -> Option<Layout> {
         self.layout
+    }
+
+    /// The block of the store's first page, if the volume has a store.
+    pub(super) fn first_page(&self) -> Option<BlockNo> {
+        #[cfg(feature = "store")]
+        if let Some(layout) = &self.layout {
+            return Some(BlockNo(self.geometry.reserved.0 + layout.first_page_block()));
+        }
+        None
     }
 
     pub(super) const fn super_block(&self, volume: VolumeId, key: VolumeKey) -> SuperBlock {

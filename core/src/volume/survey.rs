@@ -1,16 +1,21 @@
 //! Scans a disk without a valid superblock, and classifies it as blank, half formatted, corrupt, foreign
 //! or unreadable (V1). `opener` formats only the first two without an operator's request.
 
-use super::{OpenError, Slot};
+use super::{OpenError, Slot, VolumePlan};
 use crate::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use crate::format::header::{HEADER_BYTES, claimed_kind};
 use crate::format::{Kind, SUPER_COPIES};
 use crate::platform::checksum::all_zero;
-use crate::{BlockNo, DiskError, Geometry};
+use crate::{BlockNo, DiskError};
 
 /// The blocks that are read at each end of the volume: 2 MiB. Partition tables, filesystems and
 /// volume managers have their signatures there.
 const END_BLOCKS: u64 = 512;
+
+/// Evenly spaced blocks that are read between the ends, to find a volume whose start was erased.
+const SPACED_SAMPLES: u64 = 48;
+/// So are this many of the store's first pages, which even a small tree uses.
+const PAGE_SAMPLES: u64 = 4;
 
 /// Each interrupted format may leave one torn block. An elected leader's ballot is in more blocks than
 /// this, so torn blocks cannot hide that the volume was in use.
@@ -22,11 +27,12 @@ pub(super) fn is_blank(bytes: &[u8]) -> bool {
     !bytes.is_empty() && bytes.chunks(SECTOR_BYTES).all(is_erased)
 }
 
-/// Reads both ends of the volume, and then the lock blocks. A formatter writes its lock block first,
-/// so a survey that meets any of its writes also finds its lock.
+/// Reads both ends of the volume, samples between them, and then the lock blocks. A formatter writes its lock
+/// block first, so a survey that meets any of its writes also finds its lock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
-    next: u64,
+    /// The blocks of the ends and the samples that were read.
+    blocks_read: u64,
     locks_read: usize,
     /// The lock blocks that are not blank.
     pub(super) locks: [bool; 2],
@@ -44,28 +50,46 @@ pub(super) struct Survey {
 
 impl Survey {
     /// The first block and the greatest length of the next read. `None` at the end.
-    pub(super) fn next_read(&self, geometry: &Geometry) -> Option<(BlockNo, u64)> {
-        let end = geometry.total_blocks();
-        match self.next {
-            next if next >= end => Some((Slot::ALL.get(self.locks_read)?.block(), 1)),
-            next @ ..END_BLOCKS => Some((BlockNo(next), end.min(END_BLOCKS) - next)),
-            next => Some((BlockNo(next), end - next)),
+    pub(super) fn next_read(&self, plan: &VolumePlan) -> Option<(BlockNo, u64)> {
+        match self.next_content(plan) {
+            Some((first, count)) => Some((BlockNo(first), count)),
+            None => Some((Slot::ALL.get(self.locks_read)?.block(), 1)),
         }
     }
 
+    /// Like `next_read`, without the lock blocks.
+    fn next_content(&self, plan: &VolumePlan) -> Option<(u64, u64)> {
+        let end = plan.geometry().total_blocks();
+        let between = end.saturating_sub(2 * END_BLOCKS);
+        let read = self.blocks_read;
+        if read < end.min(END_BLOCKS) {
+            return Some((read, end.min(END_BLOCKS) - read));
+        }
+        let Some(sample) = (read + between).checked_sub(end) else {
+            return Some((read + between, end - between - read));
+        };
+
+        let spaced = SPACED_SAMPLES.min(between);
+        let at = match sample.checked_sub(spaced) {
+            None => END_BLOCKS + sample * between / spaced,
+            Some(page @ ..PAGE_SAMPLES) => plan.first_page()?.0 + page,
+            Some(_) => return None,
+        };
+        // The scan of an end has already counted any other block.
+        (END_BLOCKS..END_BLOCKS + between)
+            .contains(&at)
+            .then_some((at, 1))
+    }
+
     /// Classifies the next block. `bytes` is empty after a medium error.
-    pub(super) fn add_block(&mut self, geometry: &Geometry, bytes: &[u8]) {
-        let at = BlockNo(self.next);
-        let end = geometry.total_blocks();
-        if at.0 >= end {
+    pub(super) fn add_block(&mut self, plan: &VolumePlan, bytes: &[u8]) {
+        let Some((at, _)) = self.next_content(plan) else {
             self.locks[self.locks_read] = !is_blank(bytes);
             self.locks_read += 1;
             return;
-        }
-        self.next = match at.0 + 1 {
-            END_BLOCKS => end.saturating_sub(END_BLOCKS).max(END_BLOCKS),
-            next => next,
         };
+        let at = BlockNo(at);
+        self.blocks_read += 1;
         if is_blank(bytes) {
             return;
         }
@@ -77,7 +101,8 @@ impl Survey {
             Err(_) => self.unreadable = self.unreadable.or(Some(at)),
         }
         self.suspect_blocks += 1;
-        self.has_suspect_start |= at < geometry.region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
+        self.has_suspect_start |=
+            at < plan.geometry().region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
     }
 
     /// Checks an ostrakon block for signs of use. Except for the `NUMBERED` kinds, its first field is a

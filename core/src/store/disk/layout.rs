@@ -175,6 +175,11 @@ impl Layout {
         }
     }
 
+    /// The block of page number 0, counted from the start of the store.
+    pub(crate) const fn first_page_block(&self) -> u64 {
+        self.pages_from as u64
+    }
+
     /// Whether the store has no fence, and only its two seats lead.
     pub const fn has_seats(&self) -> bool {
         self.has_seats

@@ -278,7 +278,7 @@ impl Opener {
                     .poll_disk(IoId(self.requests), self.write_time_max)
                     .map(Step::Disk);
             }
-            Stage::Survey => match self.survey.next_read(&state.geometry) {
+            Stage::Survey => match self.survey.next_read(&self.plan) {
                 Some((first, count)) => return Some(self.read(first, count.min(scan_limit))),
                 None => self.read_supers(true),
             },
@@ -337,7 +337,10 @@ impl Opener {
         let lock: &Lock = self.lock.as_ref().filter(|lock| lock.is_wanted)?;
         let (rate, count) = match self.stage {
             Stage::Supers { .. } | Stage::Watch => (ControlRate::Dense, 1),
-            Stage::Survey => (ControlRate::Sparse, scan_limit),
+            Stage::Survey => (
+                ControlRate::Sparse,
+                self.survey.next_read(&self.plan)?.1.min(scan_limit),
+            ),
             _ => return None,
         };
         rate.selects(lock.own.ballot.rid, self.requests)

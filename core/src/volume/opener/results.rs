@@ -143,7 +143,7 @@ impl Opener {
                     }
                 }
             }
-            _ => self.survey.add_block(&self.opened.state.geometry, bytes),
+            _ => self.survey.add_block(&self.plan, bytes),
         }
     }
 

@@ -191,3 +191,36 @@ fn spare_with_the_slot_of_its_peer_warns_and_is_never_ready() {
         assert!(!chassis.node(slot).pair_state().is_standby_ready);
     }
 }
+
+/// The scans of both ends find nothing, and the few pages of the tree lie between the evenly spaced samples.
+#[test]
+fn large_store_that_has_lost_its_start_is_not_formatted() {
+    const LARGE_BYTES: usize = 64 << 20;
+    type LargeMemory = kv::memory!(volume_bytes: LARGE_BYTES as u64, value_bytes: VALUE_BYTES, watches: 2);
+    let chassis = Chassis::blank();
+    chassis.medium.bytes.borrow_mut().resize(LARGE_BYTES, 0);
+    let boot = || {
+        let link = chassis.ports[0].link(0);
+        let kit = Kit::new(
+            chassis.medium.time.clone(),
+            chassis.medium.disk(1),
+            chassis.controller(0),
+            link,
+        );
+        let memory: &mut LargeMemory = Box::leak(Box::new(kv::Memory::EMPTY));
+        Node::with_config(kit, memory, options(0), |config| {
+            config.checksum = checksum::portable
+        })
+        .unwrap()
+    };
+
+    // The second boot writes a checkpoint.
+    for key in [b"a", b"b"] {
+        boot().put(key, b"kept").unwrap();
+    }
+    chassis.medium.bytes.borrow_mut()[..2 << 20].fill(0xff);
+    assert_eq!(
+        boot().get(b"a", &mut [0; VALUE_BYTES]),
+        Err(Error::Volume(OpenError::Corrupt))
+    );
+}
