@@ -71,7 +71,7 @@ pub trait Driver {
     /// passed, so a driver without a clock can check it before each command.
     ///
     /// A wrapper around such a driver must override this and `read_before`, or the deadline is checked only
-    /// once. The override replaces `write`, so it must do all that `write` does, such as arbitration:
+    /// once, and `Sdmmc` refuses the write. The override replaces `write`, so it must do all that `write` does, such as arbitration:
     ///
     /// ```
     /// # use ostrakon_kit::{DiskError, Duration};

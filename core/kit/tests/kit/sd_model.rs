@@ -1,14 +1,14 @@
 //! An SDHC card on SPI at 8 MHz, for embedded-sdmmc's real `SdCard`. It follows chapter 7 of the SD physical
-//! layer specification. Written sectors are durable only when the card's busy signal ends.
+//! layer specification. Written sectors are durable only when the card's busy signal ends. After power-on
+//! and after CMD0 the card is *idle*: it accepts only the commands of its initialization, which takes 200 ms.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::mem::take;
 use std::rc::Rc;
 
 use embedded_hal::delay::DelayNs;
-use embedded_hal::spi::{ErrorType, Operation, SpiDevice};
+use embedded_hal::spi::{ErrorKind, ErrorType, Operation, SpiDevice};
 use ostrakon_core::{Duration, Instant};
 use ostrakon_fakes::RamDisk;
 use ostrakon_kit::Clock;
@@ -20,7 +20,11 @@ const SINGLE_TOKEN: u8 = 0xfe;
 const MULTI_TOKEN: u8 = 0xfc;
 const STOP_TOKEN: u8 = 0xfd;
 const DATA_ACCEPTED: u8 = 0x05;
+const DATA_CRC_ERROR: u8 = 0x0b;
 const ECC_FAILED: u8 = 0x10;
+const ILLEGAL_COMMAND: u8 = 0x04;
+const COMMAND_CRC_ERROR: u8 = 0x08;
+const INITIALIZATION_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Default)]
 enum Mode {
@@ -37,8 +41,21 @@ pub(crate) struct State {
     /// Only the status register shows this.
     pub(crate) fails_to_program: bool,
     pub(crate) corrupts_next_read: bool,
+    pub(crate) corrupts_next_command: bool,
+    /// Reads of this sector have a wrong CRC.
+    pub(crate) bad_sector: Option<usize>,
+    /// The socket is empty.
+    pub(crate) is_absent: bool,
+    /// The board loses power after this many more bytes: its transactions fail.
+    pub(crate) bytes_left: Option<usize>,
+    /// A command has arrived while a sector was being programmed.
+    pub(crate) was_interrupted: bool,
     /// The index of each command.
     pub(crate) commands: Vec<u8>,
+    /// Not idle.
+    pub(crate) is_ready: bool,
+    checks_crc: bool,
+    initializing_since: Option<Instant>,
     mode: Mode,
     received: Vec<u8>,
     replies: VecDeque<u8>,
@@ -69,13 +86,40 @@ impl State {
             .extend([&[IDLE_BYTE, SINGLE_TOKEN], data, &sum.to_be_bytes()].concat());
     }
 
-    fn execute(&mut self, index: u8, sector: usize, flash: &[u8]) {
+    /// Changes the card's state, and returns the error bits of its response.
+    fn accept(&mut self, now: Instant, index: u8) -> u8 {
+        match index {
+            0 => (self.is_ready, self.checks_crc, self.initializing_since) = (false, false, None),
+            41 => self.is_ready = now >= *self.initializing_since.get_or_insert(now) + INITIALIZATION_TIME,
+            59 => self.checks_crc = true,
+            8 | 55 | 58 => {}
+            9 | 12 | 13 | 17 | 18 | 23..=25 if self.is_ready => {}
+            _ => return ILLEGAL_COMMAND,
+        }
+        0
+    }
+
+    fn execute(&mut self, now: Instant, command: [u8; COMMAND_BYTES], flash: &[u8]) {
+        let [first, a, b, c, d, sum] = command;
+        let index = first & 0x3f;
+        let sector = u32::from_be_bytes([a, b, c, d]) as usize;
+        self.commands.push(index);
         if matches!(self.mode, Mode::Streaming(_)) && index != 12 {
             return;
         }
-        let is_initializing = matches!(index, 0 | 8 | 59);
-        (self.mode, self.replies) = (Mode::Commands, [IDLE_BYTE, is_initializing.into()].into());
+
+        let is_corrupt =
+            take(&mut self.corrupts_next_command) || crc(&command[..5], 7, 0x09) as u8 != sum >> 1;
+        let error = if self.checks_crc && is_corrupt {
+            COMMAND_CRC_ERROR
+        } else {
+            self.accept(now, index)
+        };
+        self.mode = Mode::Commands;
+        self.replies = [IDLE_BYTE, error | u8::from(!self.is_ready)].into();
+        self.corrupts_next_read |= index == 17 && self.bad_sector == Some(sector);
         match index {
+            _ if error != 0 => {}
             8 => self.replies.extend((sector as u32).to_be_bytes()),
             9 => {
                 // Version 2 of the CSD register counts in units of 512 KiB.
@@ -96,15 +140,24 @@ impl State {
     }
 
     fn receive(&mut self, now: Instant, byte: u8, flash: &[u8]) {
-        if byte == IDLE_BYTE && self.received.is_empty() {
+        let is_start = match self.mode {
+            Mode::Receiving(_) => matches!(byte, SINGLE_TOKEN | MULTI_TOKEN | STOP_TOKEN),
+            Mode::Commands | Mode::Streaming(_) => byte >> 6 == 1,
+        };
+        if !is_start && self.received.is_empty() {
             return;
         }
         self.received.push(byte);
         if let Mode::Receiving(sector) = self.mode {
             let token = self.received[0];
             if self.received.len() == 1 + SECTOR + 2 {
-                self.buffered.push((sector, self.received[1..=SECTOR].into()));
-                self.replies.push_back(DATA_ACCEPTED);
+                let (data, sum) = self.received[1..].split_at(SECTOR);
+                if self.checks_crc && (crc(data, 16, 0x1021) as u16).to_be_bytes() != sum {
+                    self.replies.push_back(DATA_CRC_ERROR);
+                } else {
+                    self.buffered.push((sector, data.into()));
+                    self.replies.push_back(DATA_ACCEPTED);
+                }
             } else if token != STOP_TOKEN {
                 return;
             }
@@ -113,21 +166,29 @@ impl State {
                 MULTI_TOKEN => (Mode::Receiving(sector + 1), None),
                 _ => (Mode::Commands, Some(now + self.program_time)),
             };
-        } else if let Some(&[first, a, b, c, d, _]) = self.received.first_chunk::<COMMAND_BYTES>() {
+        } else if let Some(&command) = self.received.first_chunk() {
             self.received.clear();
-            self.commands.push(first & 0x3f);
-            self.execute(first & 0x3f, u32::from_be_bytes([a, b, c, d]) as usize, flash);
+            self.execute(now, command, flash);
         }
     }
 }
 
 impl SpiCard {
     fn exchange(&self, byte: u8) -> u8 {
+        if let Some(bytes_left) = &mut self.1.borrow_mut().bytes_left {
+            if *bytes_left == 0 {
+                return IDLE_BYTE;
+            }
+            *bytes_left -= 1;
+        }
         self.0.time.advance(Duration(1));
         let now = self.0.time.now();
         let state: &mut State = &mut self.1.borrow_mut();
         let flash: &mut [u8] = &mut self.0.bytes.borrow_mut();
-        if state.programmed_at.is_some_and(|end| now < end) {
+        if state.is_absent {
+            return IDLE_BYTE;
+        } else if state.programmed_at.is_some_and(|end| now < end) {
+            state.was_interrupted |= byte >> 6 == 1;
             return state.replies.pop_front().unwrap_or(0);
         } else if state.programmed_at.take().is_some() {
             for (sector, data) in take(&mut state.buffered) {
@@ -149,11 +210,11 @@ impl SpiCard {
 }
 
 impl ErrorType for SpiCard {
-    type Error = Infallible;
+    type Error = ErrorKind;
 }
 
 impl SpiDevice for SpiCard {
-    fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), Infallible> {
+    fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), ErrorKind> {
         for operation in operations {
             match operation {
                 Operation::Read(input) => input.fill_with(|| self.exchange(IDLE_BYTE)),
@@ -175,7 +236,10 @@ impl SpiDevice for SpiCard {
                 Operation::DelayNs(time_ns) => self.delay_ns(*time_ns),
             }
         }
-        Ok(())
+        match self.1.borrow().bytes_left {
+            Some(0) => Err(ErrorKind::Other),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -59,6 +59,47 @@ impl BlockDevice for Card {
     }
 }
 
+/// Succeeds without transferring anything.
+struct Mute;
+
+impl BlockDevice for Mute {
+    type Error = fmt::Error;
+
+    fn read(&self, _: &mut [Block], _: BlockIdx) -> Result<(), fmt::Error> {
+        Ok(())
+    }
+
+    fn write(&self, _: &[Block], _: BlockIdx) -> Result<(), fmt::Error> {
+        Ok(())
+    }
+
+    fn num_blocks(&self) -> Result<BlockCount, fmt::Error> {
+        Ok(BlockCount(4096))
+    }
+}
+
+#[test]
+fn device_that_fills_nothing_neither_looks_blank_nor_confirms_a_write() {
+    let mut driver = Sdmmc::new(Mute).unwrap().with_multi_block_writes();
+    assert_eq!(driver.write(8, &[7; 4096], Duration(1)), Err(DiskError::Failed));
+
+    let mut disk = BlockingDisk::new(driver, vec![0; 4096].leak()).unwrap();
+    let read = DiskRequest::Read {
+        id: IoId(1),
+        first: BlockNo(1),
+        count: 1,
+        limit: Duration(1),
+    };
+    disk.submit(Instant(0), read);
+    let mut has_failed = false;
+    for _ in 0..20 {
+        disk.complete(&VirtualClock::default(), |_, outcome| {
+            has_failed = outcome == DiskOutcome::Failed(DiskError::Failed);
+        });
+    }
+    assert!(has_failed);
+}
+
 struct Generator(Xoshiro256PlusPlus);
 
 impl TryRng for Generator {
@@ -128,11 +169,14 @@ fn multi_sector_requests_round_trip_within_card_bounds() {
     let bytes: Vec<u8> = (0..19 * 512).map(|at| (at % 251) as u8).collect();
     let mut card = card(&medium, 0..0, 0);
     let mut read = vec![0; bytes.len()];
-    card.write(5, &bytes, limit).unwrap();
+    card.write_before(5, &bytes, || Ok(limit)).unwrap();
     card.read(5, &mut read, limit).unwrap();
     assert!(read == bytes && medium.bytes.borrow()[5 * 512..][..bytes.len()] == bytes);
     for sector in [medium.sectors() - 1, 1 << 32, u64::MAX] {
-        assert_eq!(card.write(sector, &bytes, limit), Err(DiskError::Failed));
+        assert_eq!(
+            card.write_before(sector, &bytes, || Ok(limit)),
+            Err(DiskError::Failed)
+        );
     }
 }
 

@@ -2,7 +2,10 @@
 //! it can be the kit's shared disk.
 //!
 //! By default each command moves one sector. Only then does that crate's `SdCard` wait for a write and
-//! check its status, and leave no transfer open after an error.
+//! check its status.
+
+mod checked_spi;
+mod spi_card;
 
 /// The version of `embedded-sdmmc` whose `BlockDevice` a card must implement.
 pub use embedded_sdmmc;
@@ -11,6 +14,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Duration};
 
 use crate::{Driver, Error};
+pub use spi_card::{SpiCard, SpiSpeed};
 
 /// Sectors per multi-block command: one 4 KiB volume block.
 const BLOCK_SECTORS: usize = BLOCK_BYTES / Block::LEN;
@@ -25,21 +29,24 @@ type Sector = [u8; Block::LEN];
 type TimeLeft<'a> = &'a dyn Fn() -> Result<Duration, DiskError>;
 
 /// A [`Driver`] backed by a [`BlockDevice`], for [`BlockingDisk::new`](crate::BlockingDisk::new) or
-/// `AsyncDisk::blocking`.
+/// `AsyncDisk::blocking`. For an SD card on SPI, use [`Sdmmc::on_spi`].
 ///
 /// `BlockDevice` has neither flush nor timeouts. The device must therefore have no cache, and
 /// `write_time_max` must cover eight sector writes. [`Driver::write_before`] checks the deadline before
-/// each command, but `write` has no clock and cannot, so a wrapper must call the former. See
-/// `docs/firmware/cards.md#sd-cards-on-spi`.
+/// each command. `write` has no clock, so it fails unless one command suffices, and a wrapper must forward
+/// `write_before`. See `docs/firmware/cards.md#sd-cards-on-spi`.
 pub struct Sdmmc<D> {
     sectors: u32,
     has_multi_block_reads: bool,
     has_multi_block_writes: bool,
+    /// Whether the device was initialized again since the last call.
+    take_restart: fn(&D) -> bool,
     device: D,
 }
 
 impl<D: BlockDevice> Sdmmc<D> {
-    /// Wraps the device and queries its size.
+    /// Wraps a device that recovers from errors by itself, and queries its size. An `SdCard` does not: use
+    /// [`on_spi`](Self::on_spi) instead.
     ///
     /// # Errors
     /// If the device does not respond.
@@ -48,6 +55,7 @@ impl<D: BlockDevice> Sdmmc<D> {
             sectors: device.num_blocks().map_err(|_| Error::NoDisk)?.0,
             has_multi_block_reads: false,
             has_multi_block_writes: false,
+            take_restart: |_| false,
             device,
         })
     }
@@ -66,6 +74,15 @@ impl<D: BlockDevice> Sdmmc<D> {
     pub const fn with_multi_block_writes(mut self) -> Self {
         self.has_multi_block_writes = true;
         self
+    }
+
+    /// Fails a request during which the card was initialized again, even if a retry has succeeded. It may be
+    /// another card, and only an error makes the kit check that.
+    fn finish(&self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        if (self.take_restart)(&self.device) {
+            return Err(DiskError::Failed);
+        }
+        result
     }
 
     /// Checks that a request covers whole sectors within the device, and returns its first sector.
@@ -122,6 +139,10 @@ impl<D: BlockDevice> Sdmmc<D> {
     ) -> Result<(), DiskError> {
         let mut scratch = [const { Block { contents: [0; _] } }; N];
         for part in sectors.chunks_mut(N) {
+            // The kit's mark must survive a device that fills nothing.
+            for (to, from) in scratch.iter_mut().zip(&*part) {
+                to.contents = *from;
+            }
             self.read_or_diagnose(first, &mut scratch[..part.len()], time_left)?;
             for (to, from) in part.iter_mut().zip(&scratch) {
                 *to = from.contents;
@@ -166,6 +187,8 @@ impl<D: BlockDevice> Sdmmc<D> {
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
         for (sector, at) in written.iter().zip(first..) {
+            // A read that fills nothing must not confirm the write.
+            block[0].contents = sector.map(|byte| !byte);
             let is_read = (0..READ_BACK_ATTEMPTS).any(|_| self.read_command(at, block, time_left).is_ok());
             if !is_read || block[0].contents != *sector {
                 return time_left().and(Err(DiskError::Failed));
@@ -193,6 +216,15 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
     }
 
     fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
+        // Without a clock, a second command could start after the deadline, when the peer already leads.
+        let command_bytes = if self.has_multi_block_writes {
+            BLOCK_BYTES
+        } else {
+            Block::LEN
+        };
+        if bytes.len() > command_bytes {
+            return Err(DiskError::Failed);
+        }
         self.write_before(sector, bytes, || Ok(limit))
     }
 
@@ -207,11 +239,12 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
         let first = self.check_range(sector, bytes)?;
-        if self.has_multi_block_reads {
+        let result = if self.has_multi_block_reads {
             self.read_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks_mut().0, &time_left)
         } else {
             self.read_sectors::<1>(first, bytes.as_chunks_mut().0, &time_left)
-        }
+        };
+        self.finish(result)
     }
 
     fn write_before(
@@ -221,10 +254,11 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
         let first = self.check_range(sector, bytes)?;
-        if self.has_multi_block_writes {
+        let result = if self.has_multi_block_writes {
             self.write_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks().0, &time_left)
         } else {
             self.write_sectors::<1>(first, bytes.as_chunks().0, &time_left)
-        }
+        };
+        self.finish(result)
     }
 }
