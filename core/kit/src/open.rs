@@ -4,7 +4,7 @@ use core::fmt;
 use core::ops::ControlFlow;
 
 use ostrakon_core::volume::{OpenError, Opened, Opener, Slot, Step, VolumePlan};
-use ostrakon_core::{Config, Duration, VolumeId, VolumeKey};
+use ostrakon_core::{Config, Duration, FenceParam, VolumeId, VolumeKey};
 
 use crate::kit::StartEntropy;
 use crate::{Board, Clock, Disk, Error, Kit, Order};
@@ -58,8 +58,31 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         adjust: impl FnOnce(&mut Config),
     ) -> Result<Opened, StartError> {
         let mut opener = self.start_opener(slot, adjust)?;
+        self.run_opener(&mut opener)
+    }
+
+    /// Like [`open_or_format`](Self::open_or_format), but also takes over a disk that has foreign data or a
+    /// corrupt volume, such as a new card with a partition table. **That data is lost,** so call this only on an
+    /// operator's order. A valid volume is opened as usual.
+    ///
+    /// `peer` is the other controller's fence parameter. It is fenced before the disk's first 520 KiB are erased.
+    /// After a power failure, call this again.
+    ///
+    /// # Errors
+    /// If the disk fails or is of a newer release, or the fence fails. Also as for `start_elector`.
+    pub fn reformat(
+        &mut self,
+        slot: Slot,
+        peer: FenceParam,
+        adjust: impl FnOnce(&mut Config),
+    ) -> Result<Opened, StartError> {
+        let mut opener = self.start_reformat(slot, peer, adjust)?;
+        self.run_opener(&mut opener)
+    }
+
+    fn run_opener(&mut self, opener: &mut Opener) -> Result<Opened, StartError> {
         loop {
-            match self.poll_opener(&mut opener) {
+            match self.poll_opener(opener) {
                 ControlFlow::Continue(time) => self.board.sleep(time),
                 ControlFlow::Break(outcome) => return outcome,
             }
@@ -72,13 +95,42 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// # Errors
     /// As for [`start_elector`](Self::start_elector).
     pub fn start_opener(&mut self, slot: Slot, adjust: impl FnOnce(&mut Config)) -> Result<Opener, Error> {
+        // The volume spans the disk, so that the opener searches all of it for foreign data.
+        let blocks = self.disk.capacity_blocks().unwrap_or(ELECTOR_VOLUME_BLOCKS);
+        self.new_opener(slot, blocks, adjust)
+    }
+
+    /// Begins [`reformat`](Self::reformat), for your own loop around [`poll_opener`](Self::poll_opener).
+    ///
+    /// # Errors
+    /// As for [`start_elector`](Self::start_elector).
+    pub fn start_reformat(
+        &mut self,
+        slot: Slot,
+        peer: FenceParam,
+        adjust: impl FnOnce(&mut Config),
+    ) -> Result<Opener, Error> {
+        // The kit confirms a fence of this board's own parameter without resetting anything.
+        if peer == self.board.fence_param() {
+            return Err(Error::FenceParam);
+        }
+        // The opener erases its whole plan, which would take hours on a large card.
+        Ok(self
+            .new_opener(slot, ELECTOR_VOLUME_BLOCKS, adjust)?
+            .erasing(peer))
+    }
+
+    fn new_opener(
+        &mut self,
+        slot: Slot,
+        blocks: u64,
+        adjust: impl FnOnce(&mut Config),
+    ) -> Result<Opener, Error> {
         let mut random = StartEntropy::default();
         let mut config = Config::elector(self.generate_rid(&mut random)?, self.board.fence_param());
         self.apply_defaults(&mut config);
         adjust(&mut config);
         self.begin_elector_run(&config)?;
-        // The volume spans the disk, so that the opener searches both of its ends for foreign data.
-        let blocks = self.disk.capacity_blocks().unwrap_or(ELECTOR_VOLUME_BLOCKS);
         let plan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
         let mut id = VolumeId([0; _]);
         let mut key = VolumeKey([0; _]);

@@ -5,15 +5,15 @@ use core::ops::ControlFlow;
 
 use ::ostrakon_kit::{Clock, Disk, StartError};
 use ostrakon_core::volume::{OpenError, Opener, Slot};
-use ostrakon_core::{Ballot, Duration, FenceOutcome, Instant, Unmounted};
+use ostrakon_core::{Ballot, Duration, FenceOutcome, FenceParam, Instant, Unmounted};
 
 use super::board::BoardCalls;
 use super::elector::ElectorKit;
 use super::error::{ErrorCode, KitOutcome, code};
-use super::{Controller, PollResult, apply_config, init, with_kit_defaults};
-use crate::convert::Outcome;
+use super::{Controller, PollResult, RunState, apply_config, enter, init, with_kit_defaults};
+use crate::convert::{Outcome, bytes};
 use crate::{
-    OSTRAKON_ELECTOR_BYTES, ostrakon_board, ostrakon_config, ostrakon_elector, ostrakon_kit,
+    OSTRAKON_ELECTOR_BYTES, ostrakon_board, ostrakon_config, ostrakon_elector, ostrakon_error, ostrakon_kit,
     ostrakon_kit_error,
 };
 
@@ -25,6 +25,8 @@ struct FormattingKit<C, D> {
     slot: Slot,
     /// An unmount was requested before the volume was open.
     is_stopping: bool,
+    /// The next start reformats, and fences this peer.
+    reformat_peer: Option<FenceParam>,
     inner: ElectorKit<C, D>,
     /// Until the volume is open: the opener. The elector exists meanwhile, but gets no turn.
     opening: Option<Opener>,
@@ -41,10 +43,11 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
 
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {
         let wanted = with_kit_defaults(config, &self.board().board).read_elector()?;
-        let opener = self
-            .inner
-            .kit
-            .start_opener(self.slot, |config| apply_config(config, wanted))?;
+        let adjust = |config: &mut _| apply_config(config, wanted);
+        let opener = match self.reformat_peer.take() {
+            Some(peer) => self.inner.kit.start_reformat(self.slot, peer, adjust),
+            None => self.inner.kit.start_opener(self.slot, adjust),
+        }?;
         // SAFETY: the caller guarantees the configuration.
         unsafe { self.inner.start(config) }?;
         self.opening = Some(opener);
@@ -93,6 +96,10 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
     fn elector(&self) -> Option<*mut ostrakon_elector> {
         self.inner.elector()
     }
+
+    fn reformat_peer(&mut self) -> Option<&mut Option<FenceParam>> {
+        Some(&mut self.reformat_peer)
+    }
 }
 
 impl From<StartError> for ErrorCode {
@@ -114,7 +121,7 @@ impl From<StartError> for ErrorCode {
 
 /// Like `ostrakon_kit_init_elector`, but each run first opens the volume, and formats a blank disk with a
 /// quorum of one. This is safe while the peer does the same, and after a power failure. Foreign data ends
-/// the run with FOREIGN.
+/// the run with FOREIGN: see `ostrakon_kit_reformat`.
 ///
 /// `slot` is 1 on one controller and 2 on the other. The memory needs
 /// `OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES`.
@@ -150,6 +157,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
                 Ok(FormattingKit {
                     slot,
                     is_stopping: false,
+                    reformat_peer: None,
                     inner,
                     opening: None,
                 })
@@ -157,4 +165,45 @@ pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
         )
     };
     code(make())
+}
+
+/// Makes the next `ostrakon_kit_start` also take over a disk that has foreign data or a corrupt volume, such as
+/// a new card with a partition table. That data is lost, so call this only on an operator's order. A valid volume
+/// is opened as usual. Returns IN_USE during a run.
+///
+/// `peer` is the other controller's `fence_param`, zero-padded after `length` bytes. That controller is fenced
+/// before the disk's first 520 KiB are erased.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kit_init_formatting_elector`; `peer` is null or has `length` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kit_reformat(
+    kit: *mut ostrakon_kit,
+    peer: *const u8,
+    length: usize,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe {
+        enter(kit, |body| {
+            let request = body
+                .controller
+                .reformat_peer()
+                .ok_or(ostrakon_kit_error::WrongKind)?;
+            if matches!(body.state, RunState::Running) {
+                return Err(ostrakon_kit_error::InUse.into());
+            }
+            *request = Some(read_peer(peer, length)?);
+            Ok(())
+        })
+    })
+}
+
+/// # Safety
+/// As for [`bytes`].
+pub(super) unsafe fn read_peer(peer: *const u8, length: usize) -> KitOutcome<FenceParam> {
+    let mut param = FenceParam::default();
+    let start = param.0.get_mut(..length).ok_or(ostrakon_error::UnknownValue)?;
+    // SAFETY: the caller guarantees the pointer.
+    start.copy_from_slice(unsafe { bytes(peer, length) }?);
+    Ok(param)
 }

@@ -94,6 +94,9 @@ trait Controller {
     fn settings(&mut self) -> Option<&mut dyn Settings> {
         None
     }
+    fn reformat_peer(&mut self) -> Option<&mut Option<ostrakon_core::FenceParam>> {
+        None
+    }
     fn link_counters(&mut self) -> Option<ostrakon_link_counters> {
         None
     }

@@ -17,7 +17,7 @@ use core::ops::ControlFlow;
 use core::pin::pin;
 use core::task::{Context, Poll};
 
-use ostrakon_core::volume::{Opened, Slot};
+use ostrakon_core::volume::{Opened, Opener, Slot};
 use ostrakon_core::{Config, Duration, Elector, Instant, Unmounted};
 
 use crate::{Board, Clock, Disk, Error, Kit, StartError};
@@ -140,13 +140,37 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
         &mut self,
         slot: Slot,
         adjust: impl FnOnce(&mut Config),
-        mut sleep: impl AsyncFnMut(Duration),
+        sleep: impl AsyncFnMut(Duration),
     ) -> Result<Opened, StartError> {
         let mut opener = self.start_opener(slot, adjust)?;
+        self.run_opener_async(&mut opener, sleep).await
+    }
+
+    /// [`reformat`](Self::reformat) for an async task, with the `sleep` of
+    /// [`open_or_format_async`](Self::open_or_format_async).
+    ///
+    /// # Errors
+    /// As for `reformat`.
+    pub async fn reformat_async(
+        &mut self,
+        slot: Slot,
+        peer: ostrakon_core::FenceParam,
+        adjust: impl FnOnce(&mut Config),
+        sleep: impl AsyncFnMut(Duration),
+    ) -> Result<Opened, StartError> {
+        let mut opener = self.start_reformat(slot, peer, adjust)?;
+        self.run_opener_async(&mut opener, sleep).await
+    }
+
+    async fn run_opener_async(
+        &mut self,
+        opener: &mut Opener,
+        mut sleep: impl AsyncFnMut(Duration),
+    ) -> Result<Opened, StartError> {
         let shared: RunState<'_, '_, C, D, B, ()> = RunState::new(self);
         let turns = async {
             let outcome = loop {
-                match shared.with(|kit| kit.poll_opener(&mut opener)) {
+                match shared.with(|kit| kit.poll_opener(opener)) {
                     ControlFlow::Continue(time) => shared.wait_for_input(sleep(time)).await,
                     ControlFlow::Break(outcome) => break outcome,
                 }

@@ -6,14 +6,13 @@ use core::ptr;
 
 use ::ostrakon_kit::kv::Damage;
 use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
-use ostrakon_core::FenceParam;
 use ostrakon_core::store::Maintenance;
 
 use super::{engine, run_call};
-use crate::convert::bytes;
 use crate::kit::enter;
 use crate::kit::error::{KitOutcome, code};
-use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
+use crate::kit::formatting::read_peer;
+use crate::{ostrakon_kit, ostrakon_kv_error};
 
 /// The kind of an `ostrakon_kv_damage`.
 #[repr(u32)]
@@ -163,14 +162,4 @@ pub unsafe extern "C" fn ostrakon_kv_reformat(kit: *mut ostrakon_kit, peer: *con
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe { run_call(kit, &Call::Reformat(&read_peer(peer, length)?), &mut |_| ()).map(drop) };
     code(call())
-}
-
-/// # Safety
-/// As for [`bytes`].
-pub(super) unsafe fn read_peer(peer: *const u8, length: usize) -> KitOutcome<FenceParam> {
-    let mut param = FenceParam::default();
-    let start = param.0.get_mut(..length).ok_or(ostrakon_error::UnknownValue)?;
-    // SAFETY: the caller guarantees the pointer.
-    start.copy_from_slice(unsafe { bytes(peer, length) }?);
-    Ok(param)
 }

@@ -8,11 +8,12 @@ use ostrakon_core::store::Maintenance;
 
 use super::calls::{read_key, require};
 use super::engine;
-use super::maintenance::{damage_for_c, read_peer};
+use super::maintenance::damage_for_c;
 use super::tasks::sharing;
 use super::update::read_transaction;
 use crate::convert::{Outcome, bytes, check_pointer};
 use crate::kit::error::{KitOutcome, code};
+use crate::kit::formatting::read_peer;
 use crate::kit::{KitBody, enter};
 use crate::{
     ostrakon_error, ostrakon_kit, ostrakon_kit_error, ostrakon_kv_entry, ostrakon_kv_error,
