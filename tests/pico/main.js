@@ -10,8 +10,9 @@ const STEP_LIMIT_MS = 20_000;
 /** How far a board may run ahead of its peer. This is below the arbiter's settling time. */
 const SKEW_NS = 2_000;
 
-/** The label of the area 0..32768. */
-const LABEL_FROM_0 = Buffer.from('4f5354524652414d01000000000000000080000094b766b8', 'hex');
+/** The label of layout 1 for the area 368..32768. */
+const OLD_LABEL = Buffer.from('4f5354524652414d010000007001000000800000433c1343', 'hex');
+const OLD_AREA_START = 368;
 
 const [path, seed] = process.argv.slice(2);
 const [image, bus] = [readElf(path), new Bus()];
@@ -59,13 +60,13 @@ function waitForZeroBit(board) {
   waitFor('a read', () => board.isTransferring && bus.chipHoldsSda);
 }
 
-/** Replaces the chip with one that was formatted from byte 0, as docs/internals/formats.md describes. */
-function insertChipFormattedFrom0() {
+/** Replaces the chip with one that has layout 1 from byte 368, as docs/internals/formats.md describes. */
+function insertOldChip() {
   const { memory } = bus;
-  memory.fill(0).set(LABEL_FROM_0);
-  memory.set(LABEL_FROM_0, memory.length - 24);
+  memory.fill(0).set(OLD_LABEL, OLD_AREA_START);
+  memory.set(OLD_LABEL, memory.length - 24);
   for (let frame = 0; frame < 72; frame++) {
-    const offset = frame < 70 ? 24 + Math.min(frame, 64) * 368 + Math.max(frame - 64, 0) * 128 : memory.length - (73 - frame) * 24;
+    const offset = frame < 70 ? OLD_AREA_START + 24 + Math.min(frame, 64) * 368 + Math.max(frame - 64, 0) * 128 : memory.length - (73 - frame) * 24;
     memory[offset + 6] = 128 + frame;
   }
 }
@@ -77,7 +78,6 @@ console.log('\nBoth boards boot with a blank chip, and the leader saves a button
 boards.forEach((board) => board.setPower(true));
 const first = waitForLeader(0);
 pressButton(first, 1);
-assert(bus.memory.subarray(0, 368).every((byte) => byte === 0), 'a new area must begin at byte 368');
 
 console.log('\nThe standby resets during a read, which leaves SDA low');
 waitForZeroBit(first.peer);
@@ -119,9 +119,9 @@ waitFor('the healthy board', () => third.isLeader && third.lines.includes('loade
 assert(third.boots <= healthyBoots + 1, 'the healthy board may be reset only once');
 console.log(`${third.name} leads after at most one reset`);
 
-console.log('\nOne board boots with a chip whose area begins at byte 0');
+console.log('\nOne board boots with a chip of layout 1, whose area begins at byte 368');
 boards.forEach((board) => board.setPower(false));
-insertChipFormattedFrom0();
+insertOldChip();
 third.setPower(true);
 waitForLeader(0);
 

@@ -305,7 +305,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #if defined(OSTRAKON_KIT)
 // Bytes of memory for `ostrakon_kit_init_shared_memory`, aligned to `OSTRAKON_MOUNT_ALIGN`. This includes
 // the buffer of all transfers.
-#define OSTRAKON_KIT_SHARED_MEMORY_BYTES (5120 + OSTRAKON_ELECTOR_BYTES)
+#define OSTRAKON_KIT_SHARED_MEMORY_BYTES (5184 + OSTRAKON_ELECTOR_BYTES)
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -316,6 +316,11 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #if defined(OSTRAKON_KIT)
 // The longest settings record in any area.
 #define OSTRAKON_SETTINGS_BYTES_MAX 4096
+#endif
+
+#if defined(OSTRAKON_KIT)
+// The size of the buffer for `ostrakon_shared_memory_convert`.
+#define OSTRAKON_CONVERT_BUFFER_BYTES 4464
 #endif
 
 // Connections that a leader has in addition to one per client. See `OSTRAKON_CONNS`.
@@ -1097,7 +1102,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_SLOT = 130,
     // The disk or area is neither blank nor formatted.
     OSTRAKON_KIT_ERROR_FOREIGN = 131,
-    // Both superblock copies of a disk are corrupt, or a label of an area.
+    // Both superblock copies of a disk are corrupt, or a label and a large part of an area.
     OSTRAKON_KIT_ERROR_CORRUPT = 132,
     // This release does not know the format or layout version.
     OSTRAKON_KIT_ERROR_VERSION = 133,
@@ -1111,7 +1116,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_AREA_SIZE = 137,
     // The label appears at a wrong address, as on a chip that is smaller than `chip_bytes`.
     OSTRAKON_KIT_ERROR_ALIASED = 138,
-    // The chip was formatted with a different area.
+    // The chip was formatted with an area that does not lie within the given one.
     OSTRAKON_KIT_ERROR_OTHER_AREA = 139,
     // On shared memory, the fence parameter has more than 8 bytes before its zero padding.
     OSTRAKON_KIT_ERROR_FENCE_PARAM_LENGTH = 140,
@@ -1131,6 +1136,8 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_SETTINGS_CORRUPT = 147,
     // The leader saved during each attempt to load.
     OSTRAKON_KIT_ERROR_SETTINGS_BUSY = 148,
+    // A conversion could not hold the peer in reset.
+    OSTRAKON_KIT_ERROR_PEER_NOT_HELD = 149,
     // `ostrakon_pins` has a null callback, a `hold_max_us` of 0, or an `is_drained` other than 0 or 1.
     OSTRAKON_KIT_ERROR_PINS = 170,
     // `ostrakon_pin_board_init`: the board already has a `fence`, `follow` or `fence_param`.
@@ -2767,7 +2774,7 @@ int32_t ostrakon_kit_elector(struct ostrakon_kit *kit,
 #if defined(OSTRAKON_KIT)
 // Like `ostrakon_kit_init_elector`, but each run first opens the volume, and formats a blank disk with a
 // quorum of one. This is safe while the peer does the same, and after a power failure. Foreign data ends
-// the run with FOREIGN.
+// the run with FOREIGN: see `ostrakon_kit_reformat`.
 //
 // `slot` is 1 on one controller and 2 on the other. The memory needs
 // `OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES`.
@@ -2778,6 +2785,20 @@ int32_t ostrakon_kit_init_formatting_elector(void *memory,
                                              const struct ostrakon_board *board,
                                              uint32_t slot,
                                              struct ostrakon_kit **kit);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Makes the next `ostrakon_kit_start` also take over a disk that has foreign data or a corrupt volume, such as
+// a new card with a partition table. That data is lost, so call this only on an operator's order. A valid volume
+// is opened as usual. Returns IN_USE during a run.
+//
+// `peer` is the other controller's `fence_param`, zero-padded after `length` bytes. That controller is fenced
+// before the disk's first 520 KiB are erased.
+//
+// `kit` is null or comes from `ostrakon_kit_init_formatting_elector`; `peer` is null or has `length` bytes.
+int32_t ostrakon_kit_reformat(struct ostrakon_kit *kit,
+                              const uint8_t *peer,
+                              size_t length);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
@@ -3190,7 +3211,8 @@ uint32_t ostrakon_spi_fram_block_protection(struct ostrakon_pin_board *pin_board
 //
 // A blank area is formatted, for which the call reads the whole chip three times. This is safe while the
 // peer does the same, and after a power failure at any byte. Foreign data is refused. Check first that the chip
-// answers, for example by its device ID: one whose reads return only zeros or ones looks blank.
+// answers, for example by its device ID: one whose reads return only zeros or ones looks blank. A formatted chip
+// keeps its layout and its range, if that lies within the given area.
 //
 // `memory` is null or points to `bytes` bytes; the other pointers are null or valid.
 int32_t ostrakon_kit_init_shared_memory(void *memory,
@@ -3212,6 +3234,23 @@ int32_t ostrakon_kit_init_shared_memory(void *memory,
 int32_t ostrakon_shared_memory_erase(const struct ostrakon_shared_memory *chip,
                                      void *buffer,
                                      size_t bytes);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Converts a chip that release 0.9.1 or earlier has formatted to the layout in which one stray write cannot
+// destroy the settings. Those releases cannot open it afterwards, so update both controllers first.
+//
+// Call this before the kit is initialized. It holds the peer in reset through the RESET pin of `pins`, or fails
+// with PEER_NOT_HELD. Nothing is lost if the power fails: the chip opens as usual, and another call completes the
+// conversion. If the chip has the new layout and both labels, the call neither writes nor resets the peer.
+//
+// `buffer` needs `OSTRAKON_CONVERT_BUFFER_BYTES`, and may be the memory that the kit gets later.
+//
+// `chip` and `pins` are null or valid; `buffer` is null or has `bytes` bytes.
+int32_t ostrakon_shared_memory_convert(const struct ostrakon_shared_memory *chip,
+                                       const struct ostrakon_pins *pins,
+                                       void *buffer,
+                                       size_t bytes);
 #endif
 
 #if defined(OSTRAKON_KIT)

@@ -12,7 +12,7 @@ int main(void) {
         .slot = board_slot() == 'A' ? 1 : 2, .hold_max_us = 2000000, .is_drained = 1,
     };
     ostrakon_board board = {.counter = timer_read, .counter_bits = 32, .counter_hz = TIMER_HZ, .random = true_random};
-    /* Inventory data has the first 256 bytes. On a real I2C bus, begin a new area at 368 because of noise. */
+    /* Inventory data has the first 256 bytes. */
     ostrakon_shared_memory chip = {.chip_bytes = 32768, .area_start = 256, .area_end = 32768};
     ostrakon_kit *kit;
     ostrakon_config config;

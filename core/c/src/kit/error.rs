@@ -61,7 +61,7 @@ pub enum ostrakon_kit_error {
     Slot = 130,
     /// The disk or area is neither blank nor formatted.
     Foreign = 131,
-    /// Both superblock copies of a disk are corrupt, or a label of an area.
+    /// Both superblock copies of a disk are corrupt, or a label and a large part of an area.
     Corrupt = 132,
     /// This release does not know the format or layout version.
     Version = 133,
@@ -75,7 +75,7 @@ pub enum ostrakon_kit_error {
     AreaSize = 137,
     /// The label appears at a wrong address, as on a chip that is smaller than `chip_bytes`.
     Aliased = 138,
-    /// The chip was formatted with a different area.
+    /// The chip was formatted with an area that does not lie within the given one.
     OtherArea = 139,
     /// On shared memory, the fence parameter has more than 8 bytes before its zero padding.
     FenceParamLength = 140,
@@ -95,6 +95,8 @@ pub enum ostrakon_kit_error {
     SettingsCorrupt = 147,
     /// The leader saved during each attempt to load.
     SettingsBusy = 148,
+    /// A conversion could not hold the peer in reset.
+    PeerNotHeld = 149,
     /// `ostrakon_pins` has a null callback, a `hold_max_us` of 0, or an `is_drained` other than 0 or 1.
     Pins = 170,
     /// `ostrakon_pin_board_init`: the board already has a `fence`, `follow` or `fence_param`.
@@ -145,7 +147,7 @@ impl ostrakon_kit_error {
             136 => c"cannot fence the peer before formatting: check the fence",
             137 => c"the chip or area is too small, expected an area of at least 24416 bytes within chip_bytes",
             138 => c"the label appears at a wrong offset: check chip_bytes and the driver's addressing",
-            139 => c"the chip was formatted with another area_start or area_end: use those, or erase it \
+            139 => c"the chip was formatted beyond area_start or area_end: widen the area, or erase it \
                 (settings are lost)",
             140 => c"fence_param is too long, expected at most 8 bytes on shared memory",
             141 => c"shared memory needs the defaults of can_fence, lease_us, host and boot",
@@ -156,6 +158,7 @@ impl ostrakon_kit_error {
             146 => c"the buffer is too small, expected at least *length bytes",
             147 => c"the settings are corrupt: save new ones",
             148 => c"the settings kept changing during the load: try again",
+            149 => c"the peer cannot be held in reset, which a conversion needs: check the reset line",
             170 => c"invalid pin setup, expected set, get, delay_us, on_leadership, a hold_max_us above 0, \
                 and an is_drained of 0 or 1",
             171 => c"the board already has a fence, follow or fence_param: leave them 0, and call ostrakon_pin_board_init once",

@@ -11,7 +11,9 @@ use ostrakon_core::{Ballot, DiskError, Duration, FenceOutcome, Instant};
 use super::board::{BoardCalls, disk_result};
 use super::elector::ElectorKit;
 use super::error::{ErrorCode, KitOutcome, code};
-use super::pins::{is_pin_board, ostrakon_pin_board, ostrakon_spi_fram_block_protection};
+use super::pins::{
+    is_pin_board, ostrakon_pin_board, ostrakon_pins, ostrakon_spi_fram_block_protection, reset_line,
+};
 use super::{Controller, KitBody, PollResult, RunState, enter, init};
 use crate::convert::{self, Outcome, check_pointer, read_callbacks, write_out};
 use crate::guard::enter_body;
@@ -22,7 +24,7 @@ use crate::{
 
 /// Bytes of memory for `ostrakon_kit_init_shared_memory`, aligned to `OSTRAKON_MOUNT_ALIGN`. This includes
 /// the buffer of all transfers.
-pub const OSTRAKON_KIT_SHARED_MEMORY_BYTES: usize = 5120 + OSTRAKON_ELECTOR_BYTES;
+pub const OSTRAKON_KIT_SHARED_MEMORY_BYTES: usize = 5184 + OSTRAKON_ELECTOR_BYTES;
 const ELECTOR_OFFSET: usize = OSTRAKON_KIT_SHARED_MEMORY_BYTES - OSTRAKON_ELECTOR_BYTES - BUFFER_BYTES;
 
 /// The size of a shared memory area without settings. Each byte of settings needs two more.
@@ -31,6 +33,10 @@ pub const OSTRAKON_AREA_BYTES_MIN: u32 = 24416;
 /// The longest settings record in any area.
 pub const OSTRAKON_SETTINGS_BYTES_MAX: usize = 4096;
 
+/// The size of the buffer for `ostrakon_shared_memory_convert`.
+pub const OSTRAKON_CONVERT_BUFFER_BYTES: usize = 4464;
+
+const _: () = assert!(OSTRAKON_CONVERT_BUFFER_BYTES == BUFFER_BYTES);
 const _: () = assert!(OSTRAKON_AREA_BYTES_MIN == shared_memory::AREA_BYTES_MIN);
 const _: () = assert!(OSTRAKON_SETTINGS_BYTES_MAX == shared_memory::SETTINGS_BYTES_MAX);
 
@@ -68,8 +74,7 @@ pub struct ostrakon_shared_memory {
     pub area_end: u32,
 }
 
-/// Calling these callbacks is sound because the C caller guarantees their contract. It omits the area, because
-/// the kit must fit into the released `OSTRAKON_KIT_SHARED_MEMORY_BYTES`.
+/// Calling these callbacks is sound because the C caller guarantees their contract.
 struct MemoryCalls {
     context: *mut c_void,
     read: unsafe extern "C" fn(*mut c_void, u32, *mut u8, usize, u64) -> u32,
@@ -213,6 +218,7 @@ impl From<Error> for ErrorCode {
             Error::BufferTooSmall { .. } => Kit::SettingsBuffer,
             Error::SettingsCorrupt => Kit::SettingsCorrupt,
             Error::Busy => Kit::SettingsBusy,
+            Error::PeerNotHeld => Kit::PeerNotHeld,
             _ => Kit::Other,
         })
     }
@@ -247,7 +253,8 @@ pub(super) unsafe fn read_diskless_board(board: *const ostrakon_board) -> Outcom
 ///
 /// A blank area is formatted, for which the call reads the whole chip three times. This is safe while the
 /// peer does the same, and after a power failure at any byte. Foreign data is refused. Check first that the chip
-/// answers, for example by its device ID: one whose reads return only zeros or ones looks blank.
+/// answers, for example by its device ID: one whose reads return only zeros or ones looks blank. A formatted chip
+/// keeps its layout and its range, if that lies within the given area.
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; the other pointers are null or valid.
@@ -310,6 +317,40 @@ pub unsafe extern "C" fn ostrakon_shared_memory_erase(
         }
     };
     code(erase())
+}
+
+/// Converts a chip that release 0.9.1 or earlier has formatted to the layout in which one stray write cannot
+/// destroy the settings. Those releases cannot open it afterwards, so update both controllers first.
+///
+/// Call this before the kit is initialized. It holds the peer in reset through the RESET pin of `pins`, or fails
+/// with PEER_NOT_HELD. Nothing is lost if the power fails: the chip opens as usual, and another call completes the
+/// conversion. If the chip has the new layout and both labels, the call neither writes nor resets the peer.
+///
+/// `buffer` needs `OSTRAKON_CONVERT_BUFFER_BYTES`, and may be the memory that the kit gets later.
+///
+/// # Safety
+/// `chip` and `pins` are null or valid; `buffer` is null or has `bytes` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_shared_memory_convert(
+    chip: *const ostrakon_shared_memory,
+    pins: *const ostrakon_pins,
+    buffer: *mut c_void,
+    bytes: usize,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let convert = || unsafe {
+        let (chip, area) = MemoryCalls::from_c(chip)?;
+        let buffer = convert::bytes_mut(buffer.cast(), bytes)?
+            .first_chunk_mut()
+            .ok_or(ostrakon_kit_error::MemoryTooSmall)?;
+        Ok(shared_memory::convert_area(
+            chip,
+            area,
+            buffer,
+            reset_line(pins)?,
+        )?)
+    };
+    code(convert())
 }
 
 /// Reads the settings on either controller, and sets `*length`, also with SETTINGS_BUFFER. Returns NOTHING

@@ -1,5 +1,6 @@
 //! Electors that format their own disk, or a shared memory chip.
 
+use std::cell::Cell;
 use std::ffi::c_void;
 use std::slice;
 
@@ -134,7 +135,8 @@ fn pair_shares_settings_on_a_chip() {
     pair.b.board.fence_param[8..].fill(0);
     assert_eq!((init_on_chip(&mut pair.a, 256), pair.a.start()), (0, 0));
     pair.run_until(|pair| pair.a.leads());
-    assert_eq!((init_on_chip(&mut pair.b, 256), pair.b.start()), (0, 0));
+    // A wider area adopts the chip's.
+    assert_eq!((init_on_chip(&mut pair.b, 0), pair.b.start()), (0, 0));
     let mut buffer: [u8; 3] = [0; _];
     assert_eq!(load(&pair.b, &mut buffer), (ostrakon_error::Nothing as i32, 0));
     assert_eq!(save(&pair.b, b"fan"), Kit::NotLeader as i32);
@@ -142,11 +144,13 @@ fn pair_shares_settings_on_a_chip() {
     assert_eq!(save(&pair.a, b"fan"), 0);
     assert_eq!(load(&pair.b, &mut buffer[..2]), (Kit::SettingsBuffer as i32, 3));
     assert_eq!((load(&pair.b, &mut buffer), &buffer), ((0, 3), b"fan"));
+    assert_eq!(save(&pair.a, b"f"), 0);
+    assert!(!pair.world.disk.borrow().windows(3).any(|bytes| bytes == b"fan"));
 }
 
 #[test]
 fn used_chip_is_erased_on_request_and_then_repairs_itself() {
-    const COPIES: [usize; 2] = [24_600, 28_648];
+    const COPIES: [usize; 2] = [24_136, 28_648];
     let mut pair = blank_pair();
     pair.world.disk.borrow_mut()[..32_768].fill(0x55);
     pair.a.board.fence_param[8..].fill(0);
@@ -173,4 +177,105 @@ fn used_chip_is_erased_on_request_and_then_repairs_itself() {
         });
         assert_eq!(pair.world.disk.borrow()[at], b'f');
     }
+}
+
+#[test]
+fn reformat_takes_over_a_foreign_disk_after_a_fence() {
+    let mut pair = blank_pair();
+    pair.world.disk.borrow_mut()[510] = 0x55;
+    assert_eq!((init_formatting(&mut pair.a, 1), pair.a.start()), (0, 0));
+    let peer = pair.b.board.fence_param;
+    // SAFETY: the kit is alive, and the parameter has this length.
+    let reformat = |kit| unsafe { ostrakon_kit_reformat(kit, peer.as_ptr(), peer.len()) };
+    assert_eq!(reformat(pair.a.kit()), Kit::InUse as i32);
+    pair.run_until(|pair| pair.a.result == Kit::Foreign as i32);
+
+    assert_eq!((reformat(pair.a.kit()), pair.a.start()), (0, 0));
+    pair.run_until(|pair| pair.a.hardware.fence.get().is_some());
+    let request = pair.a.hardware.fence.get().unwrap();
+    assert_eq!((request.fence_param, pair.world.disk.borrow()[510]), (peer, 0x55));
+    // SAFETY: the kit is alive.
+    let error = unsafe {
+        ostrakon_kit_handle_fence(pair.a.kit(), request.victim, ostrakon_fence_outcome::Done as u32)
+    };
+    assert_eq!((error, pair.a.turn()), (0, 0));
+    pair.run_until(|pair| pair.a.leads());
+}
+
+/// The peer's reset line, as the context of `ostrakon_pins`.
+#[derive(Default)]
+struct ResetWire {
+    is_low: Cell<bool>,
+    is_shorted: Cell<bool>,
+}
+
+fn reset_pins(wire: &ResetWire) -> ostrakon_pins {
+    fn wire_of<'a>(context: *mut c_void) -> &'a ResetWire {
+        // SAFETY: the context is the wire, which outlives each call.
+        unsafe { &*context.cast() }
+    }
+    extern "C" fn set(context: *mut c_void, _: ostrakon_pin, level: u32) {
+        let wire = wire_of(context);
+        wire.is_low.set(level == 0 && !wire.is_shorted.get());
+    }
+    extern "C" fn get(context: *mut c_void, _: ostrakon_pin) -> u32 {
+        (!wire_of(context).is_low.get()).into()
+    }
+    extern "C" fn ignore(_: *mut c_void, _: u32) {}
+
+    ostrakon_pins {
+        context: std::ptr::from_ref(wire).cast_mut().cast(),
+        set,
+        get,
+        delay_us: ignore,
+        on_leadership: ignore,
+        slot: 1,
+        hold_max_us: 50_000,
+        is_drained: 1,
+        reset_pulse_us: 0,
+    }
+}
+
+#[test]
+fn chip_of_layout_1_is_converted_only_while_the_peer_is_in_reset() {
+    const LAST_LABEL_VERSION: usize = 32_752;
+    let mut pair = blank_pair();
+    for line in include_str!("../../../kit/tests/shared_memory/layout-1.txt").lines() {
+        let (offset, hex) = line.split_once(' ').unwrap();
+        for (at, digits) in (offset.parse::<usize>().unwrap()..).zip(hex.as_bytes().chunks(2)) {
+            pair.world.disk.borrow_mut()[at] =
+                u8::from_str_radix(str::from_utf8(digits).unwrap(), 16).unwrap();
+        }
+    }
+
+    let wire = ResetWire::default();
+    let mut buffer = [0_u8; OSTRAKON_CONVERT_BUFFER_BYTES];
+    for (bytes, is_shorted, expected, version) in [
+        (buffer.len() - 1, false, Kit::MemoryTooSmall as i32, 1),
+        (buffer.len(), true, Kit::PeerNotHeld as i32, 1),
+        (buffer.len(), false, 0, 2),
+    ] {
+        wire.is_shorted.set(is_shorted);
+        // SAFETY: all pointers are valid.
+        let error = unsafe {
+            ostrakon_shared_memory_convert(
+                &chip(&pair.a, 256),
+                &reset_pins(&wire),
+                buffer.as_mut_ptr().cast(),
+                bytes,
+            )
+        };
+        assert_eq!(
+            (error, pair.world.disk.borrow()[LAST_LABEL_VERSION]),
+            (expected, version)
+        );
+        assert!(!wire.is_low.get());
+    }
+
+    pair.a.board.fence_param[8..].fill(0);
+    assert_eq!((init_on_chip(&mut pair.a, 256), pair.a.start()), (0, 0));
+    assert_eq!(
+        (load(&pair.a, &mut buffer), &buffer[..6]),
+        ((0, 6), &b"fan=70"[..])
+    );
 }

@@ -61,6 +61,20 @@ pub async fn erase_area_async(
     super::erase::erase(Async::new(memory), area, buffer).await
 }
 
+/// [`convert_area`](super::convert_area) for an async driver. If you drop the future, the peer stays in reset.
+///
+/// # Errors
+/// As for `convert_area`.
+#[cfg(feature = "embedded-hal")]
+pub async fn convert_area_async(
+    memory: impl AsyncSharedMemory,
+    area: Area,
+    buffer: &mut [u8; BUFFER_BYTES],
+    peer: impl crate::pins::ResetPeer,
+) -> Result<(), Error> {
+    super::convert::convert(Async::new(memory), area, buffer, peer).await
+}
+
 impl<M: AsyncSharedMemory> Bus for Async<M> {
     const IS_BLOCKING: bool = false;
 

@@ -13,7 +13,10 @@ use ostrakon_core::{BlockNo, DiskError, Geometry, SuperBlock, VolumeId, VolumeKe
 use super::bus::{Bus, Chip};
 use super::frame::{self, PAYLOAD_AT};
 use super::hash::hash;
-use super::layout::{DOORBELL_FRAME, REGION_FRAME_BYTES, SMALL_FRAME_BYTES, SUPER_FRAME};
+use super::layout::{
+    DOORBELL_FRAME, DOORBELL_FRAME_BYTES, REGION_FRAME_BYTES, SECOND_SUPER_FRAME, SMALL_FRAME_BYTES,
+    SUPER_FRAME,
+};
 use super::packing::{pack, unpack};
 use super::swap::{Claim, SwapDetector};
 use super::verify::{Operation, Proof};
@@ -33,6 +36,7 @@ const NEW_SUPERBLOCK: SuperBlock = match Geometry::plan(ELECTOR_VOLUME_BLOCKS, 0
 /// one log entry, and one with two.
 pub(super) const FIRST_READ_BYTES_MIN: u8 = 80;
 const FIRST_READ_BYTES_MAX: usize = 100;
+const _: () = assert!(FIRST_READ_BYTES_MAX <= DOORBELL_FRAME_BYTES);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BlockKind {
@@ -49,7 +53,7 @@ impl BlockKind {
         match self {
             Self::Region => (1, REGION_FRAME_BYTES),
             Self::Super => (2, SMALL_FRAME_BYTES),
-            Self::Doorbell => (1, SMALL_FRAME_BYTES),
+            Self::Doorbell => (1, DOORBELL_FRAME_BYTES),
         }
     }
 }
@@ -58,7 +62,7 @@ impl BlockKind {
 const fn locate(block: u64) -> Option<(BlockKind, u8)> {
     Some(match block {
         16 => (BlockKind::Super, SUPER_FRAME),
-        32 => (BlockKind::Super, SUPER_FRAME + 2),
+        32 => (BlockKind::Super, SECOND_SUPER_FRAME),
         64..128 => (BlockKind::Region, block as u8 - 64),
         128..130 => (BlockKind::Doorbell, block as u8 - 128 + DOORBELL_FRAME),
         _ => return None,

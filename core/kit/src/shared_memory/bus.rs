@@ -108,7 +108,7 @@ pub(super) struct Chip<'a, M> {
     /// The area has a label, which can prove that the bus works.
     pub(super) is_formatted: bool,
     pub(super) first_read_bytes: u8,
-    /// The headers are adjacent, so one stray write can destroy both. A leader therefore remembers the newest
+    /// In layout 1, one stray write can destroy both headers. A leader therefore remembers the newest
     /// one. Any other board forgets it in each turn, because its peer may save.
     pub(super) commit: Commit,
     pub(super) buffer: &'a mut [u8; TRANSFER_BYTES_MAX],

@@ -52,6 +52,9 @@ pub struct MemoryDisk<'a, M> {
     pub(super) write_time_max: Duration,
     /// The sequence number of the settings that this board last loaded or saved.
     pub(super) known_sequence: u64,
+    /// Both copies of the settings are known to be zero from here on. Only a leader that has saved knows less than
+    /// the maximum.
+    pub(super) used_bytes: u16,
     pub(super) block: &'a mut [u8],
     pub(super) chip: Chip<'a, M>,
 }
@@ -60,10 +63,12 @@ impl<'a, M: SharedMemory> MemoryDisk<'a, M> {
     /// Opens the area, and formats it first if it is blank: all 0x00, or all 0xff. This is safe while the
     /// peer does the same, and after a power failure at any byte. A format reads the whole chip three times.
     ///
+    /// A chip keeps the range and the layout that it was formatted with, if that range lies within `area`.
+    ///
     /// Every transfer starts at the beginning of `buffer`, so align it for your DMA.
     ///
     /// # Errors
-    /// If the area holds foreign data, if the chip was formatted with another area or layout version, or
+    /// If the area holds foreign data, if the chip was formatted beyond `area` or by a newer release, or
     /// if it does not work. Trying again is safe: pass a [`Borrowed`](super::Borrowed) driver to keep it.
     pub fn open_or_format(memory: M, area: Area, buffer: &'a mut [u8; BUFFER_BYTES]) -> Result<Self, Error> {
         let mut disk = Self::unopened(memory, area, buffer);
@@ -89,6 +94,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
             reported_status: 0,
             write_time_max: TRANSFER_TIME_MAX,
             known_sequence: 0,
+            used_bytes: u16::MAX,
             block,
             chip: Chip::new(bus, area, buffer),
         }

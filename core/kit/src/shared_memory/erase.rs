@@ -3,7 +3,7 @@
 use core::pin::pin;
 
 use super::bus::{Bus, Chip, run_blocking};
-use super::layout::{CHUNK_BYTES, LABEL_BYTES};
+use super::layout::{CHUNK_BYTES, LABEL_BYTES, ZEROS};
 use super::{Area, Error, SharedMemory, TRANSFER_BYTES_MAX};
 
 /// Fills the area with zeros, so that the next open formats it. **Whatever it holds is lost,** including the
@@ -22,14 +22,15 @@ pub(super) async fn erase(bus: impl Bus, area: Area, buffer: &mut [u8]) -> Resul
     let needed = TRANSFER_BYTES_MAX;
     let buffer = buffer.first_chunk_mut().ok_or(Error::BufferTooSmall { needed })?;
     let mut chip = Chip::new(bus, area, buffer);
-    // The two labels, which mark the area as formatted, go first. After a crash the area then opens intact,
+    // The labels of both layouts, which mark the area as formatted, go first. After a crash the area then opens intact,
     // is refused as someone else's data, or is blank. It never opens half erased.
-    let labels = area.label_offsets().map(|offset| (offset, LABEL_BYTES));
+    let [first, last] = area.label_offsets();
+    let labels = [area.start, first, last].map(|offset| (offset, LABEL_BYTES));
     let chunks = (area.start..area.end)
         .step_by(CHUNK_BYTES)
         .map(|offset| (offset, (area.end - offset).min(CHUNK_BYTES as u32) as usize));
     for (offset, length) in labels.into_iter().chain(chunks) {
-        chip.write_unclocked(offset, &[0; CHUNK_BYTES][..length]).await?;
+        chip.write_unclocked(offset, &ZEROS[..length]).await?;
     }
     Ok(())
 }

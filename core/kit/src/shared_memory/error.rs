@@ -37,7 +37,7 @@ pub enum Error {
         /// The first byte that is not blank.
         offset: u32,
     },
-    /// The chip was formatted with a different area.
+    /// The chip was formatted with an area that does not lie within the given one.
     OtherArea {
         /// That area's start.
         start: u32,
@@ -49,7 +49,7 @@ pub enum Error {
         /// That version.
         found: u32,
     },
-    /// One of the two labels was overwritten, and so was more of the area.
+    /// One of the two labels was overwritten, and so were more frames than bus noise explains.
     LabelCorrupt,
     /// A write could not be read back.
     Unwritable {
@@ -78,6 +78,8 @@ pub enum Error {
     SettingsCorrupt,
     /// The leader saved during each attempt to load.
     Busy,
+    /// A conversion could not hold the peer in reset.
+    PeerNotHeld,
 }
 
 impl Error {
@@ -130,15 +132,15 @@ impl fmt::Display for Error {
             Self::OtherArea { start, end } => write!(
                 f,
                 "the chip was formatted with the range \
-                {start}..{end}: use it on both boards, or erase the chip (settings are lost)"
+                {start}..{end}, expected one within the given area: use it on both boards, or erase the chip (settings are lost)"
             ),
             Self::Version { found } => write!(
                 f,
-                "the chip has layout version {found}, expected {VERSION}: run the firmware that wrote it"
+                "the chip has layout version {found}, expected at most {VERSION}: run the firmware that wrote it"
             ),
             Self::LabelCorrupt => f.write_str(
-                "one end of the area was overwritten: stop the other writer, \
-                then copy the 24-byte label (OSTRFRAM...) from the other end",
+                "a label and a large part of the area were overwritten: stop the other writer, \
+                then restore the 24-byte label (OSTRFRAM...) from its copy",
             ),
             Self::Unwritable { offset } => write!(
                 f,
@@ -162,6 +164,10 @@ impl fmt::Display for Error {
             }
             Self::SettingsCorrupt => f.write_str("the settings are corrupt: save new ones"),
             Self::Busy => f.write_str("the settings kept changing during the load: try again"),
+            Self::PeerNotHeld => f.write_str(
+                "the peer cannot be held in reset, which a conversion needs: check the reset line, and pass \
+                a ResetLine instead of a closure",
+            ),
         }
     }
 }

@@ -3,8 +3,8 @@
 //! The area holds *frames*: checksummed records at fixed offsets. Each has a *marker* byte, which tells an
 //! unused frame from the zeros or ones of a dead bus.
 //!
-//! A format writes the *label* at the area's start, the marker byte of each frame, and then the label at the
-//! area's end. These bytes are constant, and nothing changes them later. A format therefore needs no lock:
+//! A format writes the first *label*, the marker byte of each frame, and then the label at the area's
+//! end. These bytes are constant, and nothing changes them later. A format therefore needs no lock:
 //! both boards may run it at once, and a late write cannot harm a running leader. After a power failure, the
 //! next open finds only blank bytes and these constants, and formats again.
 
@@ -12,7 +12,7 @@ use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::bus::{Bus, Chip};
 use super::frame::{MARKER_AT, is_written_as, marker};
-use super::layout::{FRAMES, LABEL_BYTES};
+use super::layout::{FRAMES, LABEL_BYTES, Layout};
 use super::verify::{Operation, Proof};
 use super::{Area, Error, TRANSFER_BYTES_MAX};
 use crate::retry::Effect;
@@ -24,29 +24,31 @@ pub(super) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(4);
 const SCAN_STEP_BYTES: usize = TRANSFER_BYTES_MAX - LABEL_BYTES;
 
 /// A format needs two scans, and so does a refusal. The limit is higher, so that scans which a bus outage has
-/// spoiled can be repeated.
-const SCANS_MAX: u8 = 6;
+/// spoiled can be repeated, also after one that has found a narrower area.
+const SCANS_MAX: u8 = 7;
+
+/// With only one label, an area opens if at most this many markers are wrong. One stray write reaches five.
+const WRONG_MARKERS_MAX: u8 = 8;
 
 /// No clock runs yet. Each transfer therefore gets the full limit, and only immediate retries.
-const fn stopped_clock() -> Instant {
+pub(super) const fn stopped_clock() -> Instant {
     Instant(0)
 }
 
-const fn new_operation() -> Operation {
+pub(super) const fn new_operation() -> Operation {
     Operation::until(Instant(TRANSFER_TIME_MAX.0))
 }
 
 /// What the labels and the last scan show about the area.
 enum AreaState {
-    /// Both labels are intact. Or the area is in use, and one label and the *outer* markers, those of the
-    /// first and the last frame, prove its format. The other label is not repaired here, because someone's
-    /// data may have replaced it.
+    /// Both labels are intact. Or the area is in use, and one label and nearly all markers prove its format.
+    /// The other label is not repaired here, because someone's data may have replaced it.
     Formatted,
     /// A label is missing, and no data was found: the area is blank, partly formatted or not yet scanned.
     Unformatted,
     /// It has no label, but data at this offset, which a format could destroy.
     Foreign { offset: u32 },
-    /// It has data and one label, but an outer marker is wrong, so an overwrite has reached the frames.
+    /// It has data and one label, but more wrong markers than bus noise explains.
     OverwrittenBeyondLabel,
 }
 
@@ -55,10 +57,8 @@ enum AreaState {
 struct Scan {
     /// The value of a blank byte. A mix of 0x00 and 0xff could be someone's data.
     blank: Option<u8>,
-    /// The frame whose marker comes next.
-    frame: u8,
-    /// The marker of the first or the last frame is wrong.
-    lacks_marker: bool,
+    checked_markers: u8,
+    wrong_markers: u8,
     /// The first byte that is neither blank nor a constant of the format. An area in use has such bytes too.
     first_foreign: Option<u32>,
 }
@@ -71,7 +71,7 @@ impl Scan {
         match self.first_foreign {
             None => AreaState::Unformatted,
             Some(offset) if intact_labels == 0 => AreaState::Foreign { offset },
-            Some(_) if self.lacks_marker => AreaState::OverwrittenBeyondLabel,
+            Some(_) if self.wrong_markers > WRONG_MARKERS_MAX => AreaState::OverwrittenBeyondLabel,
             Some(_) => AreaState::Formatted,
         }
     }
@@ -79,6 +79,7 @@ impl Scan {
     /// Checks the next bytes of the chip. Each byte of the area must be blank, or as a format writes it.
     fn check(&mut self, area: &Area, first: u32, bytes: &[u8]) -> Result<(), Error> {
         let label = area.label();
+        let [first_label, last_label] = area.label_offsets();
         for (index, &byte) in bytes.iter().enumerate().take(SCAN_STEP_BYTES) {
             let offset = first + index as u32;
             area.reject_other_label(offset, &bytes[index..])?;
@@ -86,16 +87,15 @@ impl Scan {
                 continue;
             }
             let in_label = offset
-                .checked_sub(area.label_offsets()[1])
-                .unwrap_or(offset - area.start);
+                .checked_sub(last_label)
+                .unwrap_or(offset.wrapping_sub(first_label));
             let mut formatted = label.get(in_label as usize).copied();
-            if self.frame < FRAMES && offset == area.frame_offset(self.frame) + MARKER_AT as u32 {
-                formatted = Some(marker(self.frame));
-                // The outer markers are nearest to the labels, so they show whether an overwrite went beyond
-                // one. The others are ignored, because bus noise may have hit them.
-                let is_outer = self.frame == 0 || self.frame == FRAMES - 1;
-                self.lacks_marker |= is_outer && !is_written_as(byte, marker(self.frame));
-                self.frame += 1;
+            if let Some(frame) = area.frame_at_position(self.checked_markers)
+                && offset == area.frame_offset(frame) + MARKER_AT as u32
+            {
+                formatted = Some(marker(frame));
+                self.wrong_markers += u8::from(!is_written_as(byte, marker(frame)));
+                self.checked_markers += 1;
             }
             if formatted.is_none_or(|written| !is_written_as(byte, written))
                 && !(matches!(byte, 0 | 0xff) && *self.blank.get_or_insert(byte) == byte)
@@ -114,12 +114,17 @@ impl<M: Bus> Chip<'_, M> {
             let mut foreign_before: Option<u32> = None;
             let mut scan = Scan::default();
             for _ in 0..=SCANS_MAX {
+                // The labels are read after each scan. The peer may have finished its format meanwhile, and
+                // begun an election, whose frames the scan took for foreign data.
+                let scanned = self.area.layout;
+                let intact_labels = self.detect_layout().await?;
+                if self.area.layout != scanned {
+                    scan = Scan::default();
+                    blank_scans = 0;
+                }
                 // The advice for both errors is to erase or repair the chip, so two scans must agree.
                 let is_confirmed =
                     core::mem::replace(&mut foreign_before, scan.first_foreign) == scan.first_foreign;
-                // The labels are read after each scan. The peer may have finished its format meanwhile, and
-                // begun an election, whose frames the scan took for foreign data.
-                let intact_labels = self.count_labels().await?;
                 match scan.area_state(intact_labels) {
                     AreaState::Foreign { offset } if is_confirmed => return Err(Error::Foreign { offset }),
                     AreaState::OverwrittenBeyondLabel if is_confirmed => return Err(Error::LabelCorrupt),
@@ -134,7 +139,14 @@ impl<M: Bus> Chip<'_, M> {
                 // If the chip is smaller than declared, its addresses wrap, and the second scan finds the
                 // first label at another offset too. That scan also finds the label of a peer that is
                 // formatting a different area, unless that peer finds ours. Either finding fails the format.
-                scan = self.scan(blank_scans == 0).await?;
+                scan = match self.scan(blank_scans == 0).await {
+                    Err(error @ Error::OtherArea { start, end }) if intact_labels == 0 => {
+                        self.area = self.area.narrowed_to(start..end).ok_or(error)?;
+                        scan = Scan::default();
+                        continue;
+                    }
+                    scanned => scanned?,
+                };
                 // A single blank scan does not overrule one that found data.
                 if scan.first_foreign.or(foreign_before).is_none() {
                     blank_scans += 1;
@@ -188,19 +200,37 @@ impl<M: Bus> Chip<'_, M> {
         }
     }
 
-    /// How many of the two labels are intact.
-    fn count_labels(&mut self) -> impl Future<Output = Result<u8, DiskError>> {
+    /// Adopts the layout of the chip's labels, and returns how many of them are intact.
+    ///
+    /// The last label decides, because writing it completes a format and commits a conversion. Without any
+    /// label, the layout is the newest.
+    pub(super) fn detect_layout(&mut self) -> impl Future<Output = Result<u8, DiskError>> {
         async move {
-            let area = self.area;
-            let mut count: u8 = 0;
-            for index in 0..2 {
-                let place = (area.label_offsets()[index], LABEL_BYTES);
-                self.read(&stopped_clock, &mut new_operation(), place, &|bytes: &[u8], _| {
-                    area.has_label(bytes)
-                })
-                .await?;
-                count += u8::from(area.has_label(self.buffer));
+            let mut best = (0, 0, Layout::Two);
+            for layout in [Layout::Two, Layout::One] {
+                let area = self.area.in_layout(layout);
+                let mut count: u8 = 0;
+                let mut weight = 0;
+                for index in 0..2 {
+                    let place = (area.label_offsets()[index], LABEL_BYTES);
+                    let proof = &|bytes: &[u8], _| area.has_label(bytes);
+                    self.read(&stopped_clock, &mut new_operation(), place, proof)
+                        .await?;
+                    if area.has_label(self.buffer) {
+                        count += 1;
+                        weight += 1 + index;
+                    }
+                }
+
+                if weight > best.0 {
+                    best = (weight, count, layout);
+                }
+                if count == 2 {
+                    break;
+                }
             }
+            let (_, count, layout) = best;
+            self.area.layout = layout;
             Ok(count)
         }
     }

@@ -7,7 +7,7 @@
 use ostrakon_core::DiskError;
 
 use super::Area;
-use super::bus::{Bus, Chip};
+use super::bus::{Bus, Chip, UNREAD};
 use super::frame::{self, MARKER_AT, PAYLOAD_AT};
 use super::hash::{FNV_BASIS, hash};
 use super::layout::{HEADER_FRAME, HEADER_FRAME_BYTES, read_u32};
@@ -15,6 +15,8 @@ use super::verify::Operation;
 use crate::Clock;
 
 const HEADER_BYTES: usize = 16;
+/// Reading the headers fails if they have not repeated after this many reads.
+const READS_MAX: u8 = 64;
 
 /// Describes one copy. Sequence number 0 means that nothing was ever saved.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,7 +85,7 @@ impl Commit {
         is_in_copy: [false; _],
     };
 
-    /// Finds the newest header in the two frames that begin `bytes`. A corrupt frame counts as holding the
+    /// Finds the newest header in the two frames in `bytes`. A corrupt frame counts as holding the
     /// previous result.
     fn update(&mut self, area: &Area, bytes: &[u8]) {
         let mut newest: Option<Header> = None;
@@ -106,33 +108,36 @@ impl Commit {
     }
 }
 
-/// Whether both headers are valid or clearly unused. A misread one could hide the newest record.
-fn are_proven(headers: &[u8]) -> bool {
-    frame::is_proven(HEADER_FRAME, headers)
-        && frame::is_proven(
-            HEADER_FRAME + 1,
-            headers.get(HEADER_FRAME_BYTES..).unwrap_or_default(),
-        )
-}
-
 impl<M: Bus> Chip<'_, M> {
-    /// Updates `self.commit`.
+    /// Updates `self.commit`, and returns a hash of both frames.
     ///
-    /// One transfer shows both headers at the same instant. Even valid ones need a second read: a misread bit
-    /// can complete a torn header, whose record the next load would not return.
+    /// The headers are read in turn, until each has repeated. They then held these values at the same instant,
+    /// although the peer may be saving. The repetition also exposes a misread bit that completes a torn header,
+    /// whose record the next load would not return.
     pub(super) fn read_headers(
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
-    ) -> impl Future<Output = Result<(), DiskError>> {
+    ) -> impl Future<Output = Result<u32, DiskError>> {
         async move {
-            let place = (self.area.frame_offset(HEADER_FRAME), 2 * HEADER_FRAME_BYTES);
-            self.read(clock, operation, place, &|bytes: &[u8], reads: u8| {
-                reads > 1 && are_proven(bytes)
-            })
-            .await?;
-            self.commit.update(&self.area, self.buffer);
-            Ok(())
+            let mut frames = [[UNREAD; HEADER_FRAME_BYTES]; 2];
+            let mut repeats = 0;
+            for read in 0..READS_MAX {
+                let frame = HEADER_FRAME + read % 2;
+                let place = (self.area.frame_offset(frame), HEADER_FRAME_BYTES);
+                let proof = &move |bytes: &[u8], _| frame::is_proven(frame, bytes);
+                self.read(clock, operation, place, proof).await?;
+
+                let found = &self.buffer[..HEADER_FRAME_BYTES];
+                let known = &mut frames[usize::from(read % 2)];
+                repeats = if found == known { repeats + 1 } else { 0 };
+                known.copy_from_slice(found);
+                if repeats == frames.len() {
+                    self.commit.update(&self.area, frames.as_flattened());
+                    return Ok(hash(frames.as_flattened()));
+                }
+            }
+            Err(DiskError::Failed)
         }
     }
 }

@@ -1,7 +1,14 @@
-//! Where everything lies on the chip. This is stored data: any change needs a new `VERSION`.
+//! Where everything lies on the chip. This is stored data: any change needs a new [`Layout`].
 //!
-//! In order: the first label, 64 region frames, 4 superblock frames, 2 doorbell frames, 2 copies of the
-//! settings, their 2 header frames, and the last label.
+//! A flipped address bit sends a write elsewhere. Layout 2 therefore keeps every redundant pair more than one
+//! transfer apart: the settings, their headers, the superblock copies and the labels. It leaves the region, the
+//! first superblock copy and the second copy of the settings where layout 1 has them, so that
+//! a conversion can switch between the two with a single write.
+//!
+//! ```text
+//! 1: label | region | super 0 | super 1 | doorbells | copy 0 | copy 1 | header 0 | header 1 | label
+//! 2: label | region | super 0 | (label) | header 0 | copy 0 | doorbells | super 1 | copy 1 | header 1 | label
+//! ```
 //!
 //! A *label* identifies a formatted area by its layout version and its bounds. Boards that disagreed on those
 //! would not see each other's votes, and would both lead. [`frame`](super::frame) defines a frame.
@@ -12,7 +19,15 @@ use ostrakon_core::platform::checksum;
 
 use super::Error;
 
-pub(super) const VERSION: u32 = 1;
+/// A layout version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Layout {
+    /// Releases up to 0.9.1 format this one.
+    One = 1,
+    Two = 2,
+}
+
+pub(super) const VERSION: u32 = Layout::Two as u32;
 const MAGIC: [u8; 8] = *b"OSTRFRAM";
 pub(super) const LABEL_BYTES: usize = 24;
 const LABEL_CHECKSUM_AT: usize = 20;
@@ -24,40 +39,53 @@ pub const FENCE_PARAM_BYTES_MAX: usize = 8;
 pub(super) const LOG_ENTRIES_MAX: u8 = 8;
 
 pub(super) const REGION_FRAME_BYTES: usize = 368;
-/// The size of a superblock frame or a doorbell frame.
+/// The size of a superblock frame, and in layout 1 of a doorbell frame.
 pub(super) const SMALL_FRAME_BYTES: usize = 128;
+/// Leaves space for a header and a label, so that an area holds as much as in layout 1.
+pub(super) const DOORBELL_FRAME_BYTES: usize = 104;
 pub(super) const HEADER_FRAME_BYTES: usize = 24;
 
 // The number of the first frame of each kind. Region frames begin at 0.
 pub(super) const SUPER_FRAME: u8 = 64;
+pub(super) const SECOND_SUPER_FRAME: u8 = 66;
 pub(super) const DOORBELL_FRAME: u8 = 68;
 pub(super) const HEADER_FRAME: u8 = 70;
 pub(super) const FRAMES: u8 = 72;
 
 const SMALL_FRAMES_AT: usize = LABEL_BYTES + SUPER_FRAME as usize * REGION_FRAME_BYTES;
 const SETTINGS_AT: usize = SMALL_FRAMES_AT + (HEADER_FRAME - SUPER_FRAME) as usize * SMALL_FRAME_BYTES;
-/// Both settings headers and the last label.
+/// In layout 2, the place of a first label that cannot begin the area. The first header and its copy follow.
+const INNER_LABEL_AT: usize = SMALL_FRAMES_AT + 2 * SMALL_FRAME_BYTES;
+const FIRST_HEADER_AT: usize = INNER_LABEL_AT + LABEL_BYTES;
+const FIRST_COPY_AT: usize = FIRST_HEADER_AT + HEADER_FRAME_BYTES;
+/// The frames of layout 2 from [`SECOND_SUPER_FRAME`] on, by ascending offset.
+const LAST_FRAMES: [u8; 6] = [70, 68, 69, 66, 67, 71];
+const _: () = assert!(FIRST_COPY_AT + 2 * DOORBELL_FRAME_BYTES + 2 * SMALL_FRAME_BYTES == SETTINGS_AT);
+const _: () = assert!(SETTINGS_AT - FIRST_COPY_AT > TRANSFER_BYTES_MAX);
+/// The space for both settings headers and the last label.
 const TAIL_BYTES: usize = 2 * HEADER_FRAME_BYTES + LABEL_BYTES;
 
 /// The settings are transferred in pieces of this size, between which the elector runs.
 pub(super) const CHUNK_BYTES: usize = 128;
+pub(super) static ZEROS: [u8; CHUNK_BYTES] = [0; _];
 /// The longest transfer that a driver must handle.
 pub const TRANSFER_BYTES_MAX: usize = REGION_FRAME_BYTES;
-/// Where a *splice* changes from one copy of the settings to the other. The copies are adjacent, so one stray
-/// write can damage the end of the first and the start of the second. It is too short to reach this far.
+/// Where a *splice* changes from one copy of the settings to the other. In layout 1 they are adjacent, so one
+/// stray write can damage the end of the first and the start of the second. It is too short to reach this far.
 pub(super) const SPLICE_AT: usize = TRANSFER_BYTES_MAX.next_multiple_of(CHUNK_BYTES);
 /// The size of an area without settings. Each byte of settings needs two more.
 pub const AREA_BYTES_MIN: u32 = (SETTINGS_AT + TAIL_BYTES) as u32;
 /// The longest settings record in any area.
 pub const SETTINGS_BYTES_MAX: usize = 4096;
 
-/// The part of a chip that ostrakon may write. It must be the same on both boards, and in every release
-/// of your firmware.
+/// The part of a chip that ostrakon may write. It must be the same on both boards. A chip that was formatted
+/// with a range within it keeps that range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Area {
     pub(super) chip_bytes: u32,
     pub(super) start: u32,
     pub(super) end: u32,
+    pub(super) layout: Layout,
 }
 
 impl Area {
@@ -81,7 +109,18 @@ impl Area {
             chip_bytes,
             start,
             end,
+            layout: Layout::Two,
         })
+    }
+
+    pub(super) const fn in_layout(self, layout: Layout) -> Self {
+        Self { layout, ..self }
+    }
+
+    /// The area of this range, if it lies within this one.
+    pub(super) fn narrowed_to(&self, range: Range<u32>) -> Option<Self> {
+        let is_within = self.start <= range.start && range.end <= self.end;
+        Self::new(self.chip_bytes, range).ok().filter(|_| is_within)
     }
 
     /// The longest settings record that fits.
@@ -94,16 +133,40 @@ impl Area {
 
     #[inline(never)]
     pub(super) const fn settings_offset(&self, copy: usize) -> u32 {
-        self.start + (SETTINGS_AT + copy * self.settings_bytes()) as u32
+        let at = match (self.layout, copy) {
+            (Layout::Two, 0) => FIRST_COPY_AT,
+            _ => SETTINGS_AT + copy * self.settings_bytes(),
+        };
+        self.start + at as u32
     }
 
     pub(super) const fn frame_offset(&self, frame: u8) -> u32 {
-        match frame {
-            ..SUPER_FRAME => self.start + (LABEL_BYTES + frame as usize * REGION_FRAME_BYTES) as u32,
-            SUPER_FRAME..HEADER_FRAME => {
-                self.start + (SMALL_FRAMES_AT + (frame - SUPER_FRAME) as usize * SMALL_FRAME_BYTES) as u32
+        let after_first_copy = FIRST_COPY_AT + self.settings_bytes();
+        let at = match (self.layout, frame) {
+            (_, ..SUPER_FRAME) => LABEL_BYTES + frame as usize * REGION_FRAME_BYTES,
+            (Layout::Two, SECOND_SUPER_FRAME..DOORBELL_FRAME) => {
+                let index = (frame - SECOND_SUPER_FRAME) as usize;
+                after_first_copy + 2 * DOORBELL_FRAME_BYTES + index * SMALL_FRAME_BYTES
             }
-            _ => self.end - (TAIL_BYTES - (frame - HEADER_FRAME) as usize * HEADER_FRAME_BYTES) as u32,
+            (Layout::Two, DOORBELL_FRAME..HEADER_FRAME) => {
+                after_first_copy + (frame - DOORBELL_FRAME) as usize * DOORBELL_FRAME_BYTES
+            }
+            (Layout::Two, HEADER_FRAME) => FIRST_HEADER_AT,
+            (_, SUPER_FRAME..HEADER_FRAME) => {
+                SMALL_FRAMES_AT + (frame - SUPER_FRAME) as usize * SMALL_FRAME_BYTES
+            }
+            _ => {
+                return self.end - (TAIL_BYTES - (frame - HEADER_FRAME) as usize * HEADER_FRAME_BYTES) as u32;
+            }
+        };
+        self.start + at as u32
+    }
+
+    /// The frame that has `position` frames before it on the chip. `None` after the last.
+    pub(super) fn frame_at_position(&self, position: u8) -> Option<u8> {
+        match (self.layout, position.checked_sub(SECOND_SUPER_FRAME)) {
+            (Layout::Two, Some(index)) => LAST_FRAMES.get(usize::from(index)).copied(),
+            _ => (position < FRAMES).then_some(position),
         }
     }
 
@@ -114,14 +177,20 @@ impl Area {
         level > 0 && self.end > self.chip_bytes - (self.chip_bytes >> (3 - level))
     }
 
+    /// Layout 2 has no label near the start of the chip. A stray write that wraps would hit both labels, and on
+    /// I²C a read with a flipped direction bit overwrites those bytes.
     pub(super) const fn label_offsets(&self) -> [u32; 2] {
-        [self.start, self.end - LABEL_BYTES as u32]
+        let first = match self.layout {
+            Layout::Two if self.start < TRANSFER_BYTES_MAX as u32 => INNER_LABEL_AT,
+            Layout::One | Layout::Two => 0,
+        };
+        [self.start + first as u32, self.end - LABEL_BYTES as u32]
     }
 
     pub(super) fn label(&self) -> Label {
         let mut label: Label = [0; _];
         label[..8].copy_from_slice(&MAGIC);
-        label[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        label[8..12].copy_from_slice(&(self.layout as u32).to_le_bytes());
         label[12..16].copy_from_slice(&self.start.to_le_bytes());
         label[16..20].copy_from_slice(&self.end.to_le_bytes());
         let sum = checksum::compact(&label[..LABEL_CHECKSUM_AT]);
@@ -140,7 +209,8 @@ impl Area {
             >= LABEL_BYTES - 1
     }
 
-    /// Fails if `bytes`, read at `offset`, begin with a valid label that does not belong there.
+    /// Fails if `bytes`, read at `offset`, begin with a valid label that does not belong there. An
+    /// interrupted conversion leaves one of each layout.
     pub(super) fn reject_other_label(&self, offset: u32, bytes: &[u8]) -> Result<(), Error> {
         if bytes.len() < LABEL_BYTES
             || !bytes.starts_with(&MAGIC)
@@ -151,11 +221,11 @@ impl Area {
         let found = read_u32(bytes, 8);
         let start = read_u32(bytes, 12);
         let end = read_u32(bytes, 16);
-        if found != VERSION {
+        if !(Layout::One as u32..=VERSION).contains(&found) {
             Err(Error::Version { found })
         } else if (start, end) != (self.start, self.end) {
             Err(Error::OtherArea { start, end })
-        } else if offset != start && offset != self.label_offsets()[1] {
+        } else if offset != start && !self.in_layout(Layout::Two).label_offsets().contains(&offset) {
             Err(Error::Aliased { offset })
         } else {
             Ok(())

@@ -17,6 +17,8 @@ mod asynch;
 mod blocks;
 mod borrowed;
 mod bus;
+#[cfg(feature = "embedded-hal")]
+mod convert;
 mod disk;
 mod erase;
 mod error;
@@ -32,10 +34,14 @@ mod settings;
 mod swap;
 mod verify;
 
+#[cfg(all(feature = "async", feature = "embedded-hal"))]
+pub use asynch::convert_area_async;
 #[cfg(feature = "async")]
 pub use asynch::{Async, AsyncSharedMemory, erase_area_async};
 pub use borrowed::Borrowed;
 pub use bus::SharedMemory;
+#[cfg(feature = "embedded-hal")]
+pub use convert::convert_area;
 pub use disk::{BUFFER_BYTES, MemoryDisk};
 pub use erase::erase_area;
 pub use error::Error;

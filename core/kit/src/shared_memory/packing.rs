@@ -70,7 +70,7 @@ mod tests {
 
     use super::super::frame::PAYLOAD_AT;
     use super::super::layout::{
-        FENCE_PARAM_BYTES_MAX, LOG_ENTRIES_MAX, REGION_FRAME_BYTES, SMALL_FRAME_BYTES,
+        DOORBELL_FRAME_BYTES, FENCE_PARAM_BYTES_MAX, LOG_ENTRIES_MAX, REGION_FRAME_BYTES, SMALL_FRAME_BYTES,
     };
     use super::*;
 
@@ -109,6 +109,6 @@ mod tests {
         assert!(longest_frame(vote, 208, LOG_ENTRIES_MAX + 1) > REGION_FRAME_BYTES);
         let superblock: &Fields = &[(64, 49), (136, 3), (144, 1), (152, 1), (160, 1), (184, 1)];
         assert!(longest_frame(superblock, 232, 1) <= SMALL_FRAME_BYTES);
-        assert!(longest_frame(&[(64, 24)], 0, 0) <= SMALL_FRAME_BYTES);
+        assert!(longest_frame(&[(64, 24)], 0, 0) <= DOORBELL_FRAME_BYTES);
     }
 }

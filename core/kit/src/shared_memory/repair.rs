@@ -2,8 +2,8 @@
 //! runs these on the leader.
 //!
 //! A *frame* is a checksummed record that one transfer writes. Bus noise can flip an address bit, so that
-//! such a write lands as a *stray frame* on something else, such as a *label*, which marks each end of the
-//! area.
+//! such a write lands as a *stray frame* on something else, such as one of the two *labels* that identify
+//! the area.
 //!
 //! A repair writes only to a structure that is damaged or out of date, so a crash during one loses nothing.
 

@@ -89,6 +89,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
         let has_led = core::mem::replace(&mut self.scrub.leads, leads(now, elector));
         if !(has_led && self.scrub.leads) {
             self.chip.commit.header = None;
+            self.used_bytes = u16::MAX;
             self.scrub.skip_settings();
         }
     }

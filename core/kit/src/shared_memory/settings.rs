@@ -14,9 +14,9 @@ use ostrakon_core::platform::event::{ChipPart, Fault};
 use ostrakon_core::{Ballot, DiskError, Elector, Leadership};
 
 use super::bus::{Bus, run_blocking};
-use super::hash::{FNV_BASIS, extend_hash, hash};
+use super::hash::{FNV_BASIS, extend_hash};
 use super::header::{Commit, Header};
-use super::layout::{CHUNK_BYTES, HEADER_FRAME, HEADER_FRAME_BYTES, SPLICE_AT};
+use super::layout::{CHUNK_BYTES, HEADER_FRAME, SPLICE_AT, ZEROS};
 use super::verify::{Operation, Proof, Streak};
 use super::{Error, MemoryDisk, SharedMemory};
 use crate::retry::Effect;
@@ -60,7 +60,8 @@ impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         run_blocking(pin!(self.load_settings(elector, buffer)))
     }
 
-    /// Replaces the settings atomically and durably. The elector runs as during a [`load`](Self::load).
+    /// Replaces the settings atomically and durably, and zeroes what remains of longer records. The elector runs
+    /// as during a [`load`](Self::load).
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::TooLong`] and [`Error::Stale`] leave the settings unchanged. After
@@ -129,8 +130,10 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 return Err(Error::Stale);
             }
             let header = Header::new(newest.header.sequence + 1, settings);
+            self.disk.used_bytes = self.disk.used_bytes.max(found as u16);
             self.write_copies(elector, ballot, &newest, (&header, settings))
                 .await?;
+            self.disk.used_bytes = found as u16;
             self.disk.known_sequence = header.sequence;
             self.disk.chip.commit.header = Some(header);
             Ok(())
@@ -173,7 +176,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
     }
 
     /// Writes a copy's data, and then its header. Unless the record is new, it writes only what differs.
-    /// Returns whether it wrote anything.
+    /// A new record is followed by zeros. Returns whether it wrote anything.
     ///
     /// If the header came first, a crash could leave the highest sequence number on incomplete data. A load
     /// never falls back to an older record, so it would report corruption.
@@ -191,27 +194,39 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             // A flipped address bit can send a chunk onto an earlier one. So the header follows only a pass
             // that has found every chunk right.
             for pass in 0..PASSES_MAX {
-                let mut is_verified = true;
+                let is_first_write = is_new && pass == 0;
+                let length = if is_new && !is_first_write {
+                    usize::from(self.disk.used_bytes).min(self.disk.chip.area.settings_bytes())
+                } else {
+                    settings.len()
+                };
+                let mut is_verified = !is_first_write;
                 let mut at = 0;
-                while at < settings.len() || is_verified {
+                while at < length || is_verified {
                     self.run_due_turns(elector).await?;
                     // Those turns may have ended the leadership. A successor may be saving, or may have
                     // saved, so one more chunk could corrupt its record.
                     if self.leads_under(elector) != Some(ballot) {
                         return Err(Error::Deposed);
                     }
-                    let is_header = at >= settings.len();
+                    let is_header = at >= length;
                     let area = &self.disk.chip.area;
                     let (offset, bytes) = if is_header {
                         (area.frame_offset(frame), &header[..])
                     } else {
-                        let end = settings.len().min(at + CHUNK_BYTES);
-                        (area.settings_offset(copy) + at as u32, &settings[at..end])
+                        let rest = match settings.get(at..) {
+                            None | Some([]) => &ZEROS[..CHUNK_BYTES.min(length - at)],
+                            Some(rest) => rest,
+                        };
+                        (
+                            area.settings_offset(copy) + at as u32,
+                            &rest[..CHUNK_BYTES.min(rest.len())],
+                        )
                     };
                     // No turn runs between the retries, so the peer cannot take over without a fence.
                     let operation = &mut self.new_operation();
                     let chip = &mut self.disk.chip;
-                    let is_known_to_differ = is_new && (pass == 0 || is_header);
+                    let is_known_to_differ = is_first_write || is_new && is_header;
                     if is_known_to_differ || chip.differs(&self.clock, operation, (offset, bytes)).await? {
                         chip.write(&self.clock, operation, (offset, bytes), Effect::Harmless)
                             .await
@@ -222,7 +237,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     if is_header {
                         return Ok(has_written);
                     }
-                    at += CHUNK_BYTES;
+                    at += bytes.len();
                 }
             }
             Err(DiskError::Failed.into())
@@ -254,9 +269,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             for attempt in 0..ATTEMPTS_MAX {
                 self.run_due_turns(elector).await?;
                 let operation = &mut self.new_operation();
-                self.disk.chip.read_headers(&self.clock, operation).await?;
+                let mut all_reads = self.disk.chip.read_headers(&self.clock, operation).await?;
                 let Commit { header, is_in_copy } = self.disk.chip.commit;
-                let mut all_reads = hash(&self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES]);
                 // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of
                 // each.
                 let proof: Proof<'_> = &|_: &[u8], reads: u8| attempt == 0 || reads > 1;

@@ -91,9 +91,12 @@ fn torn_format_markers_do_not_corrupt_unused_frames() {
     let chip = Chip::new(vec![0; CHIP_BYTES]);
     MemoryDisk::open_or_format(driver(&chip, || {}), area(), &mut [0; _]).unwrap();
     let mut memory = chip.take().memory;
-    let frames = &mut memory[MARGIN_BYTES + LABEL_BYTES..CHIP_BYTES - MARGIN_BYTES - LABEL_BYTES];
-    for marker in frames.iter_mut().filter(|byte| **byte != 0) {
-        *marker ^= 1;
+    let labels = [MARGIN_BYTES + 23_832, CHIP_BYTES - MARGIN_BYTES - LABEL_BYTES];
+    for (at, byte) in memory.iter_mut().enumerate() {
+        let is_in_label = labels
+            .iter()
+            .any(|&label| (label..label + LABEL_BYTES).contains(&at));
+        *byte ^= u8::from(*byte != 0 && !is_in_label);
     }
     assert_eq!(record_after_boot(memory), 0);
 }

@@ -8,7 +8,9 @@ use ostrakon_core::platform::checksum;
 use ostrakon_core::{DiskError, Duration, Elector};
 use ostrakon_fakes::{MockBoard, VirtualClock};
 use ostrakon_kit::Kit;
-use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Error, MemoryDisk, SharedMemory, TRANSFER_BYTES_MAX};
+use ostrakon_kit::shared_memory::{
+    Area, AsyncSharedMemory, BUFFER_BYTES, Error, MemoryDisk, SharedMemory, TRANSFER_BYTES_MAX,
+};
 
 pub(crate) const CHIP_BYTES: u32 = 32 << 10;
 pub(crate) const RANGE: Range<u32> = 256..CHIP_BYTES;
@@ -26,6 +28,10 @@ pub(crate) struct State {
     /// This many of the next transfers succeed without reaching the chip. Reads return ones.
     pub(crate) dead_transfers: usize,
     pub(crate) wire: Option<Wire>,
+    /// Counts the writes that have reached the chip.
+    pub(crate) writes: usize,
+    /// The number of a write, and the bit that flips in its address.
+    pub(crate) flip: Option<(usize, u32)>,
     /// Runs once, after this many more transfers.
     pub(crate) interruption: Option<(usize, Box<dyn FnOnce()>)>,
 }
@@ -33,6 +39,18 @@ pub(crate) struct State {
 /// Its clones are the same chip.
 #[derive(Clone)]
 pub(crate) struct Chip(pub(crate) Rc<RefCell<State>>);
+
+/// The label of an area, as docs/internals/formats.md describes it.
+pub(crate) fn label(version: u32, range: &Range<u32>) -> Vec<u8> {
+    let mut label = b"OSTRFRAM".to_vec();
+    label.extend(
+        [version, range.start, range.end]
+            .map(u32::to_le_bytes)
+            .as_flattened(),
+    );
+    label.extend(checksum::compact(&label).to_le_bytes());
+    label
+}
 
 impl Chip {
     pub(crate) fn with(bytes: Vec<u8>) -> Self {
@@ -46,14 +64,34 @@ impl Chip {
         Self::with(vec![fill; CHIP_BYTES as usize])
     }
 
+    /// A chip as release 0.9.1 formats it.
+    pub(crate) fn of_layout_1(range: &Range<u32>) -> Self {
+        let mut bytes = vec![0; CHIP_BYTES as usize];
+        let area = &mut bytes[range.start as usize..range.end as usize];
+        let end = area.len();
+        for at in [0, end - 24] {
+            area[at..][..24].copy_from_slice(&label(1, range));
+        }
+        let region = (24..).step_by(368).take(64);
+        let small = (23_576..).step_by(128).take(6);
+        for (at, marker) in region.chain(small).chain([end - 72, end - 48]).zip(128..) {
+            area[at + 6] = marker;
+        }
+        Self::with(bytes)
+    }
+
     pub(crate) fn bytes(&self) -> Vec<u8> {
         self.0.borrow().bytes.clone()
     }
 
     pub(crate) fn disk(&self) -> MemoryDisk<'static, Self> {
+        self.disk_in(RANGE)
+    }
+
+    fn disk_in(&self, range: Range<u32>) -> MemoryDisk<'static, Self> {
         MemoryDisk::open_or_format(
             self.clone(),
-            Area::new(CHIP_BYTES, RANGE).unwrap(),
+            Area::new(CHIP_BYTES, range).unwrap(),
             Box::leak(Box::new([0; _])),
         )
         .unwrap()
@@ -115,6 +153,9 @@ impl SharedMemory for Chip {
         if state.is_write_protected {
             return Ok(());
         }
+        let flip = state.flip.filter(|&(write, _)| write == state.writes);
+        let offset = offset ^ flip.map_or(0, |(_, bit)| 1 << bit);
+        state.writes += 1;
         for (at, byte) in (offset as usize..).zip(bytes) {
             if let Some(budget) = &mut state.write_budget {
                 *budget = budget.checked_sub(1).ok_or(DiskError::Failed)?;
@@ -122,6 +163,18 @@ impl SharedMemory for Chip {
             state.bytes[at % size] = byte;
         }
         Ok(())
+    }
+}
+
+pub(crate) struct AsyncChip(pub(crate) Chip);
+
+impl AsyncSharedMemory for AsyncChip {
+    async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        self.0.read(offset, bytes, limit)
+    }
+
+    async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
+        self.0.write(offset, bytes, limit)
     }
 }
 
@@ -134,10 +187,14 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new(chip: &Chip, number: u8) -> Self {
+        Self::in_area(chip, RANGE, number)
+    }
+
+    pub(crate) fn in_area(chip: &Chip, range: Range<u32>, number: u8) -> Self {
         let time = VirtualClock::default();
         let mut kit: Kit<_, _, _> = Kit::new(
             time.clone(),
-            chip.disk(),
+            chip.disk_in(range),
             MockBoard::new(number, number.into()),
             (),
         );
@@ -150,7 +207,11 @@ impl Node {
     }
 
     pub(crate) fn leader(chip: &Chip, number: u8) -> Self {
-        let mut node = Self::new(chip, number);
+        Self::leader_in_area(chip, RANGE, number)
+    }
+
+    pub(crate) fn leader_in_area(chip: &Chip, range: Range<u32>, number: u8) -> Self {
+        let mut node = Self::in_area(chip, range, number);
         for _ in 0..100_000 {
             match node.kit.poll_elector(node.elector) {
                 ControlFlow::Continue(time) if time > Duration::ZERO && node.kit.board().leads => {

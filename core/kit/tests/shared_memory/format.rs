@@ -10,15 +10,15 @@ use ostrakon_fakes::{MockBoard, VirtualClock, fence_param};
 use ostrakon_kit::shared_memory::{AREA_BYTES_MIN, Area, Error};
 use ostrakon_kit::{Disk, Kit};
 
-use crate::chip::{CHIP_BYTES, Chip, Node, RANGE};
+use crate::chip::{CHIP_BYTES, Chip, Node, RANGE, label};
+use crate::settings::{COPIES, HEADERS, OLD_COPIES};
 
 // These offsets are from docs/internals/formats.md, and not from the code that they check.
 const AREA_START: usize = 256;
 const AREA_END: usize = 32_768;
-const SETTINGS_AT: usize = AREA_START + 24_344;
 const FRAMES: usize = 72;
 
-pub(crate) const LABELS: [usize; 2] = [AREA_START, AREA_END - LABEL_BYTES];
+pub(crate) const LABELS: [usize; 2] = [AREA_START + 23_832, AREA_END - LABEL_BYTES];
 const LABEL_BYTES: usize = 24;
 const LABEL_VERSION_AT: usize = 8;
 const LABEL_CHECKSUM_AT: usize = 20;
@@ -91,7 +91,10 @@ fn torn_format_markers_do_not_corrupt_used_frames() {
     let chip = formatted(0);
     let empty = chip.bytes();
     Node::leader(&chip, 1).save(b"kept").unwrap();
-    for at in (LABELS[0] + LABEL_BYTES..LABELS[1]).filter(|&at| empty[at] != 0) {
+    for at in (AREA_START..LABELS[0])
+        .chain(HEADERS[0]..LABELS[1])
+        .filter(|&at| empty[at] != 0)
+    {
         chip.0.borrow_mut().bytes[at] ^= 1;
     }
     let mut node = Node::leader(&chip, 2);
@@ -117,6 +120,7 @@ fn one_foreign_byte_anywhere_in_the_area_is_rejected() {
     let offsets: Vec<u32> = RANGE
         .step_by(173)
         .chain(RANGE.start..RANGE.start + 34)
+        .chain(LABELS[0] as u32..LABELS[0] as u32 + 34)
         .chain(RANGE.end - 78..RANGE.end)
         .collect();
     for offset in offsets {
@@ -135,13 +139,7 @@ fn rejects_second_volume_on_chip_even_without_overlap() {
     let start: u32 = 40_000;
     let end: u32 = 70_000;
     chip.open(start..end).unwrap();
-    for range in [
-        start - 1..end,
-        start + 1..end,
-        start..end + 1,
-        0..30_000,
-        80_000..110_000,
-    ] {
+    for range in [start + 1..end, start..end - 1, 0..30_000, 80_000..110_000] {
         assert_refused(&chip, range, Error::OtherArea { start, end });
     }
     for transfers in (0..600).step_by(20) {
@@ -153,16 +151,49 @@ fn rejects_second_volume_on_chip_even_without_overlap() {
 }
 
 #[test]
+fn open_adopts_an_area_that_lies_within_its_range() {
+    for range in [368..CHIP_BYTES, 256..30_000, 0..25_000] {
+        for chip in [Chip::blank(0xff), Chip::of_layout_1(&range)] {
+            Node::leader_in_area(&chip, range.clone(), 1)
+                .save(b"old")
+                .unwrap();
+            let before = chip.bytes();
+
+            let mut wide = Node::leader_in_area(&chip, 0..CHIP_BYTES, 2);
+            assert_eq!(wide.kit.board().fenced, [fence_param(1)]);
+            assert_eq!(wide.load(), Ok(Some(b"old".to_vec())));
+            wide.save(b"new").unwrap();
+
+            assert_eq!(
+                Node::in_area(&chip, range.clone(), 1).load(),
+                Ok(Some(b"new".to_vec()))
+            );
+            for outside in [0..range.start as usize, range.end as usize..AREA_END] {
+                assert!(chip.bytes()[outside.clone()] == before[outside]);
+            }
+        }
+    }
+}
+
+#[test]
+fn format_that_an_older_release_has_begun_keeps_its_layout() {
+    let chip = Chip::blank(0);
+    chip.0.borrow_mut().bytes[AREA_START..][..LABEL_BYTES].copy_from_slice(&label(1, &RANGE));
+    chip.open(RANGE).unwrap();
+    assert!(chip.bytes() == Chip::of_layout_1(&RANGE).bytes());
+}
+
+#[test]
 fn newer_layout_is_not_mistaken_for_corruption() {
     for at in LABELS {
         let chip = formatted(0);
         Node::leader(&chip, 1);
-        chip.0.borrow_mut().bytes[at + LABEL_VERSION_AT] = 2;
+        chip.0.borrow_mut().bytes[at + LABEL_VERSION_AT] = 3;
         assert_eq!(chip.open(RANGE), Ok(()), "one corrupt byte is tolerated");
         let sum = checksum::compact(&chip.bytes()[at..at + LABEL_CHECKSUM_AT]);
         chip.0.borrow_mut().bytes[at + LABEL_CHECKSUM_AT..at + LABEL_BYTES]
             .copy_from_slice(&sum.to_le_bytes());
-        assert_refused(&chip, RANGE, Error::Version { found: 2 });
+        assert_refused(&chip, RANGE, Error::Version { found: 3 });
     }
 }
 
@@ -188,37 +219,43 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
 }
 
 #[test]
-fn volume_opens_with_one_label_lost_and_bit_flip_in_doorbell_marker() {
-    const DOORBELL_MARKER: usize = 24_350;
-    let chip = formatted(0);
-    Node::leader(&chip, 1).save(b"kept").unwrap();
-    chip.0.borrow_mut().bytes[LABELS[0]..][..LABEL_BYTES].fill(0);
-    chip.0.borrow_mut().bytes[DOORBELL_MARKER] ^= 0x10;
-    assert_eq!(Node::leader(&chip, 2).load(), Ok(Some(b"kept".to_vec())));
-    // The first marker differs from zero in only one bit.
-    chip.0.borrow_mut().bytes[LABELS[0]..][..64].fill(0);
-    assert_refused(&chip, RANGE, Error::LabelCorrupt);
+fn one_stray_write_on_a_label_and_its_neighbours_does_not_keep_the_chip_from_opening() {
+    let old_labels = [AREA_START, LABELS[1]];
+    for (image, labels) in [(formatted(0), LABELS), (Chip::of_layout_1(&RANGE), old_labels)] {
+        for (at, before) in labels
+            .into_iter()
+            .flat_map(|at| [0, 100, 256].map(|before| (at, before)))
+        {
+            let chip = Chip::with(image.bytes());
+            chip.0.borrow_mut().bytes[at - before..AREA_END.min(at - before + 368)].fill(0x33);
+            assert_eq!(chip.open(RANGE), Ok(()), "{at}, {before}");
+        }
+    }
 }
 
 #[test]
-fn foreign_data_beyond_one_label_is_rejected_until_label_is_restored() {
-    // Each range covers a label, and the marker of the frame beside it.
-    for (damage, intact) in [(AREA_START..AREA_START + 64, 1), (AREA_END - 48..AREA_END, 0)] {
+fn foreign_data_far_beyond_one_label_is_rejected_until_label_is_restored() {
+    for (damage, intact) in [(LABELS[0] - 4_096..HEADERS[0], 1), (20_000..AREA_END, 0)] {
         let chip = formatted(0);
         Node::leader(&chip, 1).save(b"kept").unwrap();
+        let label = label(2, &RANGE);
         chip.0.borrow_mut().bytes[damage].fill(0x33);
+        chip.0.borrow_mut().bytes[LABELS[intact]..][..LABEL_BYTES].copy_from_slice(&label);
         assert_refused(&chip, RANGE, Error::LabelCorrupt);
-        chip.0
-            .borrow_mut()
-            .bytes
-            .copy_within(LABELS[intact]..LABELS[intact] + LABEL_BYTES, LABELS[1 - intact]);
-        assert_eq!(Node::leader(&chip, 2).load(), Ok(Some(b"kept".to_vec())));
+        chip.0.borrow_mut().bytes[LABELS[1 - intact]..][..LABEL_BYTES].copy_from_slice(&label);
+        assert_eq!(chip.open(RANGE), Ok(()));
     }
     let chip = formatted(0);
     for at in LABELS {
         chip.0.borrow_mut().bytes[at..at + LABEL_BYTES].fill(0x33);
     }
-    assert_refused(&chip, RANGE, Error::Foreign { offset: RANGE.start });
+    assert_refused(
+        &chip,
+        RANGE,
+        Error::Foreign {
+            offset: LABELS[0] as u32,
+        },
+    );
 }
 
 #[test]
@@ -241,12 +278,18 @@ fn small_or_protected_chip_is_rejected() {
     assert_eq!(
         Chip::with(vec![0; 8_192]).open(RANGE),
         Err(Error::Aliased {
-            offset: 8_192 + RANGE.start
+            offset: LABELS[0] as u32 % 8_192
         })
     );
     let chip = Chip::blank(0xff);
     chip.0.borrow_mut().is_write_protected = true;
-    assert_refused(&chip, RANGE, Error::Unwritable { offset: RANGE.start });
+    assert_refused(
+        &chip,
+        RANGE,
+        Error::Unwritable {
+            offset: LABELS[0] as u32,
+        },
+    );
 }
 
 #[test]
@@ -369,13 +412,13 @@ fn dead_bus_does_not_look_like_a_new_volume() {
     }
 }
 
-/// Layout 1 on a chip of zeros: each line has an offset and bytes. Never change this file.
-fn golden() -> Vec<u8> {
+// Each layout on a chip of zeros: a line has an offset and bytes. Never change these files.
+pub(crate) const LAYOUT_1: &str = include_str!("layout-1.txt");
+const LAYOUT_2: &str = include_str!("layout-2.txt");
+
+pub(crate) fn golden(image: &str) -> Vec<u8> {
     let mut chip: Vec<u8> = vec![0; CHIP_BYTES as usize];
-    for (offset, hex) in include_str!("layout-1.txt")
-        .lines()
-        .filter_map(|line| line.split_once(' '))
-    {
+    for (offset, hex) in image.lines().filter_map(|line| line.split_once(' ')) {
         for (at, digits) in (offset.parse::<usize>().unwrap()..).zip(hex.as_bytes().chunks(2)) {
             chip[at] = u8::from_str_radix(str::from_utf8(digits).unwrap(), 16).unwrap();
         }
@@ -384,23 +427,65 @@ fn golden() -> Vec<u8> {
 }
 
 #[test]
-fn chip_of_layout_1_keeps_its_leader_and_its_settings() {
-    let mut node = Node::leader(&Chip::with(golden()), 2);
-    assert_eq!(node.kit.board().fenced, [fence_param(1)]);
-    assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
-}
-
-#[test]
-fn this_release_writes_layout_1() {
-    let chip = Chip::blank(0);
-    Node::leader(&chip, 1).save(b"fan=70").unwrap();
-    // The election's frames depend on its random choices, so only labels and settings are compared.
-    for range in [0..LABELS[0] + LABEL_BYTES, SETTINGS_AT..AREA_END] {
-        assert!(chip.bytes()[range.clone()] == golden()[range]);
+fn chip_of_each_layout_keeps_its_leader_and_its_settings() {
+    for image in [LAYOUT_1, LAYOUT_2] {
+        let mut node = Node::leader(&Chip::with(golden(image)), 2);
+        assert_eq!(node.kit.board().fenced, [fence_param(1)]);
+        assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
     }
 }
 
-/// Core computes these blocks, but they are part of layout 1. Never change them.
+// The election's frames depend on its random choices, so the next two tests compare only labels and settings.
+
+#[test]
+fn chip_of_layout_1_stays_in_it() {
+    let chip = Chip::of_layout_1(&RANGE);
+    Node::leader(&chip, 1).save(b"fan=70").unwrap();
+    for range in [0..AREA_START + LABEL_BYTES, OLD_COPIES[0]..AREA_END] {
+        assert!(chip.bytes()[range.clone()] == golden(LAYOUT_1)[range]);
+    }
+}
+
+#[test]
+fn blank_chip_gets_layout_2() {
+    let chip = Chip::blank(0);
+    Node::leader(&chip, 1).save(b"fan=70").unwrap();
+    for range in [
+        0..AREA_START + LABEL_BYTES,
+        LABELS[0]..COPIES[0] + 4_048,
+        COPIES[1]..AREA_END,
+    ] {
+        assert!(chip.bytes()[range.clone()] == golden(LAYOUT_2)[range]);
+    }
+}
+
+#[test]
+fn format_writes_only_the_documented_labels_and_markers() {
+    for (start, capacity, first_label) in [(0, 0, 23_832), (367, 64, 23_832), (368, 3_992, 0)] {
+        let range = start..start + AREA_BYTES_MIN + 2 * capacity as u32;
+        let mut expected = vec![0; range.len()];
+        let end = expected.len();
+        for at in [first_label, end - LABEL_BYTES] {
+            expected[at..][..LABEL_BYTES].copy_from_slice(&label(2, &range));
+        }
+        let moved = [24_088, 24_216, 23_880, 23_984].map(|at| at + capacity);
+        let region = (24..).step_by(368).take(64);
+        let frames = region
+            .chain([23_576, 23_704])
+            .chain(moved)
+            .chain([23_856, end - 48]);
+        for (at, marker) in frames.zip(128..) {
+            expected[at + 6] = marker;
+        }
+
+        let chip = Chip::blank(0);
+        chip.open(range.clone()).unwrap();
+        assert!(chip.bytes()[start as usize..][..end] == expected, "{range:?}");
+        assert_eq!(Area::new(CHIP_BYTES, range).unwrap().settings_bytes(), capacity);
+    }
+}
+
+/// Core computes these blocks, but they are part of both layouts. Never change them.
 #[test]
 fn unused_frames_decode_to_golden_blocks() {
     let disk: &mut _ = &mut Chip::blank(0).disk();

@@ -4,6 +4,8 @@
 #![forbid(unsafe_code)]
 
 mod chip;
+mod convert;
+mod flips;
 mod format;
 mod noise;
 mod ordinary_disk;

@@ -11,7 +11,7 @@ use ostrakon_kit::shared_memory::Error;
 
 use crate::chip::{Chip, Node, RANGE};
 use crate::format::transfer;
-use crate::settings::COPIES;
+use crate::settings::{COPIES, HEADERS};
 
 /// Runs `work` while `wire` may change the bytes and the result of each transfer. It receives the number of
 /// the transfer.
@@ -123,7 +123,7 @@ fn glitch_neither_fails_a_save_nor_returns_an_older_record() {
     for (at, glitch) in glitches(14) {
         assert_eq!(with_glitch(&chip, at, glitch, || leader.save(b"old")), Ok(()));
         // Only the first copy has the newest record.
-        chip.0.borrow_mut().bytes[24_600] ^= 1;
+        chip.0.borrow_mut().bytes[COPIES[0]] ^= 1;
         chip.cut_after(26, || leader.save(b"new")).unwrap_err();
         assert_eq!(
             with_glitch(&chip, at, glitch, || leader.load()),
@@ -228,7 +228,7 @@ fn swapped_chip_stops_both_boards() {
 /// A stray write leaves a valid frame at a wrong address, which a read with the same flipped bit finds later.
 #[test]
 fn one_stale_superblock_is_no_swapped_chip() {
-    const FIRST_FRAMES: [usize; 2] = [23_832, 24_088];
+    const FIRST_FRAMES: [usize; 2] = [23_832, 28_392];
     let chip = Chip::blank(0);
     drop(Node::leader(&chip, 1));
     let old = chip.bytes();
@@ -259,9 +259,9 @@ fn misread_does_not_complete_a_torn_header() {
     let mut leader = Node::leader(&chip, 1);
     leader.save(b"old").unwrap();
     // The next save begins with the first copy, whose header then lacks one bit.
-    chip.0.borrow_mut().bytes[24_600] ^= 1;
+    chip.0.borrow_mut().bytes[COPIES[0]] ^= 1;
     chip.cut_after(26, || leader.save(b"new")).unwrap_err();
-    chip.0.borrow_mut().bytes[32_696] ^= 1;
+    chip.0.borrow_mut().bytes[HEADERS[0]] ^= 1;
     for at in 0..6 {
         assert_eq!(
             with_glitch(&chip, at, FLIP, || leader.load()),

@@ -88,7 +88,7 @@ fn load_overlapping_bus_outage_and_save_reports_no_corruption() {
     // The elector has no transfers of its own to shift these counts.
     standby.elector.force();
     let shared = chip.clone();
-    chip.interrupt_after(3, move || {
+    chip.interrupt_after(4, move || {
         shared.0.borrow_mut().dead_transfers = 2;
         shared.interrupt_after(4, move || leader.save(b"new").unwrap());
     });

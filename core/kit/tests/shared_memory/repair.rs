@@ -5,27 +5,37 @@ use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 
 use embassy_futures::block_on;
+use ostrakon_core::Duration;
 use ostrakon_core::platform::event::{ChipPart, Event, Fault};
-use ostrakon_core::{DiskError, Duration};
 use ostrakon_kit::shared_memory::{
-    Area, AsyncSharedMemory, Borrowed, Error, SharedMemory, TRANSFER_BYTES_MAX, erase_area, erase_area_async,
+    Area, Borrowed, Error, SharedMemory, TRANSFER_BYTES_MAX, erase_area, erase_area_async,
 };
 use ostrakon_kit::{Clock, Order};
 
-use crate::chip::{CHIP_BYTES, Chip, Node, RANGE};
+use crate::chip::{AsyncChip, CHIP_BYTES, Chip, Node, RANGE, label};
 use crate::format::LABELS;
-use crate::settings::{COPIES, HEADERS};
+use crate::settings::{COPIES, HEADERS, OLD_COPIES, OLD_HEADERS};
 
 const REGION: usize = 280;
 const SUPERBLOCKS: usize = 23_832;
-const DOORBELLS: Range<usize> = 24_344..24_600;
+const SUPERBLOCK_FRAMES: [usize; 4] = [SUPERBLOCKS, 23_960, 28_392, 28_520];
+const DOORBELLS: Range<usize> = 28_184..28_392;
+const OLD_DOORBELLS: Range<usize> = 24_344..24_600;
 
 fn record() -> Vec<u8> {
     (0..4_048).map(|at| (at % 251) as u8).collect()
 }
 
 fn leader_with_record() -> (Chip, Node) {
-    let chip = Chip::blank(0);
+    with_leader_and_record(Chip::blank(0))
+}
+
+/// In layout 1, the copies are adjacent, and so are their headers.
+fn old_leader_with_record() -> (Chip, Node) {
+    with_leader_and_record(Chip::of_layout_1(&RANGE))
+}
+
+fn with_leader_and_record(chip: Chip) -> (Chip, Node) {
     let mut leader = Node::leader(&chip, 1);
     leader.save(&record()).unwrap();
     run(&mut leader, 1);
@@ -60,7 +70,8 @@ fn repairs(node: &mut Node) -> Vec<ChipPart> {
 /// The chip without the heartbeats.
 fn content(chip: &Chip) -> Vec<u8> {
     let mut bytes = chip.bytes();
-    bytes[DOORBELLS].fill(0);
+    let is_layout_1 = bytes[LABELS[1] + 8] == 1;
+    bytes[if is_layout_1 { OLD_DOORBELLS } else { DOORBELLS }].fill(0);
     bytes
 }
 
@@ -97,14 +108,14 @@ fn leader_restores_each_redundant_part_exactly() {
         (&[HEADERS[1] + 6, COPIES[1]], ChipPart::Settings),
         (&[HEADERS[0], COPIES[1]], ChipPart::Settings),
         (&[SUPERBLOCKS], ChipPart::Superblock),
-        (&[SUPERBLOCKS + 3 * 128 + 6], ChipPart::Superblock),
+        (&[SUPERBLOCK_FRAMES[3] + 6], ChipPart::Superblock),
     ] {
         damage(&chip, offsets);
         run(&mut leader, 11);
         assert_eq!(repairs(&mut leader), [part], "{offsets:?}");
         assert!(content(&chip) == intact, "{offsets:?}");
     }
-    damage(&chip, &[0, 128, 256, 384].map(|at| SUPERBLOCKS + at));
+    damage(&chip, &SUPERBLOCK_FRAMES);
     run(&mut leader, 25);
     assert_eq!(repairs(&mut leader), [ChipPart::Superblock; 4]);
     assert!(content(&chip) == intact && leader.kit.board().leads);
@@ -123,9 +134,12 @@ fn strays_across(boundary: usize) -> impl Iterator<Item = Range<usize>> {
 
 #[test]
 fn leader_repairs_one_stray_write_on_both_copies_or_both_headers() {
-    let (chip, mut leader) = leader_with_record();
+    let (chip, mut leader) = old_leader_with_record();
     let intact = content(&chip);
-    for stray in [COPIES[1], HEADERS[1]].into_iter().flat_map(strays_across) {
+    for stray in [OLD_COPIES[1], OLD_HEADERS[1]]
+        .into_iter()
+        .flat_map(strays_across)
+    {
         // Zeros can make a header look unused.
         for (fill, loads) in [(0x11, false), (0x11, true), (0, true)] {
             chip.0.borrow_mut().bytes[stray.clone()].fill(fill);
@@ -134,7 +148,7 @@ fn leader_repairs_one_stray_write_on_both_copies_or_both_headers() {
             }
             run(&mut leader, if loads { 0 } else { 25 });
             // A header is one byte shorter than its frame.
-            for at in HEADERS {
+            for at in OLD_HEADERS {
                 chip.0.borrow_mut().bytes[at + 23] = 0;
             }
             assert!(content(&chip) == intact, "{stray:?}, {loads}");
@@ -172,17 +186,17 @@ fn repair_does_not_resume_after_a_save() {
 
 #[test]
 fn header_that_looks_unused_does_not_hide_the_record() {
-    let (chip, mut leader) = leader_with_record();
-    chip.0.borrow_mut().bytes[HEADERS[0]..HEADERS[1] + 6].fill(0);
+    let (chip, mut leader) = old_leader_with_record();
+    chip.0.borrow_mut().bytes[OLD_HEADERS[0]..OLD_HEADERS[1] + 6].fill(0);
     assert_eq!(leader.load(), Ok(Some(record())));
 }
 
 #[test]
 fn repair_of_both_copies_survives_a_cut_at_any_byte() {
-    let (chip, mut leader) = leader_with_record();
+    let (chip, mut leader) = old_leader_with_record();
     let mut standby = Node::new(&chip, 2);
     for cut in 0..=256 {
-        chip.0.borrow_mut().bytes[COPIES[1] - 20..COPIES[1] + 20].fill(0xfe);
+        chip.0.borrow_mut().bytes[OLD_COPIES[1] - 20..OLD_COPIES[1] + 20].fill(0xfe);
         assert_eq!(chip.cut_after(cut, || leader.load()), Ok(Some(record())));
         assert_eq!(standby.load(), Ok(Some(record())), "{cut}");
     }
@@ -300,7 +314,11 @@ fn save_notices_a_chunk_that_a_stray_write_has_replaced() {
     // By then the save has read the old record, and written the first chunks of the new one.
     chip.interrupt_after(60, move || damage(&shared, &[COPIES[1]]));
     leader.save(&[5; 4_048]).unwrap();
-    assert!(chip.bytes()[COPIES[0]..HEADERS[0]] == [5; 8_096]);
+    assert!(
+        COPIES
+            .iter()
+            .all(|&at| chip.bytes()[at..].starts_with(&[5; 4_048]))
+    );
 }
 
 #[test]
@@ -320,7 +338,7 @@ fn label_is_repaired_only_under_a_stray_frame() {
     let (chip, mut leader) = leader_with_record();
     let label = chip.bytes()[LABELS[0]..][..24].to_vec();
     for (at, offset) in [
-        (LABELS[0], LABELS[0] - 20),
+        (LABELS[0], LABELS[0] - 16),
         (LABELS[1], LABELS[1] - 8),
         (LABELS[1], LABELS[1] + 16),
     ] {
@@ -339,7 +357,7 @@ fn label_is_repaired_only_under_a_stray_frame() {
 
 #[test]
 fn misdirected_read_of_an_idle_leader_spares_a_label_at_byte_256() {
-    let (chip, mut leader) = leader_with_record();
+    let (chip, mut leader) = old_leader_with_record();
     let longest = Rc::new(Cell::new(0));
     let shared = longest.clone();
     chip.0.borrow_mut().wire = Some(Box::new(move |bytes| {
@@ -347,25 +365,38 @@ fn misdirected_read_of_an_idle_leader_spares_a_label_at_byte_256() {
         Ok(())
     }));
     run(&mut leader, 25);
-    let label = chip.bytes()[LABELS[0]..][..24].to_vec();
     misdirected_read(&chip, longest.get());
-    assert_eq!(chip.bytes()[LABELS[0]..][..24], label);
+    assert!(chip.bytes()[256..].starts_with(&label(1, &RANGE)));
+}
+
+#[test]
+fn misdirected_read_reaches_no_label_of_a_new_chip() {
+    let range = 0..CHIP_BYTES;
+    let chip = Chip::blank(0);
+    Node::leader_in_area(&chip, range.clone(), 1)
+        .save(b"kept")
+        .unwrap();
+    misdirected_read(&chip, 368);
+    damage(&chip, &[LABELS[1]]);
+    assert_eq!(
+        Node::leader_in_area(&chip, range, 2).load(),
+        Ok(Some(b"kept".to_vec()))
+    );
 }
 
 #[test]
 fn settings_survive_a_misdirected_read_and_the_loss_of_both_labels() {
-    let (chip, mut leader) = leader_with_record();
-    let label = chip.bytes()[LABELS[0]..][..24].to_vec();
+    let (chip, mut leader) = old_leader_with_record();
     misdirected_read(&chip, 368);
-    assert_eq!(chip.open(RANGE), Err(Error::LabelCorrupt));
+    assert_eq!(Node::new(&chip, 2).load(), Ok(Some(record())));
     run(&mut leader, 50);
     assert_eq!(repairs(&mut leader), [ChipPart::VoteBlock]);
     assert_eq!(Node::new(&chip, 2).load(), Ok(Some(record())));
 
     damage(&chip, &[LABELS[1]]);
     assert!(matches!(chip.open(RANGE), Err(Error::Foreign { .. })));
-    for at in LABELS {
-        chip.clone().write(at as u32, &label, Duration(1)).unwrap();
+    for at in [RANGE.start, RANGE.end - 24] {
+        chip.clone().write(at, &label(1, &RANGE), Duration(1)).unwrap();
     }
     assert_eq!(Node::new(&chip, 2).load(), Ok(Some(record())));
 }
@@ -378,18 +409,6 @@ fn damage_on_a_protected_chip_does_not_end_the_leadership() {
     run(&mut leader, 200);
     assert_eq!(leader.load(), Ok(Some(record())));
     assert!(leader.kit.board().leads && repairs(&mut leader).is_empty());
-}
-
-struct AsyncChip(Chip);
-
-impl AsyncSharedMemory for AsyncChip {
-    async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        self.0.read(offset, bytes, limit)
-    }
-
-    async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
-        self.0.write(offset, bytes, limit)
-    }
 }
 
 #[test]
@@ -420,9 +439,12 @@ fn erase_clears_only_the_area_of_a_used_chip() {
 #[test]
 fn interrupted_erase_leaves_the_area_intact_or_foreign() {
     let area = Area::new(CHIP_BYTES, RANGE).unwrap();
-    let saved = leader_with_record().0.bytes();
-    for cut in [10, 24, 30, 48, 1_000, 30_000] {
-        let chip = Chip::with(saved.clone());
+    let images = [leader_with_record().0.bytes(), old_leader_with_record().0.bytes()];
+    for (image, cut) in images
+        .iter()
+        .flat_map(|image| [10, 24, 30, 48, 60, 72, 1_000, 30_000].map(|cut| (image, cut)))
+    {
+        let chip = Chip::with(image.clone());
         chip.cut_after(cut, || erase_area(chip.clone(), area, &mut [0; 368]))
             .unwrap_err();
         match chip.open(RANGE) {

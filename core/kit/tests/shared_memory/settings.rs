@@ -7,10 +7,13 @@ use ostrakon_core::platform::checksum;
 use ostrakon_kit::Order;
 use ostrakon_kit::shared_memory::Error;
 
-use crate::chip::{Chip, Node};
+use crate::chip::{Chip, Node, RANGE};
 
-pub(crate) const COPIES: [usize; 2] = [24_600, 28_648];
-pub(crate) const HEADERS: [usize; 2] = [32_696, 32_720];
+pub(crate) const COPIES: [usize; 2] = [24_136, 28_648];
+pub(crate) const HEADERS: [usize; 2] = [24_112, 32_720];
+/// The same in layout 1.
+pub(crate) const OLD_COPIES: [usize; 2] = [24_600, 28_648];
+pub(crate) const OLD_HEADERS: [usize; 2] = [32_696, 32_720];
 const HEADER_BYTES: usize = 23;
 
 /// A record that ends with its own CRC, as many settings structures do.
@@ -46,6 +49,50 @@ fn leader_saves_and_both_boards_load_settings() {
         standby.kit.load(standby.elector, &mut [0; 4_047]),
         Err(Error::BufferTooSmall { needed: 4_048 })
     );
+}
+
+#[test]
+fn save_leaves_nothing_of_a_longer_record() {
+    let has_secret = |chip: &Chip| chip.bytes().windows(8).any(|bytes| bytes == b"password");
+    let secret = b"password".repeat(500);
+    for chip in [Chip::blank(0xff), Chip::of_layout_1(&RANGE)] {
+        let mut leader = Node::leader(&chip, 1);
+        leader.save(&secret).unwrap();
+        leader.save(b"").unwrap();
+        assert!(!has_secret(&chip));
+
+        // No header tells the successor how much of a copy this save has used.
+        chip.cut_after(3_000, || leader.save(&secret)).unwrap_err();
+        let mut successor = Node::leader(&chip, 2);
+        assert_eq!(successor.load(), Ok(Some(Vec::new())));
+        assert!(has_secret(&chip));
+        successor.save(b"fan").unwrap();
+        assert!(!has_secret(&chip));
+    }
+}
+
+/// The newer records begin with the oldest, so its header still matches their data.
+#[test]
+fn headers_that_change_between_their_reads_do_not_bring_back_an_older_record() {
+    for transfers in 0..6 {
+        let chip = Chip::blank(0);
+        let mut leader = Node::leader(&chip, 1);
+        let mut standby = Node::new(&chip, 2);
+        standby.elector.force();
+        leader.save(b"a").unwrap();
+        chip.cut_after(2 + HEADER_BYTES, || leader.save(b"ab"))
+            .unwrap_err();
+        assert_eq!(chip.cut_after(0, || leader.load()), Ok(Some(b"ab".to_vec())));
+
+        // This save commits the first copy, and tears the header of the second.
+        let shared = chip.clone();
+        chip.interrupt_after(transfers, move || {
+            shared
+                .cut_after(2 * 3 + HEADER_BYTES + 2, || leader.save(b"abc"))
+                .unwrap_err();
+        });
+        assert!(standby.load().unwrap().unwrap().starts_with(b"ab"), "{transfers}");
+    }
 }
 
 #[test]
@@ -103,7 +150,7 @@ fn consecutive_torn_saves_never_roll_back_visible_record() {
 fn load_that_races_a_save_returns_the_old_or_the_new_record() {
     let (chip, leader, mut standby) = pair();
     let leader = Rc::new(RefCell::new(leader));
-    for transfers in 0..6 {
+    for transfers in 0..7 {
         for cut in 0..=2 * (300 + HEADER_BYTES) {
             leader.borrow_mut().load().unwrap();
             leader.borrow_mut().save(&record(1, 300)).unwrap();
@@ -156,11 +203,11 @@ fn load_that_races_two_saves_reports_no_corruption() {
     let [first, second, third] = [1, 6, 10].map(|index| states[index].clone());
     let shared = chip.clone();
     chip.0.borrow_mut().bytes = first;
-    chip.interrupt_after(3, move || {
+    chip.interrupt_after(4, move || {
         shared.0.borrow_mut().bytes = second;
         shared
             .clone()
-            .interrupt_after(4, move || shared.0.borrow_mut().bytes = third);
+            .interrupt_after(6, move || shared.0.borrow_mut().bytes = third);
     });
     // The elector has no transfers of its own to shift these counts.
     standby.elector.force();

@@ -52,6 +52,10 @@ impl ResetPeer for Gpio {
     fn release_peer(&mut self) -> bool {
         self.pin(ostrakon_pin::Reset).set_high().is_ok()
     }
+
+    fn is_peer_in_reset(&self) -> bool {
+        digital::InputPin::is_low(&mut self.pin(ostrakon_pin::Reset)) == Ok(true)
+    }
 }
 
 impl digital::ErrorType for Pin {

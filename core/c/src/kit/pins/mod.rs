@@ -9,7 +9,7 @@ use core::cell::{Cell, RefCell};
 use core::ffi::c_void;
 use core::mem::{MaybeUninit, offset_of};
 
-use ::ostrakon_kit::pins::{Arbiter, Lines, fence_param};
+use ::ostrakon_kit::pins::{Arbiter, Lines, ResetPeer, fence_param};
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{DiskError, Duration};
 
@@ -227,6 +227,15 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
         Ok(())
     };
     code(init())
+}
+
+/// The reset line of these pins.
+///
+/// # Safety
+/// As for [`read_pins`]. `pins` stays valid and unchanged while the result is used.
+pub(super) unsafe fn reset_line(pins: *const ostrakon_pins) -> KitOutcome<impl ResetPeer> {
+    // SAFETY: the caller guarantees the pointer, and `read_pins` has checked the callbacks.
+    unsafe { read_pins(pins).map(|_| Gpio(&*pins)) }
 }
 
 fn arbiter(slot: Slot, gpio: Gpio) -> Arbiter<Pin, Pin, Gpio, Gpio> {

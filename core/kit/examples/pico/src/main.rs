@@ -14,7 +14,7 @@ use embassy_rp::i2c::I2c;
 use embassy_time::{Delay, Timer};
 use ostrakon_kit::fram::{I2cFram, clear_i2c_bus};
 use ostrakon_kit::pins::{Arbiter, Lines, PinBoard, ResetLine};
-use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Borrowed, Error, MemoryDisk};
+use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Error, MemoryDisk};
 use ostrakon_kit::{Duration, Elector, Kit, Unmounted};
 use static_cell::{ConstStaticCell, StaticCell};
 
@@ -25,8 +25,6 @@ static BUFFER: ConstStaticCell<[u8; BUFFER_BYTES]> = ConstStaticCell::new([0; _]
 static ELECTOR: StaticCell<Elector> = StaticCell::new();
 
 const CHIP_BYTES: u32 = 32_768;
-/// On I²C, one flipped bit can turn a read into a write of the bytes before this.
-const AREA_START: u32 = 368;
 /// The longest transfer takes about 9 ms.
 const BUS_HOLD_MAX: Duration = Duration::from_millis(50);
 const WRITE_TIME_MAX: Duration = Duration::from_millis(200);
@@ -44,17 +42,8 @@ async fn run(p: embassy_rp::Peripherals) -> Result<Unmounted, Error> {
         feed_watchdog(); // Before each transfer, so also during a format.
         clear_i2c_bus(&mut scl, &mut sda, &mut Delay)
     });
-    let mut fram = Arbiter::new(slot, own, peer, &reset, Delay, BUS_HOLD_MAX).wrap(fram, now);
-    let buffer = BUFFER.take();
-    let mut start = AREA_START;
-    let disk = loop {
-        let area = Area::new(CHIP_BYTES, start..CHIP_BYTES)?;
-        match MemoryDisk::open_or_format(Borrowed::new(&mut fram), area, buffer) {
-            // A formatted chip keeps its area, which earlier releases of this project began at 0.
-            Err(Error::OtherArea { start: 0, .. }) if start > 0 => start = 0,
-            opened => break opened?,
-        }
-    };
+    let fram = Arbiter::new(slot, own, peer, &reset, Delay, BUS_HOLD_MAX).wrap(fram, now);
+    let disk = MemoryDisk::open_or_format(fram, Area::new(CHIP_BYTES, 0..CHIP_BYTES)?, BUFFER.take())?;
 
     let mut led = Output::new(p.PIN_25, Level::Low);
     let board = PinBoard::new(slot, &reset, entropy, |is_leader| led.set_level(is_leader.into()));

@@ -28,7 +28,7 @@ fn run(
     board: impl Board,
     control: &RefCell<ControlLine>,
 ) -> Result<Unmounted, Error> {
-    // Inventory data has the first 256 bytes. On a real I²C bus, begin a new area at 368 because of noise.
+    // Inventory data has the first 256 bytes.
     let area = Area::new(32 << 10, 256..32 << 10)?;
     let disk: MemoryDisk<'_, _> = MemoryDisk::open_or_format(fram, area, BUFFER.take())?;
     let mut kit: Kit<_, _, _> = Kit::new(hardware::now, disk, board, ());

@@ -4,7 +4,7 @@ use ostrakon_core::FenceOutcome;
 use ostrakon_kit::shared_memory::TRANSFER_BYTES_MAX;
 
 use crate::chassis::{BOOT_US, Bus, Chassis, MS, Outage, SECOND, Setup};
-use crate::chip::{SEAMS, SETTINGS};
+use crate::chip::SEAMS;
 use crate::noise::Noise;
 use crate::pair::Pair;
 
@@ -132,7 +132,7 @@ pub(crate) fn stray_write(pair: &mut Pair) {
     });
 }
 
-/// One write hits both copies of the settings, or both headers. Which flipped bit does that depends on the area's
+/// One write hits a copy of the settings and what lies between the copies. Which flipped bit does that depends on the area's
 /// range, so the bytes are placed directly.
 pub(crate) fn stray_write_on_seam(pair: &mut Pair) {
     pair.chassis().fills_copies = true;
@@ -146,7 +146,7 @@ pub(crate) fn stray_write_on_seam(pair: &mut Pair) {
         } = &mut *pair.chassis();
         let length = random.usize(4..=TRANSFER_BYTES_MAX);
         let start = SEAMS[random.usize(..2)] - random.usize(2..length - 1);
-        chip.with_memory(|memory| random.fill(&mut memory[start..SETTINGS.end.min(start + length)]));
+        chip.with_memory(|memory| random.fill(&mut memory[start..start + length]));
         records.faults.stray_writes += 1;
     });
     pair.chassis().fills_copies = false;

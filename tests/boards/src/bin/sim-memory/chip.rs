@@ -13,15 +13,17 @@ pub(crate) const CHIP_BYTES: u32 = 32 << 10;
 pub(crate) const INVENTORY: [u8; 256] = [0x42; _];
 
 // The layout of the area that follows it, from docs/internals/formats.md.
-pub(crate) const LABELS: [Range<usize>; 2] = [256..280, 32_744..32_768];
-pub(crate) const SUPERBLOCKS: Range<usize> = 23_832..24_344;
+pub(crate) const LABELS: [Range<usize>; 2] = [24_088..24_112, 32_744..32_768];
+pub(crate) const SUPERBLOCKS: [Range<usize>; 2] = [23_832..24_088, 28_392..28_648];
 /// An idle pair accesses only the superblocks and the doorbells, unless it checks the chip.
-pub(crate) const ROUTINE: Range<usize> = 23_832..24_600;
-pub(crate) const SETTINGS: Range<usize> = 24_600..32_744;
+pub(crate) const ROUTINE: [Range<usize>; 2] = [23_832..24_088, 28_184..28_648];
+/// Each copy of the settings with its header.
+pub(crate) const SETTINGS: [Range<usize>; 2] = [24_112..28_184, 28_648..32_744];
 pub(crate) const COPY_BYTES: usize = 4_048;
-const HEADERS: [usize; 2] = [32_696, 32_720];
-/// Where the second copy of the settings follows the first, and the second header the first.
-pub(crate) const SEAMS: [usize; 2] = [SETTINGS.start + COPY_BYTES, HEADERS[1]];
+const COPIES: [usize; 2] = [24_136, 28_648];
+const HEADERS: [usize; 2] = [24_112, 32_720];
+/// The end of the first copy and the start of the second, where a stray write comes closest to hitting both.
+pub(crate) const SEAMS: [usize; 2] = [COPIES[0] + COPY_BYTES, COPIES[1]];
 
 /// The status bits that protect all of an SPI chip.
 pub(crate) const ALL_PROTECTED: u8 = 0x0c;
@@ -86,15 +88,15 @@ impl Chip {
                 });
                 is_valid.then(|| &frame[7..])
             };
-            let first = SUPERBLOCKS.start;
-            let pairs = [HEADERS, [first, first + 128], [first + 256, first + 384]];
+            let [first, second] = SUPERBLOCKS.map(|copy| [copy.start, copy.start + 128]);
+            let pairs = [HEADERS, first, second];
             let agree = |&[one, other]: &[usize; 2]| payload(one).is_some() && payload(one) == payload(other);
             pairs.iter().all(agree) && {
                 let length = usize::from(u16::from_le_bytes([
                     memory[HEADERS[0] + 15],
                     memory[HEADERS[0] + 16],
                 ]));
-                memory[SETTINGS][..length] == memory[SETTINGS][COPY_BYTES..][..length]
+                memory[COPIES[0]..][..length] == memory[COPIES[1]..][..length]
             }
         })
     }

@@ -93,7 +93,11 @@ impl Hardware {
         let offset = sent
             .get(usize::from(address == 0)..)
             .and_then(<[u8]>::first_chunk);
-        if offset.is_some_and(|&offset| !ROUTINE.contains(&u16::from_be_bytes(offset).into())) {
+        if offset.is_some_and(|&offset| {
+            !ROUTINE
+                .iter()
+                .any(|part| part.contains(&u16::from_be_bytes(offset).into()))
+        }) {
             self.chassis().counts.check_us += time_us;
         }
         self.chassis().boards[self.board].transaction = Some(Transaction {

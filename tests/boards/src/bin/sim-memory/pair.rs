@@ -41,7 +41,11 @@ async fn firmware(hardware: Hardware) {
         let fram = SpiFram::new(hardware.clone(), CHIP_BYTES);
         run(&hardware, arbiter.wrap(fram, hardware.clone())).await
     };
-    if result == Err(Error::LabelCorrupt) && hardware.chassis().counts.stray_writes > 0 {
+    if result == Err(Error::LabelCorrupt) {
+        assert!(
+            hardware.chassis().counts.stray_writes > 1,
+            "one stray write keeps the chip from opening"
+        );
         hardware.chassis().restore_labels();
     }
 }

@@ -190,8 +190,8 @@ impl Chassis {
         );
         self.counts.stray_writes += 1;
         let hits = |range: &std::ops::Range<usize>| strays.iter().any(|at| range.contains(at));
-        self.records.faults.stray_writes += u64::from(hits(&SETTINGS));
-        self.strays_on_superblocks += u64::from(hits(&SUPERBLOCKS));
+        self.records.faults.stray_writes += u64::from(SETTINGS.iter().any(hits));
+        self.strays_on_superblocks += u64::from(SUPERBLOCKS.iter().any(hits));
         if LABELS.iter().any(hits) && self.intact_labels() == 0 {
             self.restore_labels();
         }
