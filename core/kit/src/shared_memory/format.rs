@@ -61,6 +61,8 @@ struct Scan {
     wrong_markers: u8,
     /// The first byte that is neither blank nor a constant of the format. An area in use has such bytes too.
     first_foreign: Option<u32>,
+    /// The first copy of the area's label at a wrong offset.
+    first_alias: Option<u32>,
 }
 
 impl Scan {
@@ -82,7 +84,10 @@ impl Scan {
         let [first_label, last_label] = area.label_offsets();
         for (index, &byte) in bytes.iter().enumerate().take(SCAN_STEP_BYTES) {
             let offset = first + index as u32;
-            area.reject_other_label(offset, &bytes[index..])?;
+            match area.reject_other_label(offset, &bytes[index..]) {
+                Err(Error::Aliased { .. }) => self.first_alias = self.first_alias.or(Some(offset)),
+                result => result?,
+            }
             if offset < area.start || offset >= area.end {
                 continue;
             }
@@ -252,7 +257,11 @@ impl<M: Bus> Chip<'_, M> {
                 scan.check(&self.area, offset, self.received(length))?;
                 offset = offset.saturating_add(SCAN_STEP_BYTES as u32);
             }
-            Ok(scan)
+            // A format writes no marker on a chip whose addresses wrap. Beside the markers, such a label is a stray write.
+            match scan.first_alias {
+                Some(offset) if scan.wrong_markers > WRONG_MARKERS_MAX => Err(Error::Aliased { offset }),
+                _ => Ok(scan),
+            }
         }
     }
 }

@@ -32,6 +32,8 @@ pub(crate) struct State {
     pub(crate) writes: usize,
     /// The number of a write, and the bit that flips in its address.
     pub(crate) flip: Option<(usize, u32)>,
+    /// Becomes the `write_budget` after that write.
+    pub(crate) budget_after_flip: Option<usize>,
     /// Runs once, after this many more transfers.
     pub(crate) interruption: Option<(usize, Box<dyn FnOnce()>)>,
 }
@@ -161,6 +163,9 @@ impl SharedMemory for Chip {
                 *budget = budget.checked_sub(1).ok_or(DiskError::Failed)?;
             }
             state.bytes[at % size] = byte;
+        }
+        if flip.is_some() {
+            state.write_budget = state.budget_after_flip;
         }
         Ok(())
     }

@@ -224,3 +224,26 @@ fn flipped_address_bit_loses_nothing() {
         }
     }
 }
+
+/// The cut follows the stray write at once, or after a part of the next write.
+#[test]
+fn flipped_address_bit_and_a_power_cut_do_not_keep_the_chip_from_opening() {
+    for range in [area(0, 64), area(368, 64)] {
+        let image = old_chip(&range).bytes();
+        let clean = Chip::with(image.clone());
+        convert(&clean, &range).unwrap();
+        let writes = clean.0.borrow().writes;
+
+        for (flip, bytes_after) in flips(0..writes).flat_map(|flip| [(flip, 0), (flip, 12)]) {
+            let chip = Chip::with(image.clone());
+            chip.0.borrow_mut().flip = Some(flip);
+            chip.0.borrow_mut().budget_after_flip = Some(bytes_after);
+            _ = convert(&chip, &range);
+            assert_eq!(
+                Chip::with(chip.bytes()).open(range.clone()),
+                Ok(()),
+                "{range:?}, {flip:?}"
+            );
+        }
+    }
+}
