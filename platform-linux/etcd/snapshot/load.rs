@@ -106,6 +106,11 @@ fn check_length(file: &File, expected: u64, checks_hash: bool) -> io::Result<()>
             "the snapshot does not end with a hash, so it was truncated or modified. If it is the file \
              member/snap/db of a stopped etcd, add --skip-hash-check",
         ));
+    } else if checks_hash && found > expected + SECTOR_BYTES {
+        return Err(io::Error::other(format!(
+            "the snapshot has data after its end: found {found} bytes, expected {expected} and a hash. Use \
+             another copy"
+        )));
     }
     Ok(())
 }

@@ -170,6 +170,25 @@ fn empty_snapshot_restores_to_empty_etcd() -> Result<()> {
 }
 
 #[test]
+fn snapshot_with_gigabytes_appended_is_refused_by_its_length() -> Result<()> {
+    let Some(gateways) = gateway()? else {
+        return Ok(());
+    };
+    let length = save(&gateways, gateways.addr(0), "")?.len() as u64;
+    let file = fs::File::options()
+        .write(true)
+        .open(gateways.cluster.dir().join("snap.db"));
+    file.unwrap().set_len(length + (3 << 30)).unwrap();
+
+    let refused = import(&gateways, &["snap.db"], b"");
+
+    let printed = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(1), "{printed}");
+    assert!(printed.contains("has data after its end"), "{printed}");
+    Ok(())
+}
+
+#[test]
 fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
     let Some(mut gateways) = gateway()? else {
         return Ok(());
