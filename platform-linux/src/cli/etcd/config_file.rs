@@ -51,7 +51,15 @@ pub(super) fn read(path: &Path) -> Result<Vec<Key>, String> {
     let keys = read_bytes(path)
         .map_err(|error| error.to_string())
         .and_then(|bytes| parse(&decode_text(&bytes)?));
-    keys.map_err(|why| format!("--config-file {}: {why}", path.display()))
+    let why = match keys {
+        Ok(keys) if keys.iter().any(|key| !key.value.is_empty()) => return Ok(keys),
+        // A full disk or a failed template leaves such a file, and the defaults have no TLS.
+        Ok(_) => "found no option, expected lines such as `name: first`. Restore the file, or remove \
+                  --config-file to use the defaults"
+            .to_owned(),
+        Err(why) => why,
+    };
+    Err(format!("--config-file {}: {why}", path.display()))
 }
 
 /// The events of a text with their lines. Each alias is replaced by the events of its anchor.
@@ -321,6 +329,22 @@ mod tests {
             assert!(why.ends_with(&format!("line 2: {UNUSUAL_SPACE}")), "{why}");
         }
         assert_eq!(parse("name: 'a\u{a0}b'").unwrap()[0].value, "a\u{a0}b");
+    }
+
+    #[test]
+    fn file_without_any_option_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for text in [
+            "",
+            "\u{feff}\r\n",
+            "---\n# etcd\n",
+            "{}",
+            "client-transport-security:\n",
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let why = read(file.path()).unwrap_err();
+            assert!(why.contains("found no option"), "{text:?}: {why}");
+        }
     }
 
     #[test]
