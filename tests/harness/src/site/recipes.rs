@@ -25,6 +25,8 @@ pub struct Recipe {
     pub name: &'static str,
     /// The service file.
     pub file: &'static str,
+    /// A text in that file, and its replacement.
+    pub edit: Option<(&'static str, &'static str)>,
     /// The programs that it needs.
     pub programs: &'static [&'static str],
     /// A script that prepares the empty filesystem.
@@ -39,6 +41,7 @@ pub struct Recipe {
 pub const PG: Recipe = Recipe {
     name: "pg",
     file: include_str!("../../../../platform-linux/examples/pg.toml"),
+    edit: None,
     programs: &["/usr/lib/postgresql/15/bin/postgres"],
     prepare: "chown postgres . && PATH=/usr/lib/postgresql/15/bin:$PATH
         runuser -u postgres -- initdb --no-sync -A trust data
@@ -52,8 +55,20 @@ pub const PG: Recipe = Recipe {
 pub const ETCD: Recipe = Recipe {
     name: "etcd",
     file: include_str!("../../../../platform-linux/examples/upstream-etcd.toml"),
-    programs: &["/usr/bin/etcd", "/usr/bin/etcdctl"],
-    prepare: "chown etcd .",
+    // The service's check uses TLS. This client has none, and gets a second port.
+    edit: Some((
+        r#""--listen-client-urls", ""#,
+        r#""--listen-client-urls", "http://10.0.0.100:2378,"#,
+    )),
+    programs: &["/usr/bin/etcd", "/usr/bin/etcdctl", "/usr/bin/openssl"],
+    prepare: "mkdir tls && cd tls
+        new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+        $new -subj /CN=ca -keyout ca.key -out ca.pem
+        for name in server check; do
+            $new -subj /CN=$name -keyout $name.key -out $name.pem -CA ca.pem -CAkey ca.key \\
+                -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:10.0.0.100
+        done
+        chown -R etcd ..",
     write: |number| post("put", &format!(r#"{{"key":"{number:08}"}}"#)).map(drop),
     read: || {
         let all = post("range", r#"{"key":"AA==","range_end":"AA==","keys_only":true}"#)?;
@@ -70,6 +85,7 @@ pub const ETCD: Recipe = Recipe {
 pub const SAMBA: Recipe = Recipe {
     name: "samba",
     file: include_str!("../../../../platform-linux/examples/samba.toml"),
+    edit: None,
     programs: &["/usr/sbin/smbd", "/usr/bin/smbclient"],
     prepare: concat!(
         "mkdir state files && cat >smb.conf <<'END'\n",
@@ -98,7 +114,10 @@ impl Recipe {
 
     /// Installs the service, prepares its filesystem, and starts both hosts.
     pub fn start(&self, site: &mut Site) -> Result<()> {
-        site.install(self.file)?;
+        match self.edit {
+            Some((text, replacement)) => site.install(&self.file.replace(text, replacement))?,
+            None => site.install(self.file)?,
+        }
         site.on_disk(self.prepare)?;
         site.start_both().map(drop)
     }
@@ -224,7 +243,7 @@ pub fn post(method: &str, json: &str) -> io::Result<String> {
         "POST /v3/kv/{method} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{json}",
         json.len()
     );
-    exchange(2379, request.as_bytes(), " 200 OK")
+    exchange(2378, request.as_bytes(), " 200 OK")
 }
 
 fn smbclient(command: &str) -> io::Result<String> {
