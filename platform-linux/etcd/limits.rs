@@ -7,12 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use rustix::process::{Resource as ProcessResource, getrlimit};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::error::{Error, Result};
 
 /// Further connections are closed at once.
 pub(crate) const CONNECTIONS_MAX: usize = 10_000;
+
+/// The file descriptors that clients cannot take: for listeners, the device, the next leader, TLS files, and
+/// the temporary files of snapshots.
+pub(crate) const RESERVED_FILES: usize = 256;
 
 /// The store request slots (*lanes*) for ordinary requests. One connection may queue for at most this
 /// many, so that its backlog does not delay other clients.
@@ -28,6 +33,15 @@ pub(crate) const STREAM_BYTES_PER_CONNECTION: usize = 64 * MIB;
 
 /// How often a waiting claim retries. A notification would wake all waiters for every message sent.
 const RESERVE_POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The connection limit that this process's file limit allows. A tiny one is split in half.
+pub(crate) fn connections_max() -> usize {
+    let files = getrlimit(ProcessResource::Nofile).current;
+    let files = files
+        .and_then(|files| usize::try_from(files).ok())
+        .unwrap_or(usize::MAX);
+    CONNECTIONS_MAX.min(files - RESERVED_FILES.min(files / 2))
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Resource {

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use ostrakon_linux::cli::front::{Settings, Target, Url, ignores_hangups};
+use ostrakon_linux::cli::front::{Audience, Settings, Target, Url, ignores_hangups};
 use ostrakon_linux::gateway_support::{Limit, REQUEST_BYTES_MAX, log};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::api::{Caller, Gateway, Origin, auth, cluster};
+use crate::api::{Caller, Gateway, auth, cluster};
 use crate::compaction;
 use crate::http::{Port, ServedApis, Server};
+use crate::limits::{self, CONNECTIONS_MAX, RESERVED_FILES};
 use crate::store::Link;
 use crate::tls::{Acceptor, keep_reporting};
 
@@ -24,44 +25,59 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), String> {
     let tls = Acceptor::new(&settings)?;
-    let mut ports = Vec::new();
-    let main_apis = if settings.listen_client_http_urls.is_empty() {
-        ServedApis::All
-    } else {
-        ServedApis::Grpc
-    };
-    for (urls, apis) in [
-        (&mut settings.listen_client_urls, main_apis),
-        (&mut settings.listen_client_http_urls, ServedApis::Json),
-        (&mut settings.listen_metrics_urls, ServedApis::Probes),
-    ] {
-        for url in urls {
-            let port = Port::open(url, apis, tls.as_ref()).await;
-            ports.push(port.map_err(|error| cannot_listen(url, &error))?);
-        }
-    }
+    let local_uids = settings.local_uids()?;
+    let ports = open_ports(&mut settings, tls.as_ref()).await?;
     let mut stop = ShutdownSignal::new()
         .map_err(|error| format!("cannot monitor the parent process, `ostrakon etcd`: {error}"))?;
     let link =
         Link::open(target.device.clone(), target.term, target.layout).map_err(|error| error.to_string())?;
     let gateway = Arc::new(Gateway::new(settings, &target, link));
-    let server = Server::new(Arc::clone(&gateway));
+    let server = Server::new(Arc::clone(&gateway), local_uids);
     for port in ports {
         tokio::spawn(port.serve(Arc::clone(&server)));
     }
     log_startup(&gateway.settings, &target);
-    let itself = Caller::new(Arc::clone(&gateway), Origin::Unix, None);
+    let itself = Caller::internal(Arc::clone(&gateway));
     tokio::select! {
         () = cluster::keep_registered(&itself) => {}
         () = auth::publish_token_uses(&itself) => {}
         () = gateway.store.link.supervise(gateway.settings.no_leader_timeout) => {}
         () = compaction::run(&gateway.store, &itself.account, gateway.settings.retention()) => {}
-        () = keep_reporting(&gateway.settings, target.voter, tls) => {}
+        () = keep_reporting(&gateway.settings, target.voter, tls, gateway.is_auth_off()) => {}
         () = stop.wait() => {}
     }
     server.stop().await;
     gateway.store.link.close().await;
     Ok(())
+}
+
+/// Replaces each port 0 in `settings` by the one that the kernel has chosen.
+async fn open_ports(settings: &mut Settings, tls: Option<&Arc<Acceptor>>) -> Result<Vec<Port>, String> {
+    let main_apis = if settings.listen_client_http_urls.is_empty() {
+        ServedApis::All
+    } else {
+        ServedApis::Grpc
+    };
+
+    let open = async |urls: &[Url], apis: ServedApis| -> Result<(Vec<Url>, Vec<Port>), String> {
+        let mut urls = urls.to_vec();
+        let mut ports = Vec::new();
+        for url in &mut urls {
+            let audience = settings.audience(url);
+            let port = Port::open(url, apis, audience, tls).await;
+            ports.push(port.map_err(|error| cannot_listen(url, &error))?);
+        }
+        Ok((urls, ports))
+    };
+    let (client_urls, mut ports) = open(&settings.listen_client_urls, main_apis).await?;
+    let (http_urls, http_ports) = open(&settings.listen_client_http_urls, ServedApis::Json).await?;
+    let (metrics_urls, metrics_ports) = open(&settings.listen_metrics_urls, ServedApis::Probes).await?;
+
+    settings.listen_client_urls = client_urls;
+    settings.listen_client_http_urls = http_urls;
+    settings.listen_metrics_urls = metrics_urls;
+    ports.extend(http_ports.into_iter().chain(metrics_ports));
+    Ok(ports)
 }
 
 fn cannot_listen(url: &Url, error: &io::Error) -> String {
@@ -79,19 +95,29 @@ fn log_startup(settings: &Settings, target: &Target) {
     for url in &settings.listen_metrics_urls {
         log(format_args!("serving metrics at {url}"));
     }
-    for url in settings
-        .listen_client_urls
-        .iter()
-        .chain(&settings.listen_client_http_urls)
-    {
-        let has_mtls = url.scheme.has_tls() && settings.trusted_ca_file.is_some();
-        let warning = if url.is_local() || has_mtls {
-            ""
-        } else {
-            ". Without client certificates or users, anyone who can connect can change any key"
+    for url in settings.client_urls() {
+        let audience = settings.audience(url);
+        let note = match audience.opened_by() {
+            Some(option) => {
+                format!(". While authentication is off, {option} lets anyone who can connect change any key")
+            }
+            None if audience == Audience::LocalUsers && !url.is_local() => {
+                ". While authentication is off, clients of other hosts are refused".to_owned()
+            }
+            None => String::new(),
         };
-        log(format_args!("serving clients at {url}{warning}"));
+        log(format_args!("serving clients at {url}{note}"));
     }
+
+    let connections = limits::connections_max();
+    if connections < CONNECTIONS_MAX {
+        log(format_args!(
+            "the limit on open files allows only {connections} connections. For {CONNECTIONS_MAX}, raise it \
+             to {}",
+            CONNECTIONS_MAX + RESERVED_FILES
+        ));
+    }
+
     let allowed = target.layout.request_bytes();
     let needed = Limit::Request.needed_for(REQUEST_BYTES_MAX, &target.layout);
     if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < needed {

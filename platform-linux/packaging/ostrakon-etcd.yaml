@@ -42,6 +42,7 @@ spec:
         timeoutSeconds: 10
       volumeMounts:
         - {name: config, mountPath: /etc/ostrakon, readOnly: true}
+        - {name: certificates, mountPath: /etc/kubernetes/pki/etcd, readOnly: true}
         - {name: machine-id, mountPath: /etc/machine-id, readOnly: true}
         - {name: devices, mountPath: /dev}
         - {name: locks, mountPath: /run/ostrakon}
@@ -52,6 +53,7 @@ spec:
         - {name: snapshot-spool, mountPath: /tmp}
   volumes:
     - {name: config, hostPath: {path: /etc/ostrakon, type: Directory}}
+    - {name: certificates, hostPath: {path: /etc/kubernetes/pki/etcd, type: DirectoryOrCreate}}
     - {name: machine-id, hostPath: {path: /etc/machine-id, type: File}}
     - {name: devices, hostPath: {path: /dev, type: Directory}}
     - {name: locks, hostPath: {path: /run/ostrakon, type: DirectoryOrCreate}}

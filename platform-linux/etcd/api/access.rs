@@ -3,7 +3,7 @@
 //! The gateway checks a call against its cached users (the `Registry`), and *stamps* the store request
 //! with that cache's version. The store rejects a stale stamp, and the gateway then refreshes and checks
 //! again. So a permission change takes effect on all gateways at once, without an extra round trip per
-//! request.
+//! request. While authentication is off, the connection's `Admission` decides instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,11 +32,28 @@ pub(super) struct AuthContext {
     identity: Option<Identity>,
 }
 
+/// Whether a token that was unused for its TTL still counts.
+#[derive(Clone, Copy)]
+enum Expiry {
+    Enforced,
+    Ignored,
+}
+
 impl AuthContext {
     pub(super) fn new(caller: &Caller, registry: Arc<Registry>) -> Result<Self> {
+        Self::with(caller, registry, Expiry::Enforced)
+    }
+
+    /// For a watch, which outlives its token's TTL, but not its revocation.
+    pub(super) fn of_watcher(caller: &Caller, registry: Arc<Registry>) -> Result<Self> {
+        Self::with(caller, registry, Expiry::Ignored)
+    }
+
+    fn with(caller: &Caller, registry: Arc<Registry>, expiry: Expiry) -> Result<Self> {
+        demand_admitted(caller, Some(&registry))?;
         let identity = registry
             .is_enabled
-            .then(|| identify(caller, &registry))
+            .then(|| identify(caller, &registry, expiry))
             .transpose()?;
         Ok(Self {
             caller: caller.stamped(&registry),
@@ -53,17 +70,31 @@ impl AuthContext {
     }
 }
 
+/// While authentication is off, every call needs an admitted connection. Without a `registry`, that may be so.
+pub(super) fn demand_admitted(caller: &Caller, registry: Option<&Registry>) -> Result<()> {
+    match registry {
+        _ if caller.admission.is_granted() => Ok(()),
+        Some(registry) if registry.is_enabled => Ok(()),
+        Some(_) => caller.admission.demand(),
+        None => Err(Error::NoLeader),
+    }
+}
+
 /// A token takes precedence over a client certificate.
-fn identify(caller: &Caller, registry: &Registry) -> Result<Identity> {
+fn identify(caller: &Caller, registry: &Registry, expiry: Expiry) -> Result<Identity> {
     let users = registry.users()?;
     let credentials = &caller.credentials;
     let Some(token) = &credentials.token else {
         return Ok(users.identity(credentials.common_name.as_deref().map(str::as_bytes)));
     };
-    let user = caller
-        .gateway
-        .token_uses
-        .admit(token, &registry.tokens, &users.directory, unix_ms());
+    let tokens = &registry.tokens;
+    let user = match expiry {
+        Expiry::Enforced => caller
+            .gateway
+            .token_uses
+            .admit(token, tokens, &users.directory, unix_ms()),
+        Expiry::Ignored => tokens.verify(token, &users.directory).map(|login| login.user),
+    };
     Ok(users.identity(Some(&user.ok_or(AuthError::InvalidToken)?.name)))
 }
 
@@ -138,6 +169,7 @@ pub(super) async fn fresh_or_cached(caller: &Caller) -> Option<Arc<Registry>> {
 
 /// Requires authentication unless the users are unreadable. For calls that only report the store's health.
 pub(super) fn demand_name_if_known(caller: &Caller, registry: Option<Arc<Registry>>) -> Result<()> {
+    demand_admitted(caller, registry.as_deref())?;
     match registry.filter(|registry| registry.users().is_ok()) {
         Some(registry) => Ok(AuthContext::new(caller, registry)?
             .rights()

@@ -3,6 +3,7 @@
 //! All users and roles are one metadata value in the store. A change rewrites it, conditional on the
 //! version that was read, and is retried after a conflict (`Error::Outdated`).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -73,13 +74,15 @@ where
         context.rights().demand_root()?;
         match work(context).await {
             Err(Error::Outdated) => {}
-            done => {
-                return done.map(|()| Done {
-                    header: header(caller),
-                });
-            }
+            done => break done?,
         }
     }
+
+    // This gateway's watches learn of the change at once. After a failure, the next refresh tells them.
+    let _ = caller.gateway.registry.fresh().await;
+    Ok(Done {
+        header: header(caller),
+    })
 }
 
 async fn change(caller: &Caller, change: Change) -> Result<Done> {
@@ -143,7 +146,9 @@ pub(crate) async fn disable(caller: &Caller, _: Empty) -> Result<Done> {
                 .await?;
             log("authentication is disabled");
             // Best effort: only etcd's auth revision remains to be incremented, and nothing depends on it.
-            if let Ok(context) = access::fresh_context(&context.caller).await {
+            // The client itself may no longer be admitted.
+            let itself = Caller::internal(Arc::clone(&caller.gateway));
+            if let Ok(context) = access::fresh_context(&itself).await {
                 let _ = save(
                     &context,
                     &context.registry.users()?.directory.with_next_revision(),
@@ -169,6 +174,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<AuthStatusRespon
 /// The token is bound to the password hash that was checked, so a concurrent password change invalidates it.
 pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginResponse> {
     let mut registry = caller.gateway.registry.fresh().await?;
+    access::demand_admitted(caller, Some(&registry))?;
     if !registry.is_enabled {
         return Err(AuthError::NotEnabled.into());
     }

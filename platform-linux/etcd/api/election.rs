@@ -1,9 +1,12 @@
 //! etcd's `Election` service, built on the wait queue in `queue.rs`. "Leader" here is the client at the
 //! head of that queue, and is unrelated to ostrakon's own leader.
 
+use std::pin::pin;
+
 use futures_util::StreamExt;
 
 use super::queue::{self, Queue};
+use super::standing::Standing;
 use super::{Caller, access, kv};
 use crate::error::{Error, Result};
 use crate::proto::{
@@ -85,6 +88,8 @@ pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Out
         None => return Ok(()),
     };
     let queue = Queue::named(&request.name);
+    let need = queue.read_permission();
+    let mut standing = Standing::new(caller);
     let (mut revision, mut leader) = queue.first(caller).await?;
     let mut last_sent: Option<KeyValue> = None;
     loop {
@@ -99,8 +104,20 @@ pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Out
         }
         let span = leader.map_or_else(|| queue.span(caller), |leader| Span::One(leader.key));
         let change = caller.subscribe().until(&span, revision, Some::<Event>);
-        (revision, leader) = match access::keeping_token(caller, change).await {
-            Ok(event) if !event.is_deletion() => (event.revision(), Some(event.kv)),
+        let mut change = pin!(access::keeping_token(caller, change));
+        let change = loop {
+            tokio::select! {
+                change = &mut change => break change,
+                () = standing.changed() => standing.demand(&need)?,
+            }
+        };
+
+        (revision, leader) = match change {
+            Ok(event) if !event.is_deletion() => {
+                standing.catch_up(event.revision()).await?;
+                standing.demand(&need)?;
+                (event.revision(), Some(event.kv))
+            }
             Ok(_) | Err(Error::Compacted(_)) => queue.first(caller).await?,
             Err(error) => return Err(error),
         };

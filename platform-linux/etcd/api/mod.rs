@@ -2,6 +2,7 @@
 //! to them, and they are independent of the transport.
 
 pub(crate) mod access;
+pub(crate) mod admission;
 pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod election;
@@ -15,6 +16,7 @@ mod pipeline;
 mod queue;
 mod registry;
 pub(crate) mod snapshot;
+mod standing;
 mod waiter;
 pub(crate) mod watch;
 
@@ -25,6 +27,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use access::Credentials;
+use admission::Admission;
 use ostrakon_linux::cli::front::{Settings, Target};
 use registry::{Registry, RegistryCache};
 
@@ -73,6 +76,7 @@ pub(crate) struct Caller {
     pub(crate) account: Arc<Account>,
     pub(crate) credentials: Credentials,
     pub(crate) origin: Origin,
+    admission: Admission,
     /// If set, store requests fail unless this version of the users and other metadata is still current.
     stamp: Option<MetadataStamp>,
 }
@@ -121,6 +125,11 @@ impl Gateway {
         }
     }
 
+    /// Whether the gateway has seen that authentication is off.
+    pub(crate) fn is_auth_off(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.registry.is_auth_off.subscribe()
+    }
+
     pub(crate) fn begin_stop(&self) {
         self.is_stopping.send_replace(true);
     }
@@ -147,7 +156,12 @@ impl Gateway {
 
 impl Caller {
     /// `common_name` must come from a verified client certificate.
-    pub(crate) fn new(gateway: Arc<Gateway>, origin: Origin, common_name: Option<String>) -> Self {
+    pub(crate) fn new(
+        gateway: Arc<Gateway>,
+        origin: Origin,
+        admission: Admission,
+        common_name: Option<String>,
+    ) -> Self {
         let common_name =
             common_name.filter(|name| !name.is_empty() && gateway.settings.has_certificate_users());
         Self {
@@ -159,7 +173,13 @@ impl Caller {
             stamp: None,
             gateway,
             origin,
+            admission,
         }
+    }
+
+    /// The gateway itself, for its background tasks.
+    pub(crate) fn internal(gateway: Arc<Gateway>) -> Self {
+        Self::new(gateway, Origin::Unix, Admission::GRANTED, None)
     }
 
     /// The store's maximum key length.

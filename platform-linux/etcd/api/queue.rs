@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::waiter::Waiter;
 use super::{Caller, access, kv, lease, revision_of};
+use crate::auth::{RequiredPermission, Right};
 use crate::error::{Error, Result};
 use crate::proto::{
     Compare, DeleteRequest, GrantRequest, JoinRequest, KeyValue, PutRequest, RangeRequest, RequestOp,
@@ -40,6 +41,10 @@ impl Queue {
 
     pub(super) fn span(&self, caller: &Caller) -> Span {
         Span::new(self.prefix.clone(), self.end.clone(), caller.key_bytes())
+    }
+
+    pub(super) fn read_permission(&self) -> RequiredPermission {
+        Right::Read.on(&self.prefix, &self.end)
     }
 
     /// A request for the oldest (`Ascend`) or the newest (`Descend`) key in the queue.

@@ -3,9 +3,11 @@
 //! The store keeps these as *private values*, outside the key space, under one version (the *stamp*).
 //! Refreshing an unchanged cache only reads that version.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use prost::Message;
+use tokio::sync::watch;
 
 use super::cluster::Records;
 use crate::auth::Users;
@@ -22,6 +24,8 @@ pub(super) struct Registry {
     users: Option<Users>,
     pub(super) members: Records,
     pub(super) tokens: SharedTokens,
+    /// A revision that the store had reached while this version was current.
+    current_at: AtomicU64,
 }
 
 impl Registry {
@@ -39,7 +43,13 @@ impl Registry {
                 .tokens
                 .and_then(|bytes| SharedTokens::decode(bytes).ok())
                 .unwrap_or_default(),
+            current_at: AtomicU64::new(0),
         }
+    }
+
+    /// Records the revision in the response to a request with this version's stamp.
+    pub(super) fn note_current_at(&self, revision: u64) {
+        self.current_at.fetch_max(revision, Ordering::Relaxed);
     }
 
     pub(super) fn users(&self) -> Result<&Users> {
@@ -50,7 +60,10 @@ impl Registry {
 pub(super) struct RegistryCache {
     store: Arc<Store>,
     account: Arc<Account>,
-    last: Mutex<Option<Arc<Registry>>>,
+    last: watch::Sender<Option<Arc<Registry>>>,
+    pub(super) is_auth_off: watch::Sender<bool>,
+    /// Lets all watch streams share one request in `current_through`.
+    confirming: tokio::sync::Mutex<()>,
     /// After a change, all requests in flight find the cache stale. This lets only one reload it.
     reading: tokio::sync::Mutex<()>,
     /// Set once the cache has been filled.
@@ -62,7 +75,9 @@ impl RegistryCache {
         Self {
             store,
             account,
-            last: Mutex::default(),
+            last: watch::Sender::new(None),
+            is_auth_off: watch::Sender::new(false),
+            confirming: tokio::sync::Mutex::default(),
             reading: tokio::sync::Mutex::default(),
             first_read: tokio::sync::OnceCell::new(),
         }
@@ -70,7 +85,38 @@ impl RegistryCache {
 
     /// The cached metadata, however stale.
     pub(super) fn last(&self) -> Option<Arc<Registry>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last.borrow().clone()
+    }
+
+    /// Notifies of each new version in the cache.
+    pub(super) fn changes(&self) -> watch::Receiver<Option<Arc<Registry>>> {
+        self.last.subscribe()
+    }
+
+    /// A version with every change that was made before `revision` was written. That takes a request, unless
+    /// a response has already shown it. `reached` tells the newest revision that the store is known to have.
+    pub(super) async fn current_through(
+        &self,
+        revision: u64,
+        reached: impl Fn() -> u64,
+    ) -> Result<Arc<Registry>> {
+        let confirmed = || {
+            self.last()
+                .filter(|last| last.current_at.load(Ordering::Relaxed) >= revision)
+        };
+        if let Some(registry) = confirmed() {
+            return Ok(registry);
+        }
+
+        let _confirming = self.confirming.lock().await;
+        if let Some(registry) = confirmed() {
+            return Ok(registry);
+        }
+
+        let reached = reached();
+        let registry = self.fresh().await?;
+        registry.note_current_at(reached);
+        Ok(registry)
     }
 
     /// Like `last`, but fills an empty cache. All callers share one read, because a backlog of reads
@@ -110,7 +156,9 @@ impl RegistryCache {
         let registry = Arc::new(Registry::decode(
             self.store.private(&self.account, stamp, is_guarded).await?,
         ));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&registry));
+        self.last.send_replace(Some(Arc::clone(&registry)));
+        self.is_auth_off
+            .send_if_modified(|is_off| std::mem::replace(is_off, !is_guarded) != *is_off);
         Ok(registry)
     }
 }

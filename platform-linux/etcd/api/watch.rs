@@ -16,7 +16,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::Caller;
 use super::access::{self, AuthContext};
 use super::pipeline::{Pipeline, Requests, STALL_TIME};
-use crate::auth::Right;
+use super::standing::Standing;
+use crate::auth::{RequiredPermission, Right};
 use crate::error::{AuthError, Error, Result};
 use crate::proto::{Event, Filter, WatchCreate, WatchRequest, WatchResponse};
 use crate::store::{NO_END, Span};
@@ -61,6 +62,7 @@ struct Round {
 }
 
 struct Watch {
+    need: RequiredPermission,
     from: u64,
     /// The compaction revision when the watch was created. Events at it have no `prev_kv`.
     oldest: u64,
@@ -77,6 +79,9 @@ struct Stream<'a> {
     caller: &'a Caller,
     outbox: &'a Outbox,
     subscription: Subscription,
+    standing: Standing<'a>,
+    /// The client has not half-closed, and so may create more watches.
+    has_requests: bool,
     watches: BTreeMap<WatchId, Watch>,
     next_id: WatchId,
     /// The revisions that the oldest and the newest open progress request must cover. A notification waits
@@ -106,6 +111,8 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
         caller,
         outbox,
         subscription: caller.subscribe(),
+        standing: Standing::new(caller),
+        has_requests: true,
         watches: BTreeMap::new(),
         next_id: 0,
         owed_progress: None,
@@ -118,15 +125,16 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
         pacer: Pacer::default(),
     };
     let mut requests = Pipeline::new(requests, &caller.account);
-    let mut has_requests = true;
+    let mut changes = caller.gateway.registry.changes();
     loop {
         tokio::select! {
-            batch = requests.next(REQUESTS_AT_ONCE), if has_requests => match batch? {
+            batch = requests.next(REQUESTS_AT_ONCE), if stream.has_requests => match batch? {
                 // Boxed, so that an idle stream stays small.
                 Some(batch) => Box::pin(stream.handle_requests(batch)).await?,
-                None => has_requests = false,
+                None => stream.has_requests = false,
             },
             () = stream.wait_for_delivery() => {}
+            _ = changes.changed() => {}
             _ = ticks.tick(), if stream.paused.is_none() => stream.notify_idle_watches().await?,
             () = async { tokio::time::sleep(KEY_LIMIT_INTERVAL).await }, if stream.shortened_to.is_some() => {}
         }
@@ -175,6 +183,7 @@ impl Stream<'_> {
     async fn read_baseline(&self) -> Result<Result<Baseline, AuthError>> {
         let read = access::permitted(self.caller, |context| async move {
             let (revision, usage) = context.caller.store().usage(context.caller.requester()).await?;
+            context.registry.note_current_at(revision);
             Ok(Baseline {
                 context,
                 revision,
@@ -214,7 +223,6 @@ impl Stream<'_> {
         .await
     }
 
-    /// As in etcd, permission is checked only when the watch is created.
     async fn create(&mut self, mut request: WatchCreate) -> Result<()> {
         let baseline = match &self.baseline {
             Some(shared) => shared,
@@ -234,17 +242,7 @@ impl Stream<'_> {
             Err(refusal) => Err(*refusal),
         };
         let &Baseline { revision, oldest, .. } = match permitted {
-            // The Go client matches this exact text to decide to log in again.
-            Err(refusal) => {
-                let status = Error::Auth(refusal).status();
-                return self
-                    .refuse(format!(
-                        "rpc error: code = {:?} desc = {}",
-                        status.code(),
-                        status.message()
-                    ))
-                    .await;
-            }
+            Err(refusal) => return self.refuse(denial(&refusal.into())).await,
             Ok(baseline) => baseline,
         };
         let (id, from) = match self.add(request, revision, oldest) {
@@ -271,6 +269,11 @@ impl Stream<'_> {
     fn add(&mut self, request: WatchCreate, revision: u64, oldest: u64) -> Result<(WatchId, u64), String> {
         let reason = |error: Error| error.status().message().to_owned();
         let key = request.key;
+        // Copies, which do not keep the whole request buffer alive.
+        let need = Right::Read.on(
+            &Bytes::copy_from_slice(&key),
+            &Bytes::copy_from_slice(&request.range_end),
+        );
         let from = match u64::try_from(request.start_revision) {
             Ok(0) => revision + 1,
             Ok(from) => from,
@@ -301,6 +304,7 @@ impl Stream<'_> {
             .add(id, &span, from, selection, revision)
             .map_err(reason)?;
         let watch = Watch {
+            need,
             from,
             oldest,
             backlog_through: (from <= revision).then_some(revision),
@@ -323,6 +327,10 @@ impl Stream<'_> {
 
     /// `oldest` is 0, unless the watch needs a revision that was compacted.
     async fn cancel(&mut self, id: WatchId, oldest: u64) -> Result<()> {
+        self.cancel_because(id, oldest, String::new()).await
+    }
+
+    async fn cancel_because(&mut self, id: WatchId, oldest: u64, cancel_reason: String) -> Result<()> {
         if self.watches.remove(&id).is_none() {
             return Ok(());
         }
@@ -337,9 +345,34 @@ impl Stream<'_> {
         self.respond(WatchResponse {
             canceled: true,
             compact_revision: oldest as i64,
+            cancel_reason,
             ..response
         })
         .await
+    }
+
+    /// Cancels the watches that a change of users, roles or authentication has denied. The stream ends too if
+    /// it is of no further use, because some clients overlook a cancellation, and keep trusting their cache.
+    async fn cancel_denied(&mut self, context: Result<AuthContext>) -> Result<()> {
+        let verdict = |watch: &Watch| -> Result<()> {
+            let context = context.as_ref().map_err(Error::clone)?;
+            Ok(context.rights().demand(&watch.need)?)
+        };
+        let denied: Vec<(WatchId, Error)> = self
+            .watches
+            .iter()
+            .filter_map(|(&id, watch)| Some((id, verdict(watch).err()?)))
+            .collect();
+
+        for (id, error) in &denied {
+            self.cancel_because(*id, 0, denial(error)).await?;
+        }
+
+        let is_identified = context.is_ok_and(|context| context.rights().demand_authenticated().is_ok());
+        match denied.into_iter().next() {
+            Some((_, error)) if !is_identified || self.watches.is_empty() && !self.has_requests => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if an upgrade has raised the key length limit, because a truncated bound would then miss
@@ -369,9 +402,13 @@ impl Stream<'_> {
             self.subscription.reach(revision).await;
         }
         let horizon = self.horizon().await?;
+        let behind = self.subscription.behind(horizon);
+        if !behind.is_empty() {
+            self.standing.catch_up(horizon).await?;
+        }
         Ok(Round {
             horizon,
-            unserved: self.subscription.behind(horizon).into_iter(),
+            unserved: behind.into_iter(),
             has_paused: false,
         })
     }
@@ -382,6 +419,10 @@ impl Stream<'_> {
             Some(round) => round,
             None => self.begin_round().await?,
         };
+        if let Some(context) = self.standing.recheck() {
+            Box::pin(self.cancel_denied(context)).await?;
+        }
+
         let horizon = round.horizon;
         while self.outbox.accepts_events()
             && let Some(id) = round.unserved.next()
@@ -468,6 +509,16 @@ impl Stream<'_> {
         }
         Ok(())
     }
+}
+
+/// The Go client matches this exact text to decide to log in again.
+fn denial(error: &Error) -> String {
+    let status = error.status();
+    format!(
+        "rpc error: code = {:?} desc = {}",
+        status.code(),
+        status.message()
+    )
 }
 
 /// The number of events in the first revision, and in as many further ones as fit into `bytes_max` with it.

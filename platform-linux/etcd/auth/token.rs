@@ -59,6 +59,28 @@ impl SharedTokens {
         let signature = hmac::sign(&self.key()?, &signed(&body, user));
         Some(format!("{}.{}", BASE64.encode(&body), BASE64.encode(signature)))
     }
+
+    /// Checks the signature, but not the expiry.
+    pub(crate) fn verify<'a>(&self, token: &str, directory: &'a Directory) -> Option<Login<'a>> {
+        let (body, signature) = token.split_once('.')?;
+        let body = BASE64.decode(body).ok()?;
+        let signature = BASE64.decode(signature).ok()?;
+
+        let mut rest = &body[..];
+        let id = rest.try_get_u64().ok()?;
+        let issued_ms = rest.try_get_u64().ok()?;
+        let user = directory.user(rest).ok()?;
+
+        hmac::verify(&self.key()?, &signed(&body, user), &signature).ok()?;
+        Some(Login { user, id, issued_ms })
+    }
+}
+
+/// The content of a token.
+pub(crate) struct Login<'a> {
+    pub(crate) user: &'a User,
+    id: u64,
+    issued_ms: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -94,14 +116,7 @@ impl TokenUses {
         directory: &'a Directory,
         now_ms: u64,
     ) -> Option<&'a User> {
-        let (body, signature) = token.split_once('.')?;
-        let body = BASE64.decode(body).ok()?;
-        let signature = BASE64.decode(signature).ok()?;
-        let mut rest = &body[..];
-        let id = rest.try_get_u64().ok()?;
-        let issued_ms = rest.try_get_u64().ok()?;
-        let user = directory.user(rest).ok()?;
-        hmac::verify(&shared.key()?, &signed(&body, user), &signature).ok()?;
+        let Login { user, id, issued_ms } = shared.verify(token, directory)?;
         let shared_ms = shared
             .uses
             .get(&id)

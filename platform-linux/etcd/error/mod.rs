@@ -2,6 +2,7 @@
 //! etcd's codes and messages, so these are reproduced exactly.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use ostrakon_core::store::{Failure, Layout};
 use ostrakon_linux::gateway_support::Limit;
@@ -52,6 +53,8 @@ pub(crate) enum Error {
     BadTransferee,
     Auth(AuthError),
     // etcd does not have the following ones.
+    /// The options do not admit this client or web page. With the reason, and the option that would.
+    NotAdmitted(Arc<str>),
     /// The options allow the request, but the store does not. Made by [`Error::logged_over_limit`].
     OverLimit(Limit),
     /// The leader accepts requests of at most this many bytes.
@@ -259,6 +262,7 @@ impl Error {
                     "grpc: received message larger than max ({found} vs. {allowed})"
                 ));
             }
+            Self::NotAdmitted(why) => return Status::permission_denied(format!("ostrakon: {why}")),
             Self::Unimplemented(remedy) => return Status::unimplemented(format!("ostrakon: {remedy}")),
             Self::Invalid(why) => return Status::invalid_argument(format!("ostrakon: {why}")),
             Self::Malformed(why) => return Status::internal(format!("ostrakon: {why}")),

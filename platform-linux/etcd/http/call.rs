@@ -16,6 +16,7 @@ use super::Server;
 use super::call_stats::CallRecorder;
 use super::routes::{Route, Streaming, Unary};
 use crate::api::Caller;
+use crate::api::admission::log_refusal;
 use crate::error::{Error, Result};
 use crate::limits::{Claim, Resource};
 use crate::meters::Traffic;
@@ -122,7 +123,7 @@ impl Call {
             self.recorder.traffic().sent_bytes.add(bytes.len());
             Ok(with_guard(bytes, (claim, memory.into_unsent())))
         };
-        let result = respond.await;
+        let result = respond.await.inspect_err(log_refusal);
         self.recorder.end(result.as_ref().err());
         result
     }
@@ -165,6 +166,7 @@ impl Call {
                 () = self.caller.store().link.leaderless(), if self.timeout.needs_leader => Err(Error::NoLeader),
                 error = self.timed_out(), if self.timeout.deadline.is_some() => Err(error),
             };
+            let ended = ended.inspect_err(log_refusal);
             self.recorder.end(ended.as_ref().err());
             // The client may be gone.
             let _ = ended.map_err(|error| queue.send(Err(error)));

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
@@ -25,9 +25,11 @@ use super::linger::linger;
 use super::port::PortConfig;
 use super::stall::stalled;
 use super::{HEADER_BYTES_MAX, Server, http2};
+use crate::api::admission::Admission;
 use crate::api::{Caller, Gateway, Origin};
 use crate::limits::Direction;
 use crate::log::RateLimitedLog;
+use crate::tls::ClientCertificate;
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -42,6 +44,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 /// Why a connection has ended abnormally.
 enum Failure {
     TlsTimeout,
+    Revoked,
     DoesNotRead,
     Socket(io::Error),
     Http1(hyper::Error),
@@ -64,7 +67,7 @@ impl Failure {
             )
         };
         match self {
-            Self::TlsTimeout | Self::DoesNotRead => false,
+            Self::TlsTimeout | Self::Revoked | Self::DoesNotRead => false,
             Self::Socket(error) => is_hangup(error),
             Self::Http1(error) => {
                 error.is_incomplete_message()
@@ -82,6 +85,7 @@ impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TlsTimeout => write!(f, "its TLS handshake took more than {TLS_HANDSHAKE_TIMEOUT:?}"),
+            Self::Revoked => f.write_str("its certificate is now revoked in --client-crl-file"),
             Self::DoesNotRead => {
                 f.write_str("the gateway is low on memory, and this client does not read its responses")
             }
@@ -101,25 +105,48 @@ fn log_disconnect(peer: Origin, reason: impl Display) {
     DISCONNECTS.log(format_args!("the client at {peer} was disconnected: {reason}"));
 }
 
-pub(super) async fn serve(server: Arc<Server>, socket: Box<dyn Transport>, peer: Origin, config: PortConfig) {
+/// A connection that a listener has just accepted.
+pub(super) struct Accepted {
+    pub(super) socket: Box<dyn Transport>,
+    pub(super) origin: Origin,
+    pub(super) admission: Admission,
+}
+
+pub(super) async fn serve(server: Arc<Server>, client: Accepted, config: PortConfig) {
+    let Accepted {
+        socket,
+        origin: peer,
+        admission,
+    } = client;
     let grace_ended = || server.gateway.grace_ended();
-    let (stream, common_name): (Box<dyn Transport>, Option<String>) = match &config.tls {
+    let (stream, certificate): (Box<dyn Transport>, Option<ClientCertificate>) = match &config.tls {
         None => (socket, None),
         Some(tls) => match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket, peer)).await {
-            Ok(Ok((stream, name))) => (Box::new(stream), name),
+            Ok(Ok((stream, certificate))) => (Box::new(stream), certificate),
             // The acceptor logs its own refusals. The client has an alert to read.
             Ok(Err(socket)) => return linger(socket, grace_ended).await,
             Err(_) => return log_disconnect(peer, Failure::TlsTimeout),
         },
     };
-    let caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
+
+    let common_name = certificate
+        .as_ref()
+        .and_then(|certificate| certificate.common_name.clone());
+    let caller = Caller::new(Arc::clone(&server.gateway), peer, admission, common_name);
     let cork = Corked::new(stream, Arc::clone(&caller.account));
-    match run(&server, &cork, caller, &config).await {
+    let ended = tokio::select! {
+        biased;
+        Some(()) = OptionFuture::from(certificate.map(ClientCertificate::revoked)) => Err(Failure::Revoked),
+        ended = run(&server, &cork, caller, &config) => ended,
+    };
+
+    match ended {
         Ok(Ending::Unused) => return,
         Ok(Ending::Served) => {}
         Err(failure) if failure.is_closed_by_client() => return,
         // Its unsent responses hold the memory that others need.
         Err(failure @ Failure::DoesNotRead) => return log_disconnect(peer, failure),
+        Err(failure @ Failure::Revoked) => return log_disconnect(peer, failure),
         Err(failure) => log_disconnect(peer, failure),
     }
     linger(cork, grace_ended).await;

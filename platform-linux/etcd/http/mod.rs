@@ -20,6 +20,7 @@ mod probes;
 mod routes;
 mod stall;
 
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ use tokio::sync::Semaphore;
 
 use crate::api::{Caller, Gateway};
 use crate::error::{Error, Result};
-use crate::limits::{CONNECTIONS_MAX, Resource};
+use crate::limits::{self, Resource};
 use crate::wire::Wire;
 use body::{Request, Response, TEXT};
 use call::Call;
@@ -61,19 +62,25 @@ pub(crate) struct Server {
     gateway: Arc<Gateway>,
     call_stats: CallStats,
     connections: Arc<Semaphore>,
+    connections_max: usize,
+    /// The users who are served on loopback while authentication is off.
+    local_uids: BTreeSet<u32>,
 }
 
 impl Server {
-    pub(crate) fn new(gateway: Arc<Gateway>) -> Arc<Self> {
+    pub(crate) fn new(gateway: Arc<Gateway>, local_uids: BTreeSet<u32>) -> Arc<Self> {
+        let connections_max = limits::connections_max();
         Arc::new(Self {
             gateway,
             call_stats: CallStats::default(),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            connections: Arc::new(Semaphore::new(connections_max)),
+            connections_max,
+            local_uids,
         })
     }
 
     fn open_connections(&self) -> usize {
-        CONNECTIONS_MAX - self.connections.available_permits()
+        self.connections_max - self.connections.available_permits()
     }
 
     /// Graceful shutdown: closes the listeners, ends watches and lock waits, and waits for each connection
@@ -125,7 +132,8 @@ impl Server {
         } else {
             match routes::find(Wire::Grpc, request.uri().path()) {
                 Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
-                Ok(route) => Call::new(self, caller, route, Wire::Grpc, request.headers()),
+                Ok(route) => browsers::refuse_web_page(&request, &caller, has_tls)
+                    .and_then(|()| Call::new(self, caller, route, Wire::Grpc, request.headers())),
                 Err(Unrouted::Unsupported(remedy)) => Err(Error::Unimplemented(remedy)),
                 Err(Unrouted::Unknown) => Err(Error::Unimplemented("unknown etcd v3 method")),
             }
@@ -154,7 +162,7 @@ impl Server {
         let mut response = if request.method() == Method::OPTIONS && origin.is_some() {
             body::full(StatusCode::OK, TEXT, "")
         } else {
-            self.route_http(caller, apis, request)
+            self.route_http(caller, apis, has_tls, request)
                 .await
                 .unwrap_or_else(|error| json::error_response(&error))
         };
@@ -168,6 +176,7 @@ impl Server {
         self: Arc<Self>,
         caller: Caller,
         apis: ServedApis,
+        has_tls: bool,
         request: Request,
     ) -> Result<Response> {
         let path = request.uri().path();
@@ -181,6 +190,7 @@ impl Server {
         match routes::find(Wire::Json, path) {
             Ok(_) if lacking.is_none() && request.method() != Method::POST => Ok(wrong_method()),
             Ok(route) if lacking.is_none() => {
+                browsers::refuse_web_page(&request, &caller, has_tls)?;
                 let call = Call::new(self, caller, route, Wire::Json, request.headers())?;
                 json::handle(call, request).await
             }

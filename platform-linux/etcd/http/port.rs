@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use ostrakon_linux::cli::front::Url;
+use ostrakon_linux::cli::front::{Audience, Url};
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
-use super::connection::{self, Transport};
+use super::connection::{self, Accepted};
 use super::{ServedApis, Server};
 use crate::api::Origin;
-use crate::limits::CONNECTIONS_MAX;
+use crate::api::admission::Admission;
 use crate::log::RateLimitedLog;
 use crate::tls::Acceptor;
 
@@ -34,6 +34,7 @@ static CANNOT_ACCEPT: RateLimitedLog = RateLimitedLog::new();
 
 pub(crate) struct Port {
     listener: Listener,
+    audience: Audience,
     config: PortConfig,
 }
 
@@ -91,23 +92,13 @@ impl Listener {
         url.port = listener.local_addr()?.port();
         Ok(Self::Tcp(listener))
     }
-
-    async fn accept(&self) -> io::Result<(Box<dyn Transport>, Origin)> {
-        Ok(match self {
-            Self::Unix(listener) => (Box::new(listener.accept().await?.0), Origin::Unix),
-            Self::Tcp(listener) => {
-                let (socket, peer) = listener.accept().await?;
-                let reached = socket.local_addr()?.ip().to_canonical();
-                (Box::new(socket), Origin::Tcp { peer, reached })
-            }
-        })
-    }
 }
 
 impl Port {
     pub(crate) async fn open(
         url: &mut Url,
         apis: ServedApis,
+        audience: Audience,
         tls: Option<&Arc<Acceptor>>,
     ) -> io::Result<Self> {
         let began = Instant::now();
@@ -120,11 +111,31 @@ impl Port {
                 listener => {
                     return Ok(Self {
                         listener: listener?,
+                        audience,
                         config: PortConfig { apis, tls },
                     });
                 }
             }
         }
+    }
+
+    async fn accept(&self, server: &Server) -> io::Result<Accepted> {
+        Ok(match &self.listener {
+            Listener::Unix(listener) => Accepted {
+                socket: Box::new(listener.accept().await?.0),
+                origin: Origin::Unix,
+                admission: Admission::GRANTED,
+            },
+            Listener::Tcp(listener) => {
+                let (socket, peer) = listener.accept().await?;
+                let reached = socket.local_addr()?.ip().to_canonical();
+                Accepted {
+                    admission: Admission::of_tcp(&socket, peer, self.audience, &server.local_uids),
+                    origin: Origin::Tcp { peer, reached },
+                    socket: Box::new(socket),
+                }
+            }
+        })
     }
 
     /// Accepts connections until the server stops.
@@ -134,18 +145,18 @@ impl Port {
         while late_accepts < BACKLOG {
             let accepted = tokio::select! {
                 biased;
-                accepted = self.listener.accept() => accepted,
+                accepted = self.accept(&server) => accepted,
                 () = server.gateway.stopping() => return,
             };
             late_accepts += u32::from(server.gateway.is_stopping());
             match (accepted, Arc::clone(&server.connections).try_acquire_owned()) {
-                (Ok((socket, origin)), Ok(permit)) => {
-                    let served = connection::serve(Arc::clone(&server), socket, origin, self.config.clone());
+                (Ok(client), Ok(permit)) => {
+                    let served = connection::serve(Arc::clone(&server), client, self.config.clone());
                     tokio::spawn(served.map(|()| drop(permit)));
                 }
-                (Ok((_, origin)), Err(_)) => TOO_MANY.log(format_args!(
-                    "refused a connection from {origin}: the limit of {CONNECTIONS_MAX} connections is \
-                     reached"
+                (Ok(client), Err(_)) => TOO_MANY.log(format_args!(
+                    "refused a connection from {}: the limit of {} connections is reached",
+                    client.origin, server.connections_max
                 )),
                 (Err(error), _) => {
                     CANNOT_ACCEPT.log(format_args!("cannot accept a connection: {error}"));

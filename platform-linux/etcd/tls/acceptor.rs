@@ -10,16 +10,18 @@ use ostrakon_linux::cli::front::{Certificates, Settings, TlsVersion, fingerprint
 use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_linux::untrusted::printable;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{self, ConfigBuilder, ServerConfig, SupportedCipherSuite, WantsVerifier};
 use tokio_rustls::server::TlsStream;
 
-use super::clients::{Verifier, common_name};
+use super::clients::{ClientCertificate, Revoked, Verifier};
 use super::validity::TlsContent;
 use super::{HTTP2, TlsFile, ciphers, explain};
 use crate::log::RateLimitedLog;
@@ -129,65 +131,114 @@ impl TlsOptions {
         files.chain(&self.crl_file).map(stamp).collect()
     }
 
-    fn verifier(&self, content: &mut TlsContent) -> Result<Arc<dyn ClientCertVerifier>, String> {
-        let Some(path) = &self.ca_file else {
-            return Ok(WebPkiClientVerifier::no_client_auth());
-        };
-        let file = TlsFile("--trusted-ca-file", path);
-        content.trusted = file.certificates()?;
-        let mut verifier =
-            Verifier::trusting(content.trusted.clone()).map_err(|error| file.error(explain(&error)))?;
-        if let Some(path) = &self.crl_file {
-            verifier.revoked = TlsFile("--client-crl-file", path).revoked()?;
-            content.revoked = (!verifier.revoked.is_empty()).then(|| fingerprint(&verifier.revoked));
-        }
-        verifier.hostnames = self.hostnames.clone();
-        verifier.common_names = self.common_names.clone();
-        Ok(Arc::new(verifier))
+    fn read_identity(&self) -> Result<Arc<CertifiedKey>, String> {
+        let cert = TlsFile("--cert-file", &self.cert);
+        let chain = cert.certificates()?;
+        let key = TlsFile("--key-file", &self.key).key()?;
+
+        let identity = CertifiedKey::from_der(chain, key, self.builder.crypto_provider());
+        identity.map(Arc::new).map_err(|error| {
+            format!(
+                "{} (with --key-file {})",
+                cert.error(explain(&error)),
+                self.key.display()
+            )
+        })
     }
 
-    fn read(&self) -> Result<Loaded, String> {
-        let stamps = self.stamps();
-        let mut content = TlsContent::default();
-        let cert = TlsFile("--cert-file", &self.cert);
-        let key = TlsFile("--key-file", &self.key);
-        let builder = self
+    fn read_verifier(&self) -> Result<Option<Verifier>, String> {
+        let Some(path) = &self.ca_file else {
+            return Ok(None);
+        };
+
+        let file = TlsFile("--trusted-ca-file", path);
+        let mut verifier =
+            Verifier::trusting(file.certificates()?).map_err(|error| file.error(explain(&error)))?;
+        verifier.hostnames = self.hostnames.clone();
+        verifier.common_names = self.common_names.clone();
+        Ok(Some(verifier))
+    }
+
+    fn read_revoked(&self) -> Result<Revoked, String> {
+        match &self.crl_file {
+            Some(path) => TlsFile("--client-crl-file", path).revoked().map(Arc::new),
+            None => Ok(Revoked::default()),
+        }
+    }
+
+    /// The session cache starts empty, so no client can resume a session that other files have admitted.
+    fn acceptor(&self, parts: &Parts) -> TlsAcceptor {
+        let verifier: Arc<dyn ClientCertVerifier> = match parts.verifier.clone() {
+            Some(mut verifier) => {
+                verifier.revoked = Arc::clone(&parts.revoked);
+                Arc::new(verifier)
+            }
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+
+        let mut config = self
             .builder
             .clone()
-            .with_client_cert_verifier(self.verifier(&mut content)?);
-        content.chain = cert.certificates()?;
-        let mut config = builder
-            .with_single_cert(content.chain.clone(), key.key()?)
-            .map_err(|error| {
-                format!(
-                    "{} (with --key-file {})",
-                    cert.error(explain(&error)),
-                    self.key.display()
-                )
-            })?;
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&parts.identity))));
         config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
-        Ok(Loaded {
-            stamps,
-            acceptor: Arc::new(config).into(),
-            content,
-            reload_error: None,
-        })
+        Arc::new(config).into()
     }
 }
 
-/// The last valid configuration.
+/// The last valid content of the files. Each part is reloaded on its own, so that a half-finished renewal of
+/// one does not keep a client from being revoked in another.
+struct Parts {
+    identity: Arc<CertifiedKey>,
+    verifier: Option<Verifier>,
+    revoked: Revoked,
+}
+
+impl Parts {
+    fn read(options: &TlsOptions) -> Result<Self, String> {
+        Ok(Self {
+            verifier: options.read_verifier()?,
+            revoked: options.read_revoked()?,
+            identity: options.read_identity()?,
+        })
+    }
+
+    /// Returns the errors of the parts that stay as they were.
+    fn reload(&mut self, options: &TlsOptions) -> Vec<String> {
+        let outcomes = [
+            options.read_verifier().map(|verifier| self.verifier = verifier),
+            options.read_revoked().map(|revoked| self.revoked = revoked),
+            options.read_identity().map(|identity| self.identity = identity),
+        ];
+        outcomes.into_iter().filter_map(Result::err).collect()
+    }
+
+    fn content(&self) -> TlsContent {
+        let verifier = self.verifier.as_ref();
+        TlsContent {
+            chain: self.identity.cert.clone(),
+            trusted: verifier
+                .map(|verifier| verifier.trusted.clone())
+                .unwrap_or_default(),
+            revoked: (!self.revoked.is_empty()).then(|| fingerprint(self.revoked.iter())),
+        }
+    }
+}
+
 struct Loaded {
     stamps: FileStamps,
+    parts: Parts,
     acceptor: TlsAcceptor,
-    content: TlsContent,
-    /// Why the files, as they are now, cannot be used.
-    reload_error: Option<String>,
+    /// Why some files, as they are now, cannot be used.
+    reload_errors: Vec<String>,
 }
 
 /// Reads its files again when they change, so that a renewed certificate needs no restart.
 pub(crate) struct Acceptor {
     options: TlsOptions,
     loaded: Mutex<Loaded>,
+    /// Tells the open connections of a new revocation list.
+    revoked: watch::Sender<Revoked>,
 }
 
 impl Acceptor {
@@ -197,27 +248,40 @@ impl Acceptor {
             return Ok(None);
         };
         let options = TlsOptions::new(settings, cert, key)?;
-        let loaded = Mutex::new(options.read()?);
-        Ok(Some(Arc::new(Self { options, loaded })))
+        let stamps = options.stamps();
+        let parts = Parts::read(&options)?;
+
+        Ok(Some(Arc::new(Self {
+            revoked: watch::Sender::new(Arc::clone(&parts.revoked)),
+            loaded: Mutex::new(Loaded {
+                stamps,
+                acceptor: options.acceptor(&parts),
+                parts,
+                reload_errors: Vec::new(),
+            }),
+            options,
+        })))
     }
 
     fn current(&self) -> MutexGuard<'_, Loaded> {
         let now = self.options.stamps();
         let mut loaded: MutexGuard<'_, Loaded> = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        if loaded.stamps != now {
-            match self.options.read() {
-                Ok(renewed) => {
-                    *loaded = renewed;
-                    log("reloaded the certificates");
-                }
-                Err(why) => {
-                    warn(format_args!(
-                        "cannot reload the certificates, so the previous ones stay in use: {why}"
-                    ));
-                    loaded.stamps = now;
-                    loaded.reload_error = Some(why);
-                }
-            }
+        if loaded.stamps == now {
+            return loaded;
+        }
+
+        loaded.stamps = now;
+        loaded.reload_errors = loaded.parts.reload(&self.options);
+        loaded.acceptor = self.options.acceptor(&loaded.parts);
+        self.revoked.send_replace(Arc::clone(&loaded.parts.revoked));
+
+        if loaded.reload_errors.is_empty() {
+            log("reloaded the certificates");
+        }
+        for why in &loaded.reload_errors {
+            warn(format_args!(
+                "cannot reload the certificates of one option, so its previous ones stay in use: {why}"
+            ));
         }
         loaded
     }
@@ -226,7 +290,7 @@ impl Acceptor {
     pub(super) fn inspect(&self) -> Certificates {
         let (content, error) = {
             let loaded: MutexGuard<'_, Loaded> = self.current();
-            (loaded.content.clone(), loaded.reload_error.clone())
+            (loaded.parts.content(), loaded.reload_errors.first().cloned())
         };
         let mut found = content.inspect(UnixTime::now().as_secs() as i64);
         if let Some(why) = error {
@@ -237,18 +301,18 @@ impl Acceptor {
         found
     }
 
-    /// Performs the handshake. Also returns the client certificate's common name. A failure returns the socket.
+    /// Performs the handshake. Also returns the client's certificate. A failure returns the socket.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
         peer: impl Display,
-    ) -> Result<(TlsStream<S>, Option<String>), S> {
+    ) -> Result<(TlsStream<S>, Option<ClientCertificate>), S> {
         let acceptor = self.current().acceptor.clone();
         let (error, socket) = match acceptor.accept(socket).into_fallible().await {
             Ok(stream) => {
-                let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let name = presented.and_then(common_name);
-                return Ok((stream, name));
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                let certificate = ClientCertificate::new(chain, self.revoked.subscribe());
+                return Ok((stream, certificate));
             }
             Err(failure) => failure,
         };

@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::crypto::{
@@ -24,13 +25,43 @@ use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
 
-#[derive(Debug)]
+/// The serial numbers in `--client-crl-file`.
+pub(super) type Revoked = Arc<HashSet<Vec<u8>>>;
+
+/// The verified certificate of an open connection.
+pub(crate) struct ClientCertificate {
+    pub(crate) common_name: Option<String>,
+    /// Those of its whole chain.
+    serials: Vec<Vec<u8>>,
+    revoked: watch::Receiver<Revoked>,
+}
+
+impl ClientCertificate {
+    pub(super) fn new(chain: &[CertificateDer<'_>], revoked: watch::Receiver<Revoked>) -> Option<Self> {
+        let parsed = chain.iter().filter_map(|certificate| parse(certificate).ok());
+        Some(Self {
+            common_name: common_name(chain.first()?),
+            serials: parsed
+                .map(|certificate| certificate.serial.to_bytes_be())
+                .collect(),
+            revoked,
+        })
+    }
+
+    /// Resolves when a new revocation list has it.
+    pub(crate) async fn revoked(mut self) {
+        let is_listed = |revoked: &Revoked| self.serials.iter().any(|serial| revoked.contains(serial));
+        let _ = self.revoked.wait_for(is_listed).await;
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(super) struct Verifier {
     /// The standard verifier, with the trusted certificates that are CAs. `None` if there are none.
     webpki: Option<Arc<dyn ClientCertVerifier>>,
     subjects: Vec<DistinguishedName>,
-    trusted: Vec<CertificateDer<'static>>,
-    pub(super) revoked: HashSet<Vec<u8>>,
+    pub(super) trusted: Vec<CertificateDer<'static>>,
+    pub(super) revoked: Revoked,
     /// If there are any, a certificate must be valid for one of them.
     pub(super) hostnames: Vec<ServerName<'static>>,
     /// If there are any, a certificate must have one of them.
@@ -46,7 +77,7 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certi
 }
 
 /// The common name, which serves as the user name. As in Go, the last of several is used.
-pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = parse(certificate).ok()?;
     let name = parsed.subject().iter_common_name().last()?;
     name.as_str().ok().map(str::to_owned)
@@ -119,7 +150,7 @@ impl Verifier {
                 .ok(),
             subjects,
             trusted,
-            revoked: HashSet::new(),
+            revoked: Revoked::default(),
             hostnames: Vec::new(),
             common_names: Vec::new(),
             algorithms: super::ciphers().signature_verification_algorithms,

@@ -14,6 +14,7 @@ mod validity;
 use std::sync::Arc;
 
 pub(crate) use acceptor::Acceptor;
+pub(crate) use clients::ClientCertificate;
 use files::TlsFile;
 use ostrakon_linux::cli::front::Source;
 use ostrakon_linux::untrusted::printable;

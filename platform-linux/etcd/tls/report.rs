@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use ostrakon_linux::cli::front::{Certificates, Settings, report_line};
 use ostrakon_linux::gateway_support::warn;
+use tokio::sync::watch;
 
 use super::Acceptor;
 
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Loads the TLS files, and prints their [`Certificates`] as JSON.
+/// Looks up the admitted users, loads the TLS files, and prints their [`Certificates`] as JSON.
 pub(crate) fn examine(settings: &Settings) -> Result<(), String> {
+    settings.local_uids()?;
     let found = Acceptor::new(settings)?.map(|acceptor| acceptor.inspect());
     writeln!(io::stdout(), "{}", serde_json::json!(found)).map_err(|error| error.to_string())
 }
@@ -23,27 +25,26 @@ pub(crate) async fn keep_reporting(
     settings: &Settings,
     voter: Option<SocketAddr>,
     tls: Option<Arc<Acceptor>>,
+    mut is_auth_off: watch::Receiver<bool>,
 ) {
-    let send = |found: Option<&Certificates>| -> bool {
-        let line = report_line(settings, voter, found);
-        rustix::io::write(io::stdin(), line.as_bytes()) == Ok(line.len())
-    };
-    let Some(tls) = tls else {
-        send(None);
-        return std::future::pending().await;
-    };
-    let mut sent: Option<Certificates> = None;
+    let mut found: Option<Certificates> = None;
+    let mut sent = String::new();
     loop {
-        let acceptor = Arc::clone(&tls);
-        if let Ok(found) = tokio::task::spawn_blocking(move || acceptor.inspect()).await
-            && sent.as_ref() != Some(&found)
-            && send(Some(&found))
+        if let Some(acceptor) = tls.clone()
+            && let Ok(now) = tokio::task::spawn_blocking(move || acceptor.inspect()).await
+            && found.as_ref() != Some(&now)
         {
-            for text in [&found.fault, &found.risk, &found.warning].into_iter().flatten() {
+            for text in [&now.fault, &now.risk, &now.warning].into_iter().flatten() {
                 warn(text);
             }
-            sent = Some(found);
+            found = Some(now);
         }
-        tokio::time::sleep(INSPECT_INTERVAL).await;
+
+        let line = report_line(settings, voter, found.as_ref(), *is_auth_off.borrow_and_update());
+        if line != sent && rustix::io::write(io::stdin(), line.as_bytes()) == Ok(line.len()) {
+            sent = line;
+        }
+
+        let _ = tokio::time::timeout(INSPECT_INTERVAL, is_auth_off.changed()).await;
     }
 }

@@ -116,6 +116,11 @@ impl Feed {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The newest revision that has been received completely.
+    pub(crate) fn horizon(&self) -> u64 {
+        self.state().through
+    }
+
     /// Registers a watch, and starts the feed after `revision` if it is not running. The store must have
     /// reached that revision.
     pub(super) fn add(self: &Arc<Self>, span: &Span, interest: Interest, revision: u64) -> Registration {

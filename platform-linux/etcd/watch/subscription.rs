@@ -98,7 +98,7 @@ impl Subscription {
 
     /// The newest revision that watches can read.
     pub(crate) fn horizon(&self) -> u64 {
-        self.feed.state().through
+        self.feed.horizon()
     }
 
     /// The watches that may have events to read now, up to this revision.

@@ -13,6 +13,7 @@ use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::mirror;
 use crate::offline::store::{StoreError, rewrite};
+use crate::setup::protect_images;
 
 /// Replace the cluster key, and revoke all etcd auth tokens.
 ///
@@ -47,6 +48,9 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
     let name = device.display();
     let voters = args.stopped.voters();
+    // Other users must not read the new key.
+    protect_images(&device, replica.as_deref()).map_err(|failure| Exit::Refused.because(failure.why))?;
+
     let next_step = if let Some(replica) = replica {
         mirror::rekey(&device, &replica, voters, TOKENS_SLOT, &mut write_durably)
             .map_err(|error| super::mirror::refusal(&error))?;

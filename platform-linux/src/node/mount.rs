@@ -48,6 +48,7 @@ impl Node {
             return Ok(Unmounted::NeverMounted);
         };
         let options = &self.setup.options;
+        self.setup.protect_images()?;
         let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
         notices.append(&mut self.warnings);
         let application = self

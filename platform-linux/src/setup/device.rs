@@ -83,6 +83,9 @@ impl Setup {
     pub(crate) fn examine_device(&self, volume: &Volume, stack: &Stack) -> Findings {
         let options = &self.options;
         let mut findings = Findings::default();
+        if options.is_voter() {
+            super::image_mode::examine(options, &mut findings);
+        }
         if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
             super::seat::examine(options, volume, &mut findings);
             grown_size(volume, &mut findings);

@@ -1,10 +1,12 @@
 //! The checks that `ostrakon check` adds for the etcd gateway: the volume has a store with sufficient
-//! limits, the certificates are usable, and the client ports are free.
+//! limits, the certificates are usable, its clients are admitted, and the client ports are free.
 
+use std::cell::LazyCell;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
 use super::finding::TopicFindings;
+use super::gateway_clients::{GatewayClients, is_auth_enabled};
 use super::{Cause, Findings, Options, Topic, dry_run};
 use crate::disk::Access;
 use crate::offline::StoreHead;
@@ -18,6 +20,7 @@ pub(crate) struct GatewaySetup {
     pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
     /// Whether the gateway program is installed, and can load its certificates.
     pub(crate) files: Result<GatewayReport, String>,
+    pub(crate) clients: GatewayClients,
     /// The options that set a limit, with their values.
     pub(crate) limits: Vec<(&'static str, Limit, usize)>,
     /// Warnings about options that have no effect.
@@ -25,17 +28,27 @@ pub(crate) struct GatewaySetup {
 }
 
 /// Compares this host's files with the running gateways of the other hosts.
-fn access_gap(report: &GatewayReport, options: &Options) -> Option<String> {
+fn access_gap(
+    report: &GatewayReport,
+    options: &Options,
+    is_auth_enabled: impl Fn() -> bool,
+) -> Option<String> {
     let may_lead = !options.lacks_fence || options.seat.is_some();
     if !may_lead {
         return None;
     }
-    let own = Voter {
-        access: Some(report.access.clone()),
-        ..Voter::new(String::new(), options.server_addr?, Role::Server)
-    };
+    let addr = options.server_addr?;
     let roster = AdminClient::of(&options.device).query().ok()??.roster?;
-    Some(roster.access_gap(&own)?.to_string())
+    let gap = |is_auth_off: bool| {
+        let mut access = report.access.clone();
+        access.admitted.get_or_insert_default().is_auth_off = is_auth_off;
+        let own = Voter {
+            access: Some(access),
+            ..Voter::new(String::new(), addr, Role::Server)
+        };
+        Some(roster.access_gap(&own)?.to_string())
+    };
+    gap(false).or_else(|| gap(true).filter(|_| !is_auth_enabled()))
 }
 
 fn examine_access(report: &GatewayReport, gap: Option<String>, about: &mut TopicFindings<'_>) {
@@ -74,11 +87,15 @@ impl GatewaySetup {
                     let has_leader = volume
                         .as_ref()
                         .is_some_and(|volume| volume.view().live_server().is_some());
+                    let has_auth = LazyCell::new(|| has_leader && is_auth_enabled(&options.device));
                     examine_access(
                         report,
-                        has_leader.then(|| access_gap(report, options)).flatten(),
+                        has_leader
+                            .then(|| access_gap(report, options, || *has_auth))
+                            .flatten(),
                         &mut about,
                     );
+                    self.clients.examine(|| *has_auth, &mut about);
                 }
                 Err(why) => about.refuse_error(
                     Cause::Host,

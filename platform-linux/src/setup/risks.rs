@@ -5,7 +5,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::Identity;
 
 use super::replica::{self, Expected};
-use super::{Finding, Findings, Level, Options, Setup, Topic, advice, boot_mounts, mirror, unit};
+use super::{Finding, Findings, Level, Options, Setup, Topic, advice, boot_mounts, image_mode, mirror, unit};
 use crate::disk::Stack;
 use crate::fence::Chain;
 use crate::offline::Volume;
@@ -46,10 +46,17 @@ impl ReplicatedVolume {
 }
 
 impl Setup {
-    /// Runs no program, and opens no data disk. Blocks if a filesystem hangs.
+    /// Runs no program, and opens no data disk. Blocks if a filesystem hangs. Also closes an image file
+    /// that has become open to other users.
     pub(crate) fn risks(&self, replicated: Option<ReplicatedVolume>) -> Vec<Finding> {
         let options = &self.options;
         let mut findings = Findings::default();
+        image_mode::close_all(
+            &options.device,
+            options.replica.as_deref(),
+            Level::Risk,
+            &mut findings,
+        );
         boot_mounts::examine_without_reads(options, &mut findings);
         if let Some(volume) = replicated {
             volume.examine(options, &mut findings);

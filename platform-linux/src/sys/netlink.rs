@@ -152,6 +152,11 @@ pub(crate) fn dump_sockets(request: &[u8]) -> io::Result<Replies> {
     repeat_if_interrupted(|| exchange(Some(SOCK_DIAG), SOCKETS_BY_FAMILY, DUMP, request))
 }
 
+/// Requests the one socket that such a request identifies.
+pub(crate) fn find_socket(request: &[u8]) -> Result<Replies, Errno> {
+    exchange(Some(SOCK_DIAG), SOCKETS_BY_FAMILY, ACKNOWLEDGED, request)
+}
+
 fn repeat_if_interrupted(mut dump: impl FnMut() -> Result<Replies, Errno>) -> io::Result<Replies> {
     for _ in 0..DUMP_TRIES_MAX {
         match dump() {

@@ -30,8 +30,13 @@ const STATUS_KEY: &str = "/service/test/status";
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn run(binary: &Path, patroni_bin: &Path, postgres_bin: &Path) -> Result<()> {
-    let mut gateways = Gateways::start(binary, &target_dir(), "64M", &[Role::Both, Role::Both])?;
+    let mut gateways = Gateways::start(binary, &target_dir(), "64M", &[])?;
     let mut databases = Databases::new(binary, patroni_bin, postgres_bin)?;
+    let option = databases.owner.map(|_| "--allow-local-users=postgres");
+    for _ in 0..2 {
+        gateways.add(Role::Both, option.as_slice())?;
+    }
+
     let played = play(&mut gateways, &mut databases);
     gateways.with_logs(played.map_err(|failure| databases.cluster.failed(&failure.to_string())))
 }

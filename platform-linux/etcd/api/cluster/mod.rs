@@ -88,7 +88,10 @@ fn response(caller: &Caller, records: &Records) -> MembersResponse {
 /// Needs no authentication, because older clients call it before they log in.
 pub(crate) async fn list(caller: &Caller, _: Empty) -> Result<MembersResponse> {
     let gateway = &caller.gateway;
-    let records = match access::fresh_or_cached(caller).await {
+    let registry = access::fresh_or_cached(caller).await;
+    access::demand_admitted(caller, registry.as_deref())?;
+
+    let records = match registry {
         Some(registry) => with_this_gateway(caller, &registry.members),
         // A client would take a partial list as complete, and forget the other gateways.
         None if gateway.may_have_members => return Err(Error::NoLeader),

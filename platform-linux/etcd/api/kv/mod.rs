@@ -121,7 +121,12 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
     }
     access::permitted(caller, move |context| async move {
         needs.demand(&context).await?;
-        run(&context.caller, txn).await
+        let response = run(&context.caller, txn).await?;
+        // This saves the watches of these changes a request.
+        context
+            .registry
+            .note_current_at(revision_of(response.header.as_ref()));
+        Ok(response)
     })
     .await
 }

@@ -88,6 +88,7 @@ fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Op
             .filter_map(|(option, url)| Some((option, url.addr()?)))
             .collect(),
         files: etcd::check_gateway_files(&parsed, &subject.arguments, &subject.variables),
+        clients: settings.clients(),
         limits: settings.chosen_limits(),
         notes: parsed.notes,
     };

@@ -50,26 +50,30 @@ pub fn fingerprint(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Fingerp
 }
 
 /// The line that a gateway sends to its voter, whose address is `voter`.
-pub fn report_line(settings: &Settings, voter: Option<SocketAddr>, found: Option<&Certificates>) -> String {
+pub fn report_line(
+    settings: &Settings,
+    voter: Option<SocketAddr>,
+    found: Option<&Certificates>,
+    is_auth_off: bool,
+) -> String {
+    let report = report(settings, voter, found, is_auth_off);
     // The first newline ends whatever a killed predecessor has left.
-    format!("\n{}\n", serde_json::json!(report(settings, voter, found)))
-}
-
-fn client_urls(settings: &Settings) -> impl Iterator<Item = &Url> {
-    (settings.listen_client_urls.iter()).chain(&settings.listen_client_http_urls)
+    format!("\n{}\n", serde_json::json!(report))
 }
 
 pub(super) fn report(
     settings: &Settings,
     voter: Option<SocketAddr>,
     found: Option<&Certificates>,
+    is_auth_off: bool,
 ) -> GatewayReport {
     let mut report = GatewayReport {
         access: ClientAccess {
-            schemes: (client_urls(settings).filter(|url| !url.is_local()))
+            schemes: (settings.client_urls().filter(|url| !url.is_local()))
                 .map(|url| if url.scheme.has_tls() { "https" } else { "http" }.to_owned())
                 .collect(),
             tls: None,
+            admitted: Some(settings.admitted(is_auth_off)),
         },
         fault: found.and_then(|report| report.fault.clone()),
         risk: found.and_then(|report| report.risk.clone()),
@@ -79,7 +83,7 @@ pub(super) fn report(
             .collect(),
     };
     let found = match found {
-        Some(found) if client_urls(settings).any(|url| url.scheme.has_tls()) => found,
+        Some(found) if settings.client_urls().any(|url| url.scheme.has_tls()) => found,
         _ => {
             // At most the metrics are affected.
             report.risk = report.fault.take().or(report.risk);
@@ -115,7 +119,7 @@ fn own_names(
         .filter(|url| !url.addr().is_some_and(|addr| addr.ip().is_unspecified()))
         .map(|url| (NameKind::Advertised, url.host.clone()))
         .collect();
-    for addr in client_urls(settings).filter(is_https).filter_map(Url::addr) {
+    for addr in settings.client_urls().filter(is_https).filter_map(Url::addr) {
         let ip = addr.ip();
         if ip.is_unspecified() {
             names.extend(voter.map(|voter| (NameKind::Address, voter.ip().to_string())));
@@ -169,7 +173,7 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
     };
     TlsAccess {
         expires: found.expires,
-        has_plain_url: client_urls(settings).any(|url| !url.scheme.has_tls()),
+        has_plain_url: settings.client_urls().any(|url| !url.scheme.has_tls()),
         uncovered,
         names: names.iter().map(|name| (name.clone(), is_own(name))).collect(),
         issuers: found.issuers.clone(),
@@ -237,7 +241,7 @@ mod tests {
         change(&mut found);
         let settings: Settings = super::super::parse(&words, &[]).unwrap().settings;
         Voter {
-            access: Some(report(&settings, Some(addr), Some(&found)).access),
+            access: Some(report(&settings, Some(addr), Some(&found), true).access),
             ..Voter::new(format!("h{number}"), addr, Role::Server)
         }
     }
@@ -276,6 +280,70 @@ mod tests {
         ] {
             assert!(found.contains(expected), "{expected}: {found}");
         }
+    }
+
+    fn gap_between(own: &Voter, peer: Voter) -> String {
+        let mut roster = Roster::default();
+        roster.voters.insert(0, peer);
+        roster
+            .access_gap(own)
+            .map(|it| it.to_string())
+            .unwrap_or_default()
+    }
+
+    #[test]
+    fn reports_gateway_that_admits_fewer_clients_while_authentication_is_off() {
+        for (own, peer, expected) in [
+            ("--name=a", "--allow-local-users=postgres", "allow-local-users"),
+            (
+                "--allow-local-users=app",
+                "--allow-local-users=postgres",
+                "allow-local-users",
+            ),
+            (
+                "--allow-local-users=105",
+                "--allow-local-users=app,postgres",
+                "allow-local-users",
+            ),
+            (
+                "--allow-local-users=app",
+                "--allow-any-client",
+                "allow-any-client",
+            ),
+            (
+                "--allow-local-users=app,postgres",
+                "--allow-local-users=postgres",
+                "",
+            ),
+            ("--allow-local-users=105", "--allow-local-users=107", ""),
+            ("--allow-local-users=postgres", "--allow-local-users=107", ""),
+            ("--allow-any-client", "--allow-local-users=postgres", ""),
+            ("--name=a", "--allow-local-users=root", ""),
+        ] {
+            let mut own = voter(2, own, |_| {});
+            let found = gap_between(&own, voter(1, peer, |_| {}));
+            assert!(found.contains(expected), "{peer}: {found}");
+            assert_eq!(found.is_empty(), expected.is_empty(), "{peer}: {found}");
+
+            let admitted = own.access.as_mut().unwrap().admitted.as_mut().unwrap();
+            admitted.is_auth_off = false;
+            assert_eq!(gap_between(&own, voter(1, peer, |_| {})), "");
+        }
+    }
+
+    #[test]
+    fn peer_that_reports_no_admission_differs_only_if_it_serves_the_network() {
+        let without_ca: fn(&mut Certificates) = |it| it.client_cas.clear();
+        let gap = |options: &str, more: &str, change| {
+            let mut peer = voter(1, options, change);
+            peer.access.as_mut().unwrap().admitted = None;
+            gap_between(&voter(2, &format!("{options}{more}"), change), peer)
+        };
+
+        assert!(gap(TLS, "", without_ca).contains("allow-any-client"));
+        assert_eq!(gap(TLS, " --allow-any-client", without_ca), "");
+        assert_eq!(gap(&format!("{TLS} --trusted-ca-file=a"), "", |_| {}), "");
+        assert_eq!(gap("--name=a", "", |_| {}), "");
     }
 
     #[test]

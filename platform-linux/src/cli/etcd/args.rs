@@ -95,7 +95,16 @@ pub struct Settings {
     #[arg(long, help_heading = help::CLIENTS, value_name = "BOOL", default_value = "false", hide_default_value = true)]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = parse_switch)]
-    allow_plain_http: bool,
+    pub(super) allow_plain_http: bool,
+    /// Local users to serve on loopback while authentication is off, beside root and the gateway's own.
+    /// Comma-separated names or UIDs
+    #[arg(long, help_heading = help::CLIENTS, value_name = "USERS", value_delimiter = ',')]
+    pub(super) allow_local_users: Vec<String>,
+    /// Serve every client while authentication is off. Anyone who reaches a port can read and change all keys
+    #[arg(long, help_heading = help::CLIENTS, value_name = "BOOL", default_value = "false", hide_default_value = true)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = parse_switch)]
+    pub(super) allow_any_client: bool,
     /// Interval of progress notifications, for idle watches that request them
     #[arg(long, help_heading = help::CLIENTS, value_name = "TIME", default_value = PROGRESS_INTERVAL, value_parser = parse_interval)]
     #[arg(alias = "experimental-watch-progress-notify-interval")]

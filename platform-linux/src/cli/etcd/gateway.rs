@@ -14,6 +14,7 @@ use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
 
 pub use super::access::{Certificates, fingerprint, report_line};
+pub use super::admission::Audience;
 pub use super::args::{Settings, Source, TlsVersion};
 pub use super::auto_compaction::Retention;
 pub use super::copied::Copied;

@@ -3,11 +3,12 @@
 //! - `args`, `url`: the options.
 //! - `sources`, `config_file`, `ignored`: compatibility with etcd's flags, variables and configuration file.
 //! - `compared`: the options that should agree on all hosts.
-//! - `access`: the gateway's report on which clients it admits.
+//! - `admission`, `access`: which clients the gateway admits, and its report on that.
 //! - `gateway`: the interface that the gateway program uses.
 //! - `copied`: the records that the gateway program sends to `kv import`.
 
 mod access;
+mod admission;
 mod args;
 mod auto_compaction;
 mod compared;
@@ -141,6 +142,7 @@ pub(super) fn check_gateway_files(
             &parsed.settings,
             parsed.options.server_addr,
             found.as_ref(),
+            false,
         ))
     } else {
         match stderr.lines().last() {
@@ -182,7 +184,10 @@ pub(super) fn cannot_start(error: &io::Error) -> String {
 /// is serving.
 fn examine_device(setup: &Setup) -> Result<(), Failure> {
     match setup.options.open(Access::ReadWrite, || true)? {
-        Some((volume, stack)) => setup.examine_device(&volume, &stack).accept().map(drop),
+        Some((volume, stack)) => {
+            setup.protect_images()?;
+            setup.examine_device(&volume, &stack).accept().map(drop)
+        }
         None => Ok(()),
     }
 }
@@ -271,6 +276,23 @@ mod tests {
         assert_eq!(settings.listen_client_urls, ["http://0.0.0.0:1".parse().unwrap()]);
         assert!(notes[0].ends_with("add http://[::]:1"), "{notes:?}");
         assert!(parsed(&format!("{line},http://[::]:1")).notes.is_empty());
+    }
+
+    #[test]
+    fn each_url_serves_only_those_whom_its_options_name() {
+        use gateway::Audience::{AnyClient, LocalUsers, PlainHttp, Verified};
+
+        let urls = "--cert-file=c --key-file=k --allow-plain-http \
+            --listen-client-urls=http://127.0.0.1:1,http://10.0.0.1:1,https://10.0.0.1:2,unix:///s";
+        for (more, expected) in [
+            ("", [LocalUsers, PlainHttp, LocalUsers, Verified]),
+            ("--trusted-ca-file=a", [LocalUsers, PlainHttp, Verified, Verified]),
+            ("--allow-any-client", [AnyClient, PlainHttp, AnyClient, Verified]),
+        ] {
+            let settings = parsed(&format!("{urls} {more}")).settings;
+            let found: Vec<_> = settings.client_urls().map(|url| settings.audience(url)).collect();
+            assert_eq!(found, expected, "{more}");
+        }
     }
 
     #[test]

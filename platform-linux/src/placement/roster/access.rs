@@ -42,6 +42,23 @@ pub(crate) struct ClientAccess {
     /// `None` if no client URL has TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsAccess>,
+    /// `None` if the gateway does not report it, and so may serve everybody.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) admitted: Option<Admitted>,
+}
+
+/// Which clients without a certificate a gateway serves while authentication is off.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Admitted {
+    /// Whether the gateway has seen that it is off. Otherwise the other fields have no effect.
+    pub(crate) is_auth_off: bool,
+    /// Whether `--allow-any-client` opens a URL.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) admits_any: bool,
+    /// The names and UIDs in `--allow-local-users`. `None` if no URL is limited to local users.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) local_users: Option<BTreeSet<String>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -79,6 +96,8 @@ pub(super) enum GapCause<'a> {
     Issuer,
     ClientCa,
     Restriction(&'a str),
+    AnyClient,
+    LocalUsers,
 }
 
 /// Whether a subjectAltName, which may have a wildcard, is valid for `host`. Both are in lower case.
@@ -89,7 +108,7 @@ pub(crate) fn name_covers(name: &str, host: &str) -> bool {
 
 impl ClientAccess {
     pub(super) fn gap<'a>(&'a self, peer: &'a Self) -> Option<GapCause<'a>> {
-        match (
+        let transport = match (
             peer.schemes.difference(&self.schemes).next(),
             &self.tls,
             &peer.tls,
@@ -98,7 +117,29 @@ impl ClientAccess {
             (None, None, Some(_)) => Some(GapCause::Scheme("https")),
             (None, Some(own), Some(theirs)) => own.gap(theirs),
             (None, _, None) => None,
+        };
+        transport.or_else(|| self.admission_gap(peer))
+    }
+
+    fn admission_gap(&self, peer: &Self) -> Option<GapCause<'static>> {
+        let own = self.admitted.as_ref().filter(|own| own.is_auth_off)?;
+        let own_users = own.local_users.as_ref()?;
+        let Some(theirs) = &peer.admitted else {
+            // Its local clients are unknown, but an https URL without a client CA is meant for others.
+            let is_open = peer.schemes.contains("https") && peer.tls.as_ref()?.client_cas.is_empty();
+            return is_open.then_some(GapCause::AnyClient);
+        };
+        if theirs.admits_any {
+            return Some(GapCause::AnyClient);
         }
+
+        // A user's UID may differ between hosts, so a number can stand for any name.
+        let is_uid = |user: &&String| user.parse::<u32>().is_ok();
+        let their_users = theirs.local_users.as_ref()?;
+        let missing_names = their_users.difference(own_users).filter(|user| !is_uid(user));
+        let lacks_user = own_users.len() < their_users.len()
+            || missing_names.count() > own_users.iter().filter(is_uid).count();
+        lacks_user.then_some(GapCause::LocalUsers)
     }
 }
 
@@ -176,6 +217,13 @@ GapCause::Name(name) => write!(
             GapCause::ClientCa => f.write_str(
                 "it requires client certificates that those clients may not have. Use the same \
                  trusted-ca-file on all hosts",
+            ),
+            GapCause::AnyClient => f.write_str(
+                "that host serves everybody while authentication is off, and this one only local users. Enable \
+                 authentication, or use trusted-ca-file or allow-any-client on all hosts",
+            ),
+            GapCause::LocalUsers => f.write_str(
+                "its allow-local-users lacks one of that host's users. Use the same value on all hosts",
             ),
             GapCause::Restriction(option) => write!(f, "its {option} differs. Use the same value on all hosts"),
         }

@@ -25,7 +25,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use access::{AccessGap, ClientAccess, NameKind, TlsAccess, name_covers};
+pub(crate) use access::{AccessGap, Admitted, ClientAccess, NameKind, TlsAccess, name_covers};
 pub use access::{Fingerprint, Issuer};
 pub(crate) use admin::{ARRIVAL_TIME, AdminClient, NoReplyReason};
 pub(super) use departures::Departures;

@@ -59,6 +59,26 @@ impl<'a> ClusterView<'a> {
         (is_alone && self.standbys().next().is_some()).then_some(host)
     }
 
+    /// What the verdict cannot cover about the gateways' clients.
+    pub(crate) fn unchecked_admission(&self) -> Option<&'static str> {
+        let mut gateways = self.hosts.iter().filter_map(|host| host.voter?.access.as_ref());
+        gateways.find_map(|access| match &access.admitted {
+            None => Some(
+                "whether a gateway gives all keys to any client, as it does up to release 0.9.1 while \
+                 authentication is off. Upgrade each host",
+            ),
+            Some(admitted)
+                if admitted.is_auth_off && (admitted.admits_any || access.schemes.contains("http")) =>
+            {
+                Some(
+                    "who can reach the gateways. Authentication is off, so allow-any-client or \
+                     allow-plain-http gives them all keys",
+                )
+            }
+            Some(_) => None,
+        })
+    }
+
     /// What the verdict cannot cover about the gateways' certificates.
     pub(crate) fn unchecked(&self) -> Option<&'static str> {
         let all: Vec<&TlsAccess> = self

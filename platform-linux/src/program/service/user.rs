@@ -20,7 +20,7 @@ const LOOKUP_TIME: Duration = Duration::from_secs(60);
 pub(crate) struct User {
     /// The name of the account.
     pub name: String,
-    pub(super) uid: u32,
+    pub(crate) uid: u32,
     gid: String,
     home: String,
 }

@@ -19,6 +19,7 @@ mod directives;
 mod fence_kill;
 mod guard;
 mod hooks;
+mod image_mode;
 mod memory;
 mod mirror;
 mod mount;

@@ -111,7 +111,9 @@ impl Health<'_> {
         if !expiries.is_empty() {
             text += &format!("\nCertificates valid until: {}", expiries.join(", "));
         }
-        text.extend(view.unchecked().map(|what| format!("\nNot checked: {what}")));
+        for what in view.unchecked_admission().into_iter().chain(view.unchecked()) {
+            text += &format!("\nNot checked: {what}");
+        }
         text
     }
 

@@ -35,7 +35,10 @@ pub(crate) struct Lines(Incoming, Vec<u8>);
 
 impl Client {
     pub(crate) async fn connect(addr: &str) -> Self {
-        let socket = TcpStream::connect(addr).await.unwrap();
+        Self::over(TcpStream::connect(addr).await.unwrap()).await
+    }
+
+    pub(crate) async fn over(socket: TcpStream) -> Self {
         socket.set_nodelay(true).unwrap();
         let mut builder = Builder::new(TokioExecutor::new());
         builder

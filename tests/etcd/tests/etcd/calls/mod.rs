@@ -1,5 +1,6 @@
 //! Individual gateway calls: responses, limits and errors.
 
+mod admission;
 mod budgets;
 mod client;
 mod compaction;
@@ -16,6 +17,7 @@ mod members;
 mod metrics;
 mod options;
 mod reads;
+mod revocation;
 mod store_limits;
 mod streams;
 mod tls;

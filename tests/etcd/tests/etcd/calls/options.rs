@@ -11,7 +11,7 @@ use super::client::{Client, encoded};
 use super::gateway::{Gateway, store};
 
 /// Sends an HTTP/1 request with these extra lines, and returns the whole response.
-fn exchange(mut socket: impl Read + Write, method_and_path: &str, lines: &str) -> String {
+pub(super) fn exchange(mut socket: impl Read + Write, method_and_path: &str, lines: &str) -> String {
     write!(socket, "{method_and_path} HTTP/1.0\r\n{lines}\r\n").unwrap();
     let mut response = String::new();
     socket.read_to_string(&mut response).unwrap();

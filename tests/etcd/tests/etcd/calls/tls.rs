@@ -1,7 +1,8 @@
 //! TLS, with `kv import --from-etcd` as client.
 
+use std::io::{Read, Write};
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::skipped;
@@ -47,6 +48,14 @@ impl Certificates {
         self.openssl(&format!(
             "x509 -req -in request -CA {authority} -CAkey {authority}.key -out {name}{extensions}"
         ));
+    }
+
+    /// Runs jobs of `openssl ca`, such as a revocation.
+    fn authority(&self) -> impl Fn(&str) {
+        let config = "[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha256\n";
+        std::fs::write(self.path("index"), "").unwrap();
+        std::fs::write(self.path("config"), config).unwrap();
+        |job: &str| self.openssl(&format!("ca -config config -cert ca -keyfile ca.key {job}"))
     }
 
     fn path(&self, name: &str) -> String {
@@ -260,14 +269,7 @@ fn enforces_tls_restriction_options() {
     };
     certs.sign("near", "ca", Some("127.0.0.7"));
     certs.sign("far", "ca", Some("127.0.0.8"));
-    std::fs::write(certs.path("index"), "").unwrap();
-    std::fs::write(
-        certs.path("config"),
-        "[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha256\n",
-    )
-    .unwrap();
-    let as_authority =
-        |job: &str| certs.openssl(&format!("ca -config config -cert ca -keyfile ca.key {job}"));
+    let as_authority = certs.authority();
     as_authority("-gencrl -crldays 1 -out list");
     let options = [
         &format!("--client-crl-file={}", certs.path("list")),
@@ -286,6 +288,47 @@ fn enforces_tls_restriction_options() {
     assert!(!certs.is_accepted(&gateway, "near", ""));
     let gateway = certs.gateway(&fixture, &["--tls-min-version=TLS1.3"]);
     assert!(certs.is_accepted(&gateway, "far", "") && !certs.is_accepted(&gateway, "far", "-tls1_2"));
+}
+
+#[test]
+fn revocation_takes_effect_while_other_files_are_unusable() {
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    for name in ["app", "other"] {
+        certs.sign(name, "ca", Some("127.0.0.1"));
+    }
+    let as_authority = certs.authority();
+    as_authority("-gencrl -crldays 1 -out list");
+    let gateway = certs.gateway(&fixture, &[&format!("--client-crl-file={}", certs.path("list"))]);
+
+    let line = format!("s_client -quiet -connect {} -cert app -key app.key", gateway.addr);
+    let mut open = Command::new("openssl")
+        .current_dir(&certs.0)
+        .args(line.split(' '))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    open.stdin
+        .take()
+        .unwrap()
+        .write_all(b"GET /version HTTP/1.1\r\n\r\n")
+        .unwrap();
+    open.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+    std::fs::copy(certs.path("other.key"), certs.path("server.key")).unwrap();
+    as_authority("-revoke app");
+    as_authority("-gencrl -crldays 1 -out new-list");
+    certs.rewrite("ca", |text| text[..200].into());
+    std::fs::rename(certs.path("new-list"), certs.path("list")).unwrap();
+
+    assert!(!certs.is_accepted(&gateway, "app", ""));
+    assert!(certs.is_accepted(&gateway, "other", ""), "{}", gateway.log());
+    gateway.wait_for_log("was disconnected: its certificate is now revoked");
+    open.wait().unwrap();
 }
 
 #[test]

@@ -9,9 +9,9 @@ use super::client::{Client, encoded, number};
 use super::gateway::{Gateway, store};
 
 pub(crate) const QUICK_HASHES: &str = "--bcrypt-cost=4";
-const DENIED: &str = "etcdserver: permission denied";
-const INVALID: &str = "etcdserver: invalid auth token";
-const EMPTY_USER_NAME: &str = "etcdserver: user name is empty";
+pub(super) const DENIED: &str = "etcdserver: permission denied";
+pub(super) const INVALID: &str = "etcdserver: invalid auth token";
+pub(super) const EMPTY_USER_NAME: &str = "etcdserver: user name is empty";
 
 /// Switches authentication on. `app` may read and change the keys below `app/`, and only change `drop`.
 pub(crate) async fn enable(client: &Client) {
@@ -34,14 +34,14 @@ pub(crate) async fn enable(client: &Client) {
 }
 
 /// The text of the error, or nothing.
-async fn refusal(client: &Client, path: &str, request: &Value) -> String {
+pub(super) async fn refusal(client: &Client, path: &str, request: &Value) -> String {
     client.try_call(path, request).await.1["message"]
         .as_str()
         .unwrap_or_default()
         .to_owned()
 }
 
-fn key(name: &str) -> Value {
+pub(super) fn key(name: &str) -> Value {
     json!({ "key": encoded(name) })
 }
 
@@ -142,13 +142,11 @@ async fn auth_changes_apply_across_gateways_and_failover() {
     assert_eq!(refusal(&there, "kv/put", &own).await, EMPTY_USER_NAME);
     let root = here.log_in("root", "secret").await;
     let app = there.with_token_of(&here.log_in("app", "word").await);
-    let mut watch = app.watch(own.clone()).await;
     for (path, expected) in [("auth/user/revoke", DENIED), ("auth/user/grant", "")] {
         root.call(path, json!({ "name": "app", "user": "app", "role": "own" }))
             .await;
         assert_eq!(refusal(&app, "kv/put", &own).await, expected);
     }
-    assert_eq!(number(&watch.next().await["result"]["header"]["revision"]), 3);
     first.command.signal(Signal::KILL);
     app.put("app/a", "").await;
     let root = there.with_token_of(&root);
@@ -283,6 +281,25 @@ mod timed {
             refusal(&there.with_token_of(&unused), "kv/range", &key("app/a")).await,
             INVALID
         );
+    }
+
+    #[tokio::test]
+    #[ignore = "needs an idle machine"]
+    async fn watch_outlives_its_expired_token() {
+        let fixture = store("8M");
+        let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES, "--auth-token-ttl=2"]);
+        let client = gateway.client().await;
+        enable(&client).await;
+        let app = client.log_in("app", "word").await;
+        let mut watch = app.watch(key("app/a")).await;
+
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(refusal(&app, "kv/range", &key("app/a")).await, INVALID);
+
+        let root = client.log_in("root", "secret").await;
+        root.call("auth/role/add", json!({ "name": "unrelated" })).await;
+        root.put("app/a", "").await;
+        assert!(watch.next().await["result"]["events"].is_array());
     }
 
     #[tokio::test]
