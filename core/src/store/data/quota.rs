@@ -69,6 +69,9 @@ impl Data<'_, '_> {
             pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
         };
         let charged = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
+        // Many small rows share their leaves, so ask only for this many pages up front. A record that needs
+        // more drops history and packs the tree as it is applied.
+        let new_pages = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
         let is_restore = self
             .tree
             .space
@@ -83,10 +86,8 @@ impl Data<'_, '_> {
             } else {
                 layout.used_max() + reserve
             };
-            return used + demand.pages <= pages_max && fits(used + charged, REPACK_DIVISOR);
+            return used + new_pages <= pages_max && fits(used + charged, REPACK_DIVISOR);
         }
-        // Reclaim only this many pages up front. A record that needs more drops history as it is applied.
-        let new_pages = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
         if demand.uses_reserve || is_restore {
             return used + new_pages <= layout.reserve_pages_max() && fits(used + charged, REPACK_DIVISOR);
         }

@@ -41,6 +41,18 @@ fn transaction_checks_conditions_then_writes_in_order() {
 }
 
 #[test]
+fn smallest_store_takes_the_most_small_puts_in_one_transaction() {
+    let (chassis, active, _) = Chassis::pair();
+    let keys: Vec<String> = (0..STEPS_MAX).map(|number| format!("cfg/{number:03}")).collect();
+    let steps: Vec<Step<'_>> = keys.iter().map(|key| Step::Put(key.as_bytes(), b"1")).collect();
+
+    for count in [44, STEPS_MAX] {
+        assert_eq!(chassis.node(active).transaction(&steps[..count]), Ok(true));
+        assert_eq!(chassis.list(active, b"cfg/").unwrap().len(), count);
+    }
+}
+
+#[test]
 fn transaction_may_reach_each_limit_but_not_exceed_it() {
     let (chassis, _, standby) = Chassis::pair();
     let run = |steps: &[Step<'_>]| -> Result<bool, Error> { chassis.node(standby).transaction(steps) };
