@@ -20,7 +20,7 @@ pub enum Error {
     VoterFeature,
     /// The configured fence parameter differs from the board's, or is all zeros where one is required.
     FenceParam,
-    /// The board's random source failed or returned constant bytes.
+    /// The board's random source failed, returned constant bytes, or repeated a mount's earlier node ID.
     Entropy,
     /// The board has not stepped down from an earlier leadership.
     StillLeads,
@@ -115,8 +115,8 @@ impl fmt::Display for Error {
             Self::FenceParam => {
                 "the fence parameter is all zeros or not the board's: set it in Board::fence_param"
             }
-            Self::Entropy => "the RNG failed or returned constant bytes: give Board::random or WithRng a \
-                hardware source",
+            Self::Entropy => "the RNG failed, or its bytes are constant or repeat an earlier boot's: give \
+                Board::random or WithRng a hardware source",
             Self::Lease => "this board cannot enforce a lease: disable it, or implement Board::guard and \
                 supports_lease",
             Self::StillLeads => "tasks of an earlier term may still be running: reset the board",

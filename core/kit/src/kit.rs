@@ -60,6 +60,9 @@ pub struct Kit<C, D, B, N = ()> {
     has_twin: bool,
     /// The disk knows this run's volume.
     pub(crate) is_volume_bound: bool,
+    /// The mount has found that its rid was used before.
+    #[cfg(feature = "client")]
+    pub(crate) has_reused_rid: bool,
     /// The last [`Order::Reachable`](crate::Order::Reachable).
     #[cfg(feature = "client")]
     pub(crate) is_reachable: bool,
@@ -129,6 +132,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             last_seen_leader: None,
             has_twin: false,
             is_volume_bound: false,
+            #[cfg(feature = "client")]
+            has_reused_rid: false,
             #[cfg(feature = "client")]
             is_reachable: true,
             #[cfg(feature = "client")]

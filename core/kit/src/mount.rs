@@ -12,9 +12,9 @@ use core::ops::ControlFlow;
 
 use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{
-    Closed, Config, ConnId, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome, FenceRequest, Instant,
-    IoId, Leadership, Memory, Mount, NetRequest, Platform, Remains, Rid, SEED_BYTES, Service, Unmounted,
-    VoterConfig,
+    Closed, Config, ConnId, DiskOutcome, DiskRequest, Duration, Event, Fault, FenceOutcome, FenceRequest,
+    Instant, IoId, Leadership, Memory, Mount, NetRequest, Platform, Remains, Rid, SEED_BYTES, Service,
+    Unmounted, VoterConfig,
 };
 
 use crate::kit::{KitPlatform, StartEntropy};
@@ -159,6 +159,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
             return Err(Error::VoterFeature);
         }
         self.begin_run(config)?;
+        self.has_reused_rid = false;
         #[cfg(feature = "kv")]
         {
             self.is_unmounting = false;
@@ -176,7 +177,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     ///
     /// # Errors
-    /// If the disk, the clock or the network has failed. Reset the machine.
+    /// If the disk, the clock or the network has failed, or the random source has repeated an earlier
+    /// node ID. Reset the machine.
     pub fn run_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) -> Result<Unmounted, Error> {
         loop {
             if let Some(outcome) = self.turn_mount(mount) {
@@ -199,6 +201,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     ) -> Option<Result<Unmounted, Error>> {
         let how = mount.turn(&mut KitPlatform { kit: self });
         let outcome = match self.outcome(how) {
+            // A new mount would hide the fault, although its session keys repeat too.
+            _ if self.has_reused_rid => Err(Error::Entropy),
             Some(outcome) => outcome,
             None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
             None => return None,
@@ -342,6 +346,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
         } = &event
         {
             self.kit.note_leader(server.rid);
+        }
+        if let Event::Fault(Fault::RidInUse) = event {
+            self.kit.has_reused_rid = true;
         }
         #[cfg(feature = "kv")]
         if let Event::Unmounting = event {

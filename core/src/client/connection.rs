@@ -218,6 +218,13 @@ impl Client {
             Status::Ok => {}
             // `Taken` means that another node has this rid. That is as final as an eviction.
             Status::Evicted | Status::Taken => {
+                // Only a node that was never welcomed can have drawn a used rid.
+                if self.admission.welcome.is_none()
+                    && message.status == Status::Taken
+                    && self.leaving.is_none()
+                {
+                    self.emit(Event::Fault(Fault::RidInUse));
+                }
                 self.disconnect(now, Parting::Broke);
                 self.handle_eviction(now);
                 return Ok(());

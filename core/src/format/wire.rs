@@ -87,7 +87,7 @@ pub enum Status {
     UnknownCommand = 6,
     /// Services have statuses of their own, carried in the body.
     ServiceError = 7,
-    /// A node with another key has this rid. The client must remount.
+    /// A node with another key has this rid, or an earlier boot had it. The client must remount.
     Taken = 8,
     /// All clients have left, and the server stops. The next server admits newcomers.
     Stopping = 9,

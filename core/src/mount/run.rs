@@ -228,6 +228,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .election
             .as_ref()
             .is_some_and(|election| election.is_rid_in_use(&self.supers));
+        #[cfg(feature = "store")]
+        let is_rid_in_use = is_rid_in_use
+            || self
+                .server
+                .service()
+                .caller()
+                .is_some_and(|caller| caller.has_reused_rid());
+
         if let Some(breach) = ContractBreach::find(now, self.polled_at, is_rid_in_use)
             && !self.has_ended()
         {

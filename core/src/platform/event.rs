@@ -308,7 +308,7 @@ pub enum Fault {
     /// The platform's clock has gone back, perhaps because a 32-bit counter has wrapped. The `Mount`
     /// or elector steps down and ends. Extend the counter to 64 bits.
     ClockWentBack,
-    /// The device has this rid in a block that another host or an earlier start has written. The `Mount`
+    /// The device, the leader or the store knows this rid from another host or an earlier start. The `Mount`
     /// or elector steps down and ends. Draw a new random rid for each start.
     RidInUse,
     /// The device does not give this node's seat to this host. So this node cannot serve.

@@ -43,8 +43,7 @@ pub struct ClientSlot {
     /// The slot of the client's connection, or [`NONE`].
     pub(super) conn: u32,
     pub(super) state: MemberState,
-    /// The client was mounted at the previous server, and has not returned yet.
-    pub(super) expected: bool,
+    pub(super) contact: Contact,
     /// The service has not been notified that the client is gone.
     pub(super) in_service: bool,
     /// The client's change is in the group that is being written.
@@ -55,6 +54,18 @@ pub struct ClientSlot {
     pub(super) block: BlockMarks,
     /// The links of the hash table in `index`.
     pub(super) links: Links,
+}
+
+/// What this server has heard from a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Contact {
+    /// At most its greeting.
+    #[default]
+    Silent,
+    /// The client was mounted at the previous server, and has not returned yet.
+    Expected,
+    /// It has sent a message that needs a welcome.
+    Spoken,
 }
 
 /// The links of the index of clients by rid.

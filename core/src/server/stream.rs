@@ -233,6 +233,11 @@ pub trait Caller {
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame>;
     /// The leader has no running backend that can serve this stream.
     fn refused(&mut self);
+    /// Whether the backend has shown that an earlier node had this rid. The caller itself must then fail its
+    /// writes. The mount reports [`Fault::RidInUse`](crate::Fault::RidInUse), and ends.
+    fn has_reused_rid(&self) -> bool {
+        false
+    }
 }
 
 /// A service with one or both ends of a stream. `()` stands for an end that is missing.

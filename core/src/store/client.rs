@@ -55,6 +55,9 @@ pub struct Client<A, const LANES: usize> {
     /// The next frame announces that the application accepts long keys.
     announces_long_keys: bool,
     renews_sessions: bool,
+    /// A session was opened, so saved results under this node's ID may be its own.
+    had_session: bool,
+    has_reused_rid: bool,
 }
 
 /// Scopes deduplication. The store rejects writes from an ended session, whose saved results may be gone
@@ -107,6 +110,8 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             has_greeted: false,
             announces_long_keys: false,
             renews_sessions: false,
+            had_session: false,
+            has_reused_rid: false,
         }
     }
 
@@ -179,6 +184,8 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         if self.session == Session::Unopened {
             self.session = Session::Open(number);
         }
+        self.had_session = true;
+
         let state = self.touch_lane(lane);
         state.opens_session = false;
         state.ticket += 1;
@@ -307,12 +314,20 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 if open_ticket == Some(ticket) && state.opens_session =>
             {
                 let mut number = None;
-                each_piece(pieces, false, |piece| {
-                    if let Received::Piece(Piece::Lease { id, .. }) = piece {
-                        number = Some(id.0);
-                    }
+                let mut has_results = false;
+                each_piece(pieces, false, |piece| match piece {
+                    Received::Piece(Piece::Outcome { succeeded, .. }) => has_results = !succeeded,
+                    Received::Piece(Piece::Lease { id, .. }) => number = Some(id.0),
+                    _ => {}
                 })?;
-                self.opened(lane, number.ok_or(BadFrame)?);
+
+                if has_results && !self.had_session {
+                    // An earlier node with this ID saved them. They would answer this node's writes (S8).
+                    self.has_reused_rid = true;
+                    self.end(lane, Err(Failure::NoStore));
+                } else {
+                    self.opened(lane, number.ok_or(BadFrame)?);
+                }
             }
             ServerFrame::Failed {
                 ticket,
@@ -368,6 +383,10 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             ServerFrame::Pieces { .. } | ServerFrame::Failed { .. } => {}
         }
         Ok(())
+    }
+
+    fn has_reused_rid(&self) -> bool {
+        self.has_reused_rid
     }
 
     fn refused(&mut self) {

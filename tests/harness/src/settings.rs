@@ -3,7 +3,7 @@
 
 pub mod fram;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -25,7 +25,8 @@ struct Board {
     is_active: bool,
     /// The shared boot counter, once this board has added to it.
     boots: Option<u32>,
-    settings: BTreeSet<String>,
+    /// `KEY=VALUE` for each key that does not have its default.
+    settings: BTreeMap<String, String>,
 }
 
 impl Drop for Board {
@@ -69,7 +70,7 @@ impl Chassis<'_> {
             process,
             is_active: false,
             boots: None,
-            settings: BTreeSet::new(),
+            settings: BTreeMap::new(),
         });
         Ok(())
     }
@@ -114,8 +115,11 @@ impl Chassis<'_> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["active", ..] | ["event", "leading", _] => board.is_active = true,
             ["not", "active"] | ["event", "stepped_down"] => board.is_active = false,
-            ["defaults"] => board.settings.clear(),
-            ["setting", setting] => _ = board.settings.insert(setting.to_owned()),
+            ["default", key] => _ = board.settings.remove(key),
+            ["setting", setting] => {
+                let key = setting.split('=').next().unwrap_or_default();
+                board.settings.insert(key.to_owned(), setting.to_owned());
+            }
             ["boot", count] => {
                 let count = *board
                     .boots
@@ -151,7 +155,10 @@ impl Chassis<'_> {
                 .map(|&(slot, _)| slot)
                 .collect();
             if let ([active], true) = (&active[..], boards.iter().all(|(_, board)| board.boots.is_some())) {
-                if boards.iter().all(|(_, board)| board.settings.iter().eq(settings)) {
+                if boards
+                    .iter()
+                    .all(|(_, board)| board.settings.values().eq(settings))
+                {
                     return Ok(*active);
                 }
                 // A busy host can cause a failover, whose fence loses the command.

@@ -8,6 +8,7 @@
 #include "lwip/timeouts.h"
 #include "lwip_tcp.h"
 #include "netif/ethernet.h"
+#include "staged.h"
 
 /* Limits the input between two turns of the node, so that a flood cannot starve its disk I/O. */
 #define FRAMES_PER_TURN 16
@@ -97,15 +98,14 @@ int main(void) {
     start_lwip(&config.server_addr);
     check(ostrakon_kv_start_tcp(&memory, &board, &lwip_tcp, slot, &config, &kit));
     check(ostrakon_kv_set_tcp_abort(kit, lwip_tcp_abort));
-    uint32_t settings;
-    check(ostrakon_kv_watch(kit, "cfg/", &settings));
+    static settings staged;
+    uint32_t watch;
+    check(ostrakon_kv_watch(kit, "cfg/", &watch));
     for (;;) {
         ostrakon_kv_change change;
         ostrakon_kv_entry entry;
-        warn(NULL, ostrakon_kv_next_change(kit, settings, &change, &entry));
-        if (change == OSTRAKON_KV_CHANGE_RESET) log_text("defaults");
-        if (change == OSTRAKON_KV_CHANGE_PUT) apply_setting(entry.key, entry.value);
-        if (change == OSTRAKON_KV_CHANGE_DELETE) apply_setting(entry.key, NULL);
+        warn(NULL, ostrakon_kv_next_change(kit, watch, &change, &entry));
+        handle_change(&staged, change, &entry);
         const console_input input = read_input();
         if (input.key) warn(NULL, ostrakon_kv_put(kit, input.key, input.value, input.value_length));
         check(ostrakon_kv_wait(kit, 100000));

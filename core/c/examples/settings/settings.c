@@ -2,6 +2,7 @@
  * Cortex-M4. With WITH_TCP they are host.c and sockets.c. */
 
 #include "board.h"
+#include "staged.h"
 
 #ifdef WITH_TCP
 #include "sockets.h"
@@ -79,15 +80,14 @@ int main(void) {
 #endif
     check(ostrakon_kv_enable_maintenance(kit));
     warn(NULL, count_boot());
-    uint32_t settings;
-    check(ostrakon_kv_watch(kit, "cfg/", &settings));
+    static settings staged;
+    uint32_t watch;
+    check(ostrakon_kv_watch(kit, "cfg/", &watch));
     for (;;) {
         ostrakon_kv_change change;
         ostrakon_kv_entry entry;
-        warn(NULL, ostrakon_kv_next_change(kit, settings, &change, &entry));
-        if (change == OSTRAKON_KV_CHANGE_RESET) log_text("defaults");
-        if (change == OSTRAKON_KV_CHANGE_PUT) apply_setting(entry.key, entry.value);
-        if (change == OSTRAKON_KV_CHANGE_DELETE) apply_setting(entry.key, NULL);
+        warn(NULL, ostrakon_kv_next_change(kit, watch, &change, &entry));
+        handle_change(&staged, change, &entry);
         const console_input input = read_input();
         if (input.key) warn(NULL, ostrakon_kv_put(kit, input.key, input.value, input.value_length));
         if (input.is_reset) warn(NULL, ostrakon_kv_factory_reset(kit));

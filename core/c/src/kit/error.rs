@@ -31,7 +31,7 @@ pub enum ostrakon_kit_error {
     LineSpeed = 107,
     /// The fence parameter is all 0, or differs between the configuration and the board.
     FenceParam = 108,
-    /// The board's `random` failed or returned constant bytes.
+    /// The board's `random` failed, returned constant bytes, or repeated a mount's earlier node ID.
     Entropy = 109,
     /// The board has not stepped down from an earlier leadership.
     StillLeads = 110,

@@ -220,6 +220,12 @@ static void keys_are_read_written_and_watched(void) {
     expect_change(watch, OSTRAKON_KV_CHANGE_SYNCED, "");
     OK(ostrakon_kv_delete_prefix(kit, "a"));
     expect_change(watch, OSTRAKON_KV_CHANGE_DELETE, "a/");
+    expect_change(watch, OSTRAKON_KV_CHANGE_COMMITTED, "");
+    const ostrakon_kv_step steps[] = {{OSTRAKON_KV_STEP_KIND_PUT, "a1", "", 0}, {OSTRAKON_KV_STEP_KIND_PUT, "a2", "", 0}};
+    OK(ostrakon_kv_transaction(kit, steps, 2));
+    expect_change(watch, OSTRAKON_KV_CHANGE_PUT, "a1");
+    expect_change(watch, OSTRAKON_KV_CHANGE_PUT, "a2");
+    expect_change(watch, OSTRAKON_KV_CHANGE_COMMITTED, "");
     OK(ostrakon_kv_delete(kit, "b/"));
     OK(ostrakon_kv_factory_reset(kit));
     expect_change(watch, OSTRAKON_KV_CHANGE_RESET, "");
@@ -332,6 +338,30 @@ static void declarations_change_and_cards_are_swapped(void) {
     FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_NOT_FOUND);
 }
 
+static void a_repeated_random_source_ends_the_node(void) {
+    srand(77);
+    boot();
+    OK(ostrakon_kv_put(kit, "k", "1", 1));
+
+    srand(77);
+    boot();
+    FAILS(ostrakon_kv_put(kit, "k", "2", 1), KIT_ERROR_ENTROPY);
+    FAILS(ostrakon_kv_wait(kit, 0), KIT_ERROR_ENTROPY);
+}
+
+static void the_smallest_store_takes_44_puts_at_once(void) {
+    char keys[44][4];
+    ostrakon_kv_step steps[44];
+    for (int at = 0; at < 44; at++) {
+        sprintf(keys[at], "%d", at);
+        steps[at] = (ostrakon_kv_step){OSTRAKON_KV_STEP_KIND_PUT, keys[at], "1", 1};
+    }
+
+    memset(disk, 0, sizeof disk);
+    boot_with_long_values();
+    OK(ostrakon_kv_transaction(kit, steps, 44));
+}
+
 int main(void) {
     the_declared_memory_suffices();
     wrong_starts_are_refused();
@@ -345,5 +375,7 @@ int main(void) {
     a_store_of_format_4_is_named();
     a_reformat_takes_over_that_store();
     declarations_change_and_cards_are_swapped();
+    a_repeated_random_source_ends_the_node();
+    the_smallest_store_takes_44_puts_at_once();
     return 0;
 }

@@ -32,8 +32,9 @@ int32_t uart_write(void *context, const uint8_t *bytes, size_t length) { return 
 void wait_for_interrupt(void *context, uint64_t time_max_us) { now_us += time_max_us; }
 int reset_slot(uint8_t slot) { abort(); }
 void set_active(int is_active) {}
-void apply_defaults(void) {}
-void apply(const char *key, const char *value) { abort(); }
+void stage_defaults(void) {}
+void stage(const char *key, const char *value) { abort(); }
+void apply_staged(void) { abort(); }
 void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) { abort(); }
 
 /* The first error is the write's, and the others are the watch's. */

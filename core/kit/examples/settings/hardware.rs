@@ -211,10 +211,6 @@ pub(crate) fn apply(key: &[u8], value: Option<&[u8]>) {
     }
 }
 
-pub(crate) fn apply_defaults() {
-    println!("defaults");
-}
-
 pub(crate) fn show_boots(boots: u32) {
     println!("boot {boots}");
 }

@@ -1,10 +1,12 @@
 //! The settings application of `docs/firmware/store.md` on Embassy. `hardware.rs` simulates the board.
 
 mod hardware;
+mod settings;
 
 use embassy_executor::Spawner;
 use hardware::Input;
 use ostrakon_kit::kv::{self, Change, Handle, Node, Options};
+use settings::Settings;
 use static_cell::ConstStaticCell;
 
 static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20)> = ConstStaticCell::new(kv::Memory::EMPTY);
@@ -22,12 +24,14 @@ async fn main(spawner: Spawner) {
 
 #[embassy_executor::task]
 async fn apply_settings(store: Handle) {
-    let mut settings = store.watch(b"cfg/").await.unwrap();
+    let mut watch = store.watch(b"cfg/").await.unwrap();
+    let mut staged = Settings::default();
     loop {
-        match settings.next(&mut [0; kv::KEY_BYTES_MAX + 256]).await {
-            Ok(Change::Reset) => hardware::apply_defaults(),
-            Ok(Change::Put { key, value }) => hardware::apply(key, Some(value)),
-            Ok(Change::Delete { key }) => hardware::apply(key, None),
+        match watch.next(&mut [0; kv::KEY_BYTES_MAX + 256]).await {
+            Ok(Change::Reset) => staged = Settings::default(),
+            Ok(Change::Put { key, value }) => staged.set(key, Some(value)),
+            Ok(Change::Delete { key }) => staged.set(key, None),
+            Ok(Change::Synced | Change::Committed) => staged.apply(),
             Ok(_) => {}
             Err(error) => hardware::log(error),
         }

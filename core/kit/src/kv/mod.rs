@@ -79,7 +79,8 @@ pub const VALUE_BYTES_MAX: usize = 16 * 1024;
 /// The largest `watches` of a [`memory!`] declaration.
 pub const WATCHES_MAX: usize = 4;
 
-/// A watch event. Apply the events in order to maintain a local copy of the watched keys.
+/// A watch event. Apply the events in order to a staged copy of the watched keys, and put that copy into
+/// effect at each `Synced` and `Committed`.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -101,6 +102,8 @@ pub enum Change<'a> {
     },
     /// The copy is complete. Live changes follow.
     Synced,
+    /// The changes since the last `Synced` or `Committed` are one whole write, such as a put or a transaction.
+    Committed,
 }
 
 /// Corruption found by [`Node::verify`] or [`Node::repair`].

@@ -25,10 +25,12 @@ pub(super) enum RecordKind {
     LostTail,
     /// An entry that does not fit the buffer. The value is the length of the real one.
     Oversized,
+    /// The end of a watched transaction.
+    Committed,
 }
 
 impl RecordKind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Put,
         Self::Delete,
         Self::DamagedBlock,
@@ -36,6 +38,7 @@ impl RecordKind {
         Self::LostRange,
         Self::LostTail,
         Self::Oversized,
+        Self::Committed,
     ];
 }
 
@@ -143,6 +146,7 @@ impl ResultQueue {
             RecordKind::Put => Progress::Next(Change::Put { key, value }),
             RecordKind::Oversized => Progress::Pending,
             RecordKind::Delete => Progress::Next(Change::Delete { key }),
+            RecordKind::Committed => Progress::Next(Change::Committed),
             RecordKind::DamagedBlock => {
                 Progress::Found(Damage::Block(value.try_into().map_or(0, u64::from_le_bytes)))
             }

@@ -70,5 +70,6 @@ pub(super) fn copy_change<'a>(
         },
         Change::Reset => Change::Reset,
         Change::Synced => Change::Synced,
+        Change::Committed => Change::Committed,
     }))
 }

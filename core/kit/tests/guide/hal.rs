@@ -53,7 +53,14 @@ pub fn edited_settings() -> Option<&'static [u8]> {
 
 pub fn log(_: &Event) {}
 
-pub fn apply_defaults() {}
+#[derive(Default)]
+pub struct Settings {}
+
+impl Settings {
+    pub fn set(&mut self, _: &[u8], _: Option<&[u8]>) {}
+}
+
+pub fn apply_settings(_: &Settings) {}
 
 pub fn apply(_: &[u8], _: Option<&[u8]>) {}
 

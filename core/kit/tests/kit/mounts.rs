@@ -180,6 +180,26 @@ fn idle_voters_write_nothing() {
 }
 
 #[test]
+fn voter_that_reuses_the_id_of_its_earlier_boot_ends_with_entropy() {
+    for rebooted in [1, 2] {
+        let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+        let cable = Default::default();
+        let boot = |number| Voter::start(&medium, number, number.into(), tcp::<10>(&cable, number));
+        let mut voters = vec![boot(1)];
+        run(&medium, 3, &mut [&mut voters[0]]);
+        voters.push(boot(2));
+        run(&medium, 3, &mut voters.iter_mut().collect::<Vec<_>>());
+
+        let index = usize::from(rebooted) - 1;
+        voters[index] = boot(rebooted);
+        run(&medium, 10, &mut voters.iter_mut().collect::<Vec<_>>());
+
+        assert_eq!(voters[index].ended, Some(Err(Error::Entropy)), "{rebooted}");
+        assert!(voters[1 - index].leads());
+    }
+}
+
+#[test]
 fn duplicate_fence_parameter_is_not_mistaken_for_own_restart() {
     let (medium, [_, mut twin]) = leader_and_client(1);
     run(&medium, 20, &mut [&mut twin]);

@@ -15,7 +15,7 @@ use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
 use crate::server::Parts;
 use crate::server::connections::slots;
-use crate::server::memory::{MemberState, NONE, Role};
+use crate::server::memory::{Contact, MemberState, NONE, Role};
 use crate::server::service::Service;
 use crate::session::handshake::{Arrived, Broken};
 use crate::session::{Arrival, Violation, Window};
@@ -93,6 +93,16 @@ impl<S: Service> Parts<'_, S> {
             self.refuse(slot, Status::Taken);
             return Ok(());
         }
+
+        // A node that was never welcomed cannot have spoken, so an earlier boot had its rid and key. It would
+        // receive that boot's responses.
+        let has_spoken =
+            client.is_some_and(|client| self.clients[client as usize].contact == Contact::Spoken);
+        if has_spoken && greeting.server.is_none() {
+            self.refuse(slot, Status::Taken);
+            return Ok(());
+        }
+
         // A refused client counts too: it proves that this server is reachable, and another server would
         // have no more capacity.
         self.run.remote_seen |= slots::conn_id(slot, self.slots.len()) != ConnId::LOCAL;
@@ -258,6 +268,10 @@ impl<S: Service> Parts<'_, S> {
         conn.last_seen = now;
         let index = conn.client;
         let client = &mut self.clients[index as usize];
+        if message.command != Command::GREETING {
+            client.contact = Contact::Spoken;
+        }
+
         match message.command {
             Command::GREETING if !message.answer => return self.greet_again(slot, index, message.body),
             #[cfg(feature = "store")]

@@ -9,7 +9,7 @@ use crate::format::ids::BlockNo;
 use crate::format::{ClientRecord, TableBlock};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::{Duration, Instant};
-use crate::server::memory::{BlockMarks, ClientSlot, MemberState};
+use crate::server::memory::{BlockMarks, ClientSlot, Contact, MemberState};
 use crate::server::run::DiskFault;
 
 /// The rank of an invalid copy. The rank of a valid copy is its sequence number plus 1.
@@ -268,7 +268,9 @@ impl Loader {
                 Some(_) => MemberState::Mounted,
             };
             client.fill(record, state);
-            client.expected = state == MemberState::Mounted;
+            if state == MemberState::Mounted {
+                client.contact = Contact::Expected;
+            }
         }
     }
 }

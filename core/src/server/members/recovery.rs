@@ -3,7 +3,7 @@
 //! The time that they get grows with their number. `timeouts.rs` evicts those that miss it.
 
 use crate::platform::time::{Duration, Instant};
-use crate::server::memory::ClientSlot;
+use crate::server::memory::{ClientSlot, Contact};
 
 /// The wait for the clients of the previous server.
 #[derive(Clone, Debug)]
@@ -33,12 +33,15 @@ impl Recovery {
 
     /// Counts a slot that was loaded from the table.
     pub(crate) fn count(&mut self, client: &ClientSlot) {
-        self.expected += u32::from(client.expected);
+        self.expected += u32::from(client.contact == Contact::Expected);
     }
 
     /// Ends the wait for a client that has returned, or that is removed.
     pub(crate) fn stop_expecting(&mut self, client: &mut ClientSlot) {
-        self.expected -= u32::from(core::mem::take(&mut client.expected));
+        if client.contact == Contact::Expected {
+            client.contact = Contact::Silent;
+            self.expected -= 1;
+        }
     }
 
     pub(crate) const fn expects_clients(&self) -> bool {

@@ -403,7 +403,18 @@ impl Decider {
         call_id: CallId,
         response: &mut ResponseCursor,
     ) -> Decided {
-        let found = session_of(data, call_id.client.ok_or(Failure::Malformed)?)?;
+        let client = call_id.client.ok_or(Failure::Malformed)?;
+        let found = session_of(data, client)?;
+
+        // The outcome says whether this ID has no saved results. Only the client knows if they are its own.
+        if self.cursor.is_empty() {
+            self.cursor = SavedResult::key(client.value(), 0);
+        }
+        match data.seek(&mut self.cursor, &SavedResult::session_key(client.value()))? {
+            Scanned::More => return Ok(None),
+            scanned => self.succeeded = scanned == Scanned::End,
+        }
+
         response.add(&fresh_lease(
             LeaseId(found.unwrap_or(data.counters.applied + 1)),
             0,

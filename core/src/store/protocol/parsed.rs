@@ -45,7 +45,8 @@ pub(in crate::store) enum Parsed<'a> {
     Watch(Watch<'a>),
     Control(Control),
     Extension(Extension<'a>),
-    /// Opens the session of a mount, unless it has one (S8).
+    /// Opens the session of a mount, unless it has one. It has `succeeded` if the mount has no saved
+    /// results (S8).
     Open,
     Internal(InternalRequest),
 }

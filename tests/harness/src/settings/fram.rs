@@ -31,7 +31,8 @@ impl Backplane<'_> {
     }
 
     fn all_have(&self, setting: &str) -> bool {
-        self.slots(|board| !board.settings.contains(setting)).is_empty()
+        self.slots(|board| !board.settings.values().any(|own| own == setting))
+            .is_empty()
     }
 
     fn reset(&mut self, slot: usize) -> Result<()> {

@@ -111,6 +111,7 @@ pub(super) enum Observation {
     Ended(CallId),
     WatchReset(usize),
     WatchSynced(usize),
+    WatchCommitted(usize),
     /// The watch of a board has reported a put, or without a value a deletion.
     Changed(usize, Bytes, Option<Bytes>),
 }

@@ -55,6 +55,8 @@ pub struct Setup {
     pub write_time: Duration,
     /// Its `silence_max`; `None` for the default.
     pub silence_max: Option<Duration>,
+    /// Whether its random source gives the same bytes at each boot.
+    pub repeats_random: bool,
     /// A deliberate bug, to test the checker: the last step of a transaction is a call of its own.
     pub splits_transactions: bool,
 }
@@ -65,7 +67,7 @@ pub struct Controller {
     pub setup: Setup,
     /// Its read driver.
     pub driver: ReadDriver,
-    /// The keys as its watch has reported them, from `Synced` on.
+    /// The keys at its watch's last `Synced` or `Committed`, unless a `Reset` has followed.
     pub watched: Option<BTreeMap<Bytes, Bytes>>,
     /// The result of its last [`Call::PairState`].
     pub pair_state: Option<PairState>,
@@ -77,6 +79,8 @@ pub struct Controller {
     pub cannot_listen: bool,
     /// Its warnings about that.
     pub listen_warnings: u32,
+    /// The boots that have ended with `Entropy`.
+    pub entropy_errors: u32,
     /// The connections that a blocking board has closed in order.
     pub(super) closes: u32,
     /// Those that it has aborted.
@@ -105,7 +109,9 @@ pub(super) struct Boot {
     pub(super) call: Option<CallId>,
     pub(super) input: Wire,
     pub(super) orders: VecDeque<(Instant, Order)>,
-    loading: BTreeMap<Bytes, Bytes>,
+    /// The source of a board whose random bytes repeat.
+    pub(super) repeating_dice: Option<Dice>,
+    staged: BTreeMap<Bytes, Bytes>,
 }
 
 /// Everything but the firmware.
@@ -176,6 +182,7 @@ impl Chassis {
                 is_plain_voter: false,
                 write_time: WRITE_TIME,
                 silence_max: None,
+                repeats_random: false,
                 splits_transactions: false,
             },
             driver: ReadDriver::default(),
@@ -185,6 +192,7 @@ impl Chassis {
             poll_max: Duration::ZERO,
             cannot_listen: false,
             listen_warnings: 0,
+            entropy_errors: 0,
             closes: 0,
             aborts: 0,
             broken_blocks: None,
@@ -336,10 +344,7 @@ impl Chassis {
 
     pub(super) fn note_change(&mut self, board: usize, change: Result<Change<'_>, kv::Error>) {
         let controller = &mut self.boards[board];
-        let keys: &mut BTreeMap<Bytes, Bytes> = controller
-            .watched
-            .as_mut()
-            .unwrap_or(&mut controller.boot.loading);
+        let keys = &mut controller.boot.staged;
         let observation = match change {
             Ok(Change::Put { key, value }) => {
                 keys.insert(key.into(), value.into());
@@ -350,12 +355,16 @@ impl Chassis {
                 Observation::Changed(board, key.into(), None)
             }
             Ok(Change::Synced) => {
-                controller.watched = Some(std::mem::take(keys));
+                controller.watched = Some(keys.clone());
                 Observation::WatchSynced(board)
+            }
+            Ok(Change::Committed) => {
+                controller.watched = Some(keys.clone());
+                Observation::WatchCommitted(board)
             }
             // After an error the watch starts over.
             _ => {
-                (controller.watched, controller.boot.loading) = (None, BTreeMap::new());
+                (controller.watched, controller.boot.staged) = (None, BTreeMap::new());
                 Observation::WatchReset(board)
             }
         };

@@ -150,7 +150,9 @@ impl Clock for Hardware<'_> {
 
 impl Board for Hardware<'_> {
     fn random(&mut self, bytes: &mut [u8]) -> bool {
-        self.chassis().dice.fill(bytes);
+        let chassis = &mut *self.chassis();
+        let repeating = chassis.boards[self.board].boot.repeating_dice.as_mut();
+        repeating.unwrap_or(&mut chassis.dice).fill(bytes);
         true
     }
 

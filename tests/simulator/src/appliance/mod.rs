@@ -39,6 +39,7 @@ use hardware::Hardware;
 pub use medium::{BadRead, Frequency, Medium, ReadDriver};
 use ostrakon_core::{Duration, Instant};
 
+use super::dice::Dice;
 use super::world::RunFailure;
 
 /// W of both boards.
@@ -176,6 +177,8 @@ impl Appliance {
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
         chassis.trace(board, format_args!("boots"));
         chassis.boards[board].boot.is_running = true;
+        let repeats_random = chassis.boards[board].setup.repeats_random;
+        chassis.boards[board].boot.repeating_dice = repeats_random.then(|| Dice::new(board as u64));
         if chassis.boards[board].setup.reformats {
             chassis.begin(board, Call::Reformat);
             chassis.boards[board].queued.rotate_right(1);
@@ -194,6 +197,14 @@ impl Appliance {
             // The kit borrows its memory permanently, so each boot leaks about 0.2 MiB.
             let outcome = firmware::run(hardware, Box::leak(Box::new(firmware::Ram::new())));
             hardware.chassis().trace(board, format_args!("ends: {outcome:?}"));
+            if outcome == Err(ostrakon_kit::Error::Entropy.into()) {
+                let mut chassis = hardware.chassis();
+                chassis.require(
+                    repeats_random,
+                    "a node with a good random source has ended with Entropy",
+                );
+                chassis.boards[board].entropy_errors += 1;
+            }
             hardware.chassis().reset(board, Some(BOOT_TIME));
         });
         self.firmware[board] = Some((resets, firmware));

@@ -29,6 +29,9 @@ const CALL_ROUNDS_MAX: u64 = 50;
 /// A board makes no further write while it has this many in doubt. That bounds the checker's work.
 const WRITES_IN_DOUBT_MAX: usize = 3;
 
+/// For one seed in so many, a board on a formatted disk draws the same bytes at each boot, until the faults end.
+const REPEATED_RANDOM_STEP: u64 = 3;
+
 /// The application of one board.
 #[derive(Default)]
 struct Caller {
@@ -153,6 +156,10 @@ fn conditions(chassis: &Chassis) -> impl Iterator<Item = &'static str> {
         ),
         ("fence", chassis.fences > 0),
         (
+            "reused node ID",
+            chassis.boards.iter().any(|board| board.entropy_errors > 0),
+        ),
+        (
             "bad read delivered",
             chassis.boards.iter().any(|board| board.driver.bad_reads > 0),
         ),
@@ -208,6 +215,7 @@ impl Run {
         }
         if !is_first_boot {
             preformat(&mut chassis);
+            chassis.boards[0].setup.repeats_random = seed.is_multiple_of(REPEATED_RANDOM_STEP);
         } else if is_foreign {
             // No long read begins at one of these blocks.
             let blocks = (1..BLOCKS).step_by(6);
@@ -506,6 +514,7 @@ impl Run {
         for (fault, _) in &Fault::ALL {
             fault.end(&mut self.appliance.chassis());
         }
+        self.appliance.chassis().boards[0].setup.repeats_random = false;
         self.expect("a call does not end", &|chassis| {
             chassis.calls.iter().all(|record| record.end.is_some())
         })?;

@@ -1,4 +1,5 @@
-//! Checks that a watch reports each write once and in order, from `Synced` to the next `Reset`.
+//! Checks that a watch reports each write once and in order, from `Synced` to the next `Reset`, and marks
+//! exactly the end of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +9,7 @@ use super::history::is_in_doubt;
 
 /// A call that writes a watched value. Positions are indexes of the observations.
 struct Put<'a> {
+    call: CallId,
     key: &'a Bytes,
     began: usize,
     acknowledged: Option<usize>,
@@ -19,6 +21,8 @@ struct Stream<'a> {
     synced: Option<usize>,
     keys: BTreeSet<&'a Bytes>,
     values: BTreeSet<&'a Bytes>,
+    /// The changes since the last mark. `None` is a deletion.
+    staged: Vec<Option<&'a Bytes>>,
 }
 
 /// The watched keys and values that a call may have written.
@@ -52,6 +56,7 @@ pub(super) fn check(calls: &[Record], observations: &[Observation]) -> Result<()
                     (
                         value,
                         Put {
+                            call: id,
                             key,
                             began: position,
                             acknowledged: None,
@@ -66,7 +71,13 @@ pub(super) fn check(calls: &[Record], observations: &[Observation]) -> Result<()
                 }
             }
             Observation::WatchReset(board) => streams[board] = Stream::default(),
-            Observation::WatchSynced(board) => streams[board].synced = Some(position),
+            Observation::WatchSynced(board) => {
+                streams[board].synced = Some(position);
+                streams[board].staged.clear();
+            }
+            Observation::WatchCommitted(board) => streams[board]
+                .commit(&puts)
+                .map_err(|what| format!("the watch of board {board} marks {what}"))?,
             Observation::Changed(board, ref key, ref value) => streams[board]
                 .take(key, value.as_ref(), &puts)
                 .map_err(|what| format!("the watch of board {board} reports that {observation}: {what}"))?,
@@ -76,12 +87,27 @@ pub(super) fn check(calls: &[Record], observations: &[Observation]) -> Result<()
 }
 
 impl<'a> Stream<'a> {
+    fn commit(&mut self, puts: &BTreeMap<&Bytes, Put<'_>>) -> Result<(), &'static str> {
+        if self.synced.is_none() || self.staged.is_empty() {
+            return Err("a transaction without live changes");
+        }
+
+        let reported: BTreeSet<&Bytes> = self.staged.drain(..).flatten().collect();
+        let call = reported.first().map(|value| puts[value].call);
+        let written = puts.iter().filter(|(_, put)| Some(put.call) == call);
+        if !written.map(|(value, _)| value).eq(&reported) {
+            return Err("part of a transaction, or several");
+        }
+        Ok(())
+    }
+
     fn take(
         &mut self,
         key: &'a Bytes,
         value: Option<&'a Bytes>,
         puts: &BTreeMap<&Bytes, Put<'_>>,
     ) -> Result<(), &'static str> {
+        self.staged.push(value);
         let Some(value) = value else {
             return self.keys.remove(key).then_some(()).ok_or("the key did not exist");
         };

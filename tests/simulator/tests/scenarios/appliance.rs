@@ -63,7 +63,47 @@ fn random_kit_runs_pass_and_meet_coverage_goals() {
         assert_eq!(outcome.verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(outcome.conditions);
     }
-    assert_eq!(conditions.len(), 35, "{conditions:?}");
+    assert_eq!(conditions.len(), 36, "{conditions:?}");
+}
+
+/// The victim reboots beside its leader, as the leader, or together with its peer.
+#[test]
+fn repeated_random_source_ends_node_and_loses_no_put() {
+    for seed in 0..12 {
+        let mut rig = Appliance::new(seed);
+        for board in &mut rig.chassis().boards {
+            board.setup.is_async = seed % 2 == 1;
+        }
+        rig.chassis().boards[1].setup.repeats_random = true;
+        let first = usize::from(seed % 3 == 1);
+        for board in [first, 1 - first] {
+            rig.chassis().reset(board, Some(Duration::ZERO));
+            rig.until(|chassis| chassis.leader().is_some());
+        }
+        rig.until(Chassis::is_pair);
+        put(&mut rig, 1, b"fan", b"first boot");
+
+        if seed % 3 == 2 {
+            rig.chassis().reset(0, Some(Duration::ZERO));
+            rig.chassis().reset(1, Some(SECOND.times(6)));
+        } else {
+            rig.chassis().reset(1, Some(Duration::ZERO));
+        }
+        let end = rig.call(1, Call::Put(b"fan".into(), b"second boot".into())).end;
+
+        let entropy = End::Failed(ostrakon_kit::Error::Entropy.into());
+        assert!(
+            end == Some(entropy) || end == Some(End::Abandoned),
+            "{seed}: {end:?}"
+        );
+        rig.until(|chassis| chassis.boards[1].entropy_errors > 0);
+
+        rig.chassis().boards[1].setup.repeats_random = false;
+        rig.chassis().reset(1, Some(Duration::ZERO));
+        rig.until(Chassis::is_pair);
+        let found = rig.call(1, Call::Get(b"fan".into())).entries;
+        assert_eq!(found, [(b"fan".into(), b"first boot".into())], "{seed}");
+    }
 }
 
 #[test]

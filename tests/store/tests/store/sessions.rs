@@ -1,11 +1,13 @@
-//! S8: an evicted mount that is admitted again repeats no request.
+//! S8: an evicted mount that is admitted again repeats no request, and a mount that reuses an ID gets none
+//! of its results.
 
 use ostrakon_core::Duration;
+use ostrakon_core::server::stream::Caller;
 use ostrakon_core::store::*;
 use ostrakon_store_tests::machine::Machine;
-use ostrakon_store_tests::world::World;
+use ostrakon_store_tests::world::{World, rid};
 
-use crate::scenarios::{first_format, put, world};
+use crate::scenarios::{exists, first_format, put, world};
 
 /// A put is executed, but its response is lost, and its mount is evicted. The next leader has lost the client
 /// table, and admits the mount. Returns the put's result and the key.
@@ -76,5 +78,51 @@ fn eviction_never_duplicates_request() {
             lines.iter().all(|line| !line.contains(" v2 ")),
             "{seed}: {lines:?}"
         );
+    }
+}
+
+#[test]
+fn node_with_reused_id_inherits_no_result() {
+    for fails_over in [false, true] {
+        let mut world = world(1000, Machine::LARGE);
+        world.shared_rid = Some(rid(0));
+        put(&mut world, b"first boot", b"");
+        if fails_over {
+            world.fail_over();
+        }
+
+        for _ in 0..3 {
+            let call = world.execute(1, &Request::of(&[Op::put(b"second boot", b"")]));
+            assert_eq!(call.result, Some(Err(Failure::NoStore)));
+        }
+        assert!(world.nodes[1].client.has_reused_rid());
+        assert!(!exists(&mut world, b"second boot"));
+    }
+}
+
+/// Three lanes race to open the session, and any of their requests or responses may be lost.
+#[test]
+fn reconnect_is_never_taken_for_reused_id() {
+    for seed in 0..300 {
+        let mut world = world(1000, Machine::LARGE);
+        world.run_until(World::has_one_leader);
+        world.rng.seed(seed);
+        let calls = [b"a", b"b", b"c"].map(|key| world.begin(0, &Request::of(&[Op::put(key, b"")])));
+        world.step();
+        world.nodes[0].client.hold(Lane(0), true);
+
+        for _ in 0..3 {
+            for _ in 0..seed % 60 {
+                world.step();
+            }
+            world.disconnect(0);
+        }
+        world.run_for(Duration::from_millis(100));
+        world.nodes[0].client.hold(Lane(0), false);
+
+        for call in calls {
+            assert_eq!(world.finish(0, call).result, Some(Ok(())), "{seed}");
+        }
+        assert!(!world.nodes[0].client.has_reused_rid(), "{seed}");
     }
 }

@@ -62,6 +62,9 @@ pub enum ostrakon_kv_change {
     Delete = 3,
     /// The copy is complete. Live changes follow.
     Synced = 4,
+    /// The changes since the last SYNCED or COMMITTED are one whole write, such as a put or a transaction.
+    /// Stage the changes, and put them into effect at either of the two.
+    Committed = 5,
 }
 
 /// Borrows a key. An overlong one is cut at `KEY_BYTES_MAX + 1` bytes, which the engine rejects.
@@ -327,6 +330,7 @@ fn take_change(body: &mut KitBody, watch: u32) -> KitOutcome<(ostrakon_kv_change
         Progress::Next(Change::Put { key, value }) => (ostrakon_kv_change::Put, key, value),
         Progress::Next(Change::Delete { key }) => (ostrakon_kv_change::Delete, key, empty),
         Progress::Next(Change::Synced) => (ostrakon_kv_change::Synced, empty, empty),
+        Progress::Next(Change::Committed) => (ostrakon_kv_change::Committed, empty, empty),
         _ => (ostrakon_kv_change::None, empty, empty),
     })
 }

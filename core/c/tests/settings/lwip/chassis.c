@@ -142,5 +142,6 @@ console_input read_input(void) {
 }
 
 void apply_setting(const char *key, const char *value) {
+    if (strcmp(key, "cfg/fan")) return;
     snprintf(current->setting, sizeof current->setting, "%s", value ? value : "");
 }

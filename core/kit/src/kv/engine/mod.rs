@@ -91,7 +91,16 @@ impl Caller for StoreService {
 
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
         self.has_answered = true;
-        self.client.take(frame)
+        self.client.take(frame)?;
+
+        if self.client.has_reused_rid() {
+            self.client.application.lanes[CALL].refuse(crate::Error::Entropy.into());
+        }
+        Ok(())
+    }
+
+    fn has_reused_rid(&self) -> bool {
+        self.client.has_reused_rid()
     }
 
     fn refused(&mut self) {

@@ -103,6 +103,8 @@ struct JobState {
     reset_pending: bool,
     synced_pending: bool,
     unlisted_pending: bool,
+    /// The last queued change ends a transaction. This becomes a record once another change follows.
+    committed_pending: bool,
     /// A read has left out an entry that exceeds the buffer.
     is_incomplete: bool,
     /// The reading task was woken, and has not called `progress` since.
@@ -232,6 +234,11 @@ impl Job {
             };
             self.state.stage = Stage::Ended(Err(if is_in_doubt { Error::OutcomeUnknown } else { error }));
         }
+    }
+
+    /// Fails a write of which the store client knows that it was never sent.
+    pub(super) const fn refuse(&mut self, error: Error) {
+        self.state.stage = Stage::Ended(Err(error));
     }
 
     /// Handles a remount, a stopped store or an unavailable revision. Requests and revisions from before

@@ -4,9 +4,19 @@ use core::mem::{replace, take};
 
 use ostrakon_core::store::{self, Failure, Finding, Item, Piece, Role};
 
-use super::{ERROR_DELAY, Job, Operation, Progress, RETRY_DELAY, Stage};
+use super::{ERROR_DELAY, Job, JobState, Operation, Progress, RETRY_DELAY, Stage};
 use crate::kv::queue::RecordKind;
 use crate::kv::{Change, Damage, Error};
+
+impl JobState {
+    /// Moves a watch on to `revision`. A revision is one transaction, so the previous one is complete.
+    const fn advance_watch(&mut self, revision: u64) {
+        self.committed_pending |= self.queued > 0;
+        self.revision = revision;
+        self.queued = 0;
+        self.skip = 0;
+    }
+}
 
 impl Job {
     /// Handles one piece of a response. `Through` is a watch's progress notification, and `Done` with
@@ -41,9 +51,7 @@ impl Job {
             (Piece::Item(item), _) => self.handle_item(item),
             (Piece::Value(bytes), _) if state.queue.awaits_value() => self.handle_value(bytes),
             (&Piece::Through(revision), _) if revision >= state.revision => {
-                state.revision = revision.saturating_add(1);
-                state.queued = 0;
-                state.skip = 0;
+                state.advance_watch(revision.saturating_add(1));
             }
             (Piece::Done { more: true, .. }, _) => state.stage = Stage::Due,
             _ => {}
@@ -80,11 +88,15 @@ impl Job {
         if state.operation == Operation::WatchStream {
             state.queue.reclaim(records);
             if item.modified != state.revision {
-                state.revision = item.modified;
-                state.queued = 0;
-                state.skip = 0;
+                state.advance_watch(item.modified);
             }
+            if state.committed_pending && !state.queue.push(records, RecordKind::Committed, &[], &[]) {
+                state.stage = Stage::Due;
+                return;
+            }
+            state.committed_pending = false;
         }
+
         let kind = if item.role == Role::Deleted {
             RecordKind::Delete
         } else {
@@ -158,6 +170,7 @@ impl Job {
         let state = &self.state;
         state.reset_pending
             || state.synced_pending
+            || state.committed_pending
             || !state.queue.is_empty()
             || matches!(state.stage, Stage::Ended(_))
     }
@@ -190,6 +203,9 @@ impl Job {
         }
         if take(&mut self.state.synced_pending) {
             return Ok(Progress::Next(Change::Synced));
+        }
+        if take(&mut self.state.committed_pending) {
+            return Ok(Progress::Next(Change::Committed));
         }
         let Stage::Ended(result) = self.state.stage else {
             return Ok(Progress::Pending);

@@ -127,7 +127,8 @@ fn async_handle_supports_every_operation() {
             "the callback has dropped its watch"
         );
         store.delete_prefix(b"").await.unwrap();
-        expect(&["BufferTooSmall { needed: 9 }", "-cfg/a", "-cfg/b"]).await;
+        expect(&["BufferTooSmall { needed: 9 }", "Committed"]).await;
+        expect(&["-cfg/a", "Committed", "-cfg/b", "Committed"]).await;
         assert_eq!(store.verify(|_| ()).await, Ok(true));
         assert_eq!(store.repair(|_| ()).await, Ok(()));
         assert_eq!(store.factory_reset().await, Ok(()));

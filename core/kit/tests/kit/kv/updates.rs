@@ -82,9 +82,7 @@ fn transaction_may_reach_each_limit_but_not_exceed_it() {
         Err(Error::ValueLength { .. })
     ));
     assert_eq!(chassis.list(standby, b""), Ok(Vec::new()));
-    // Each put reserves two pages, and this volume has only about 100.
-    assert_eq!(run(&[Step::Put(b"a", b""); STEPS_MAX]), Err(Error::Full));
-    assert_eq!(run(&[Step::Put(b"a", b""); 21]), Ok(true));
+    assert_eq!(run(&[Step::Put(b"a", b""); STEPS_MAX]), Ok(true));
     assert_eq!(run(&[Step::Delete(b"a"); STEPS_MAX]), Ok(true));
     assert_eq!(run(&steps(0)), Ok(true));
 }

@@ -1,5 +1,7 @@
 //! Watches keep a copy of their keys, however slowly the application reads them.
 
+use ostrakon_kit::kv::Step;
+
 use super::*;
 
 #[test]
@@ -19,11 +21,16 @@ fn watch_reports_each_change_once_although_its_queue_overflows() {
             ("Reset", &loaded[..])
         );
     }
-    let mut expected: Vec<_> = keys[40..].iter().map(put).collect();
+    let committed = || "Committed".to_owned();
+    let mut expected: Vec<_> = keys[40..]
+        .iter()
+        .flat_map(|key| [put(key), committed()])
+        .collect();
     chassis.node(active).put(b"other", b"").unwrap();
     // One revision with more changes than the queue holds.
     chassis.node(active).delete_prefix(b"cfg/").unwrap();
     expected.extend(keys.iter().map(|key| format!("-{key}")));
+    expected.push(committed());
     expected.push(put(&"cfg/last".to_owned()));
     for slot in [active, standby] {
         assert_eq!(
@@ -34,11 +41,39 @@ fn watch_reports_each_change_once_although_its_queue_overflows() {
     chassis.nodes[active].take();
     chassis.node(standby).put(b"cfg/after", b"2").unwrap();
     assert_eq!(
-        chassis
-            .changes_until(standby, &watches[standby], "cfg/after=2")
-            .len(),
-        1
+        chassis.changes_until(standby, &watches[standby], "cfg/after=2"),
+        ["Committed", "cfg/after=2"]
     );
+}
+
+/// Across the lengths, the queue fills up before a change, before a mark, and not at all.
+#[test]
+fn watch_marks_the_end_of_each_transaction() {
+    let (chassis, active, standby) = Chassis::pair();
+    let watch = chassis.node(standby).watch(b"net/").unwrap();
+    chassis.changes_until(standby, &watch, "Synced");
+
+    for length in (1..5).chain(1_290..1_340) {
+        let value = "x".repeat(length);
+        let steps = [
+            Step::Put(b"net/a", value.as_bytes()),
+            Step::Put(b"other", b""),
+            Step::Put(b"net/b", value.as_bytes()),
+        ];
+        for _ in 0..3 {
+            chassis.node(active).transaction(&steps).unwrap();
+            chassis.node(active).put(b"other", b"1").unwrap();
+        }
+
+        for _ in 0..3 {
+            let expected = [
+                format!("net/a={value}"),
+                format!("net/b={value}"),
+                "Committed".into(),
+            ];
+            assert_eq!(chassis.changes_until(standby, &watch, "Committed"), expected);
+        }
+    }
 }
 
 #[test]
@@ -138,5 +173,5 @@ fn value_above_lowered_limit_blocks_neither_listings_nor_watches() {
     put_short(b"g");
     put_long(b'h');
     put_short(b"i");
-    expect("g=1 long i=1");
+    expect("g=1 Committed long Committed i=1 Committed");
 }

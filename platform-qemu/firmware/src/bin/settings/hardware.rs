@@ -77,10 +77,6 @@ pub(crate) fn apply(key: &[u8], value: Option<&[u8]>) {
     }
 }
 
-pub(crate) fn apply_defaults() {
-    write_line(format_args!("defaults"));
-}
-
 pub(crate) fn show_boots(boots: u32) {
     write_line(format_args!("boot {boots}"));
 }

@@ -5,12 +5,14 @@
 #![no_main]
 
 mod hardware;
+mod settings;
 
 use core::convert::Infallible;
 
 use hardware::{BoardKit, Input};
 use ostrakon_kit::kv::{self, Change, Node, Options, Slot};
 use ostrakon_kit::{Clock, Duration};
+use settings::Settings;
 use static_cell::ConstStaticCell;
 
 static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20)> = ConstStaticCell::new(kv::Memory::EMPTY);
@@ -27,12 +29,14 @@ fn run(kit: BoardKit<impl Clock>, slot: Slot) -> Result<Infallible, kv::Error> {
             break hardware::show_boots(boots);
         }
     }
-    let settings = store.watch(b"cfg/")?;
+    let watch = store.watch(b"cfg/")?;
+    let mut staged = Settings::default();
     loop {
-        match store.next_change(&settings) {
-            Ok(Some(Change::Reset)) => hardware::apply_defaults(),
-            Ok(Some(Change::Put { key, value })) => hardware::apply(key, Some(value)),
-            Ok(Some(Change::Delete { key })) => hardware::apply(key, None),
+        match store.next_change(&watch) {
+            Ok(Some(Change::Reset)) => staged = Settings::default(),
+            Ok(Some(Change::Put { key, value })) => staged.set(key, Some(value)),
+            Ok(Some(Change::Delete { key })) => staged.set(key, None),
+            Ok(Some(Change::Synced | Change::Committed)) => staged.apply(),
             Ok(_) => {}
             Err(error) => hardware::log(error),
         }

@@ -1,0 +1,27 @@
+//! The application's settings. A watch changes a staged copy, which takes effect as a whole.
+
+use crate::hardware;
+
+/// `None` stands for the default.
+#[derive(Default)]
+pub(crate) struct Settings {
+    fan: Option<Vec<u8>>,
+    password: Option<Vec<u8>>,
+}
+
+impl Settings {
+    /// Ignores a key that this firmware does not know.
+    pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let value = value.map(Vec::from);
+        match key {
+            b"cfg/fan" => self.fan = value,
+            b"cfg/password" => self.password = value,
+            _ => {}
+        }
+    }
+
+    pub(crate) fn apply(&self) {
+        hardware::apply(b"cfg/fan", self.fan.as_deref());
+        hardware::apply(b"cfg/password", self.password.as_deref());
+    }
+}
