@@ -46,8 +46,8 @@ impl NetConfig {
     ) -> Result<Tcp<Nic, SOCKETS>, Error> {
         let addresses = Ethernet::new(nic.address(), self.ip, self.prefix, Some(self.gateway));
         let interface = addresses.interface(&mut nic, now, u64::from_le_bytes(seed))?;
-        let mut network = Tcp::new(nic, interface, memory);
-        network.watch(Nic::is_up, self.down_time_max);
+        let mut network = Tcp::new(nic, interface, memory, Nic::is_up);
+        network.set_down_time_max(self.down_time_max);
         Ok(network)
     }
 }

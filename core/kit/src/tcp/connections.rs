@@ -13,7 +13,7 @@ use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
 use ostrakon_core::platform::time::{Duration, Instant};
 use smoltcp::iface::{Interface, SocketHandle, SocketSet, SocketStorage};
 use smoltcp::socket::tcp::{Socket, SocketBuffer, State};
-use smoltcp::wire::{IpAddress, IpEndpoint};
+use smoltcp::wire::{IpAddress, IpEndpoint, IpListenEndpoint};
 
 /// Number of sockets that listen. Each accepts one connection.
 const LISTENERS: usize = 6;
@@ -107,7 +107,7 @@ pub(super) struct SocketTable<'a, const SOCKETS: usize> {
     pub(super) message: &'a mut [u8],
     /// A contiguous copy of a socket's input, which smoltcp keeps in a ring buffer.
     scratch: &'a mut [u8],
-    listen: Option<SocketAddr>,
+    listen: Option<IpListenEndpoint>,
     next_port: u16,
     /// When to retry a connection that core could not accept yet.
     pub(super) due: Option<Instant>,
@@ -201,15 +201,9 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     }
 
     fn connect(&mut self, interface: &mut Interface, conn: ConnId, addr: SocketAddr) -> Result<(), Closed> {
-        let ip = match addr.ip() {
-            IpAddr::V4(ip) => IpAddress::Ipv4(ip),
-            #[cfg(feature = "ipv6")]
-            IpAddr::V6(ip) => IpAddress::Ipv6(ip),
-            #[cfg(not(feature = "ipv6"))]
-            IpAddr::V6(_) => {
-                warn!("net: {addr} needs the feature `ipv6` of ostrakon-kit");
-                return Err(Closed);
-            }
+        let Some(ip) = ip_address(addr) else {
+            warn!("net: {addr} needs the feature `ipv6` of ostrakon-kit");
+            return Err(Closed);
         };
         let index = self.reclaim(ReclaimCost::Output).ok_or(Closed)?;
         let port = PORTS_FROM + self.table.next_port;
@@ -281,7 +275,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     /// Replenishes the listening sockets, and returns whether there are any. Undelivered output is
     /// sacrificed only to get the first one.
     fn keep_listening(&mut self) -> bool {
-        let Some(addr) = self.table.listen else {
+        let Some(endpoint) = self.table.listen else {
             return false;
         };
         // A socket in the middle of a TCP handshake does not count.
@@ -300,7 +294,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             let Some(index) = self.reclaim(cost_max) else {
                 break;
             };
-            if self.socket(index).listen(addr.port()).is_err() {
+            if self.socket(index).listen(endpoint).is_err() {
                 break;
             }
             self.socket(index).set_timeout(Some(HANDSHAKE));
@@ -323,7 +317,12 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         trace!("net: {request:?}");
         match request {
             NetRequest::Listen(addr) => {
-                self.table.listen = Some(addr);
+                // Behind port forwarding, the published address is not the interface's, so any may be the target.
+                let own_ip = ip_address(addr).filter(|&ip| interface.has_ip_addr(ip));
+                self.table.listen = Some(IpListenEndpoint {
+                    addr: own_ip,
+                    port: addr.port(),
+                });
                 return if self.keep_listening() {
                     Ok(())
                 } else {
@@ -414,5 +413,16 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             }
         }
         self.keep_listening();
+    }
+}
+
+/// `None` for an IPv6 address without the feature `ipv6`.
+const fn ip_address(addr: SocketAddr) -> Option<IpAddress> {
+    match addr.ip() {
+        IpAddr::V4(ip) => Some(IpAddress::Ipv4(ip)),
+        #[cfg(feature = "ipv6")]
+        IpAddr::V6(ip) => Some(IpAddress::Ipv6(ip)),
+        #[cfg(not(feature = "ipv6"))]
+        IpAddr::V6(_) => None,
     }
 }

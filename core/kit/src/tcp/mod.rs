@@ -34,12 +34,12 @@ pub struct Tcp<D, const SOCKETS: usize> {
     table: SocketTable<'static, SOCKETS>,
     /// When to receive again, if the last poll hit its frame limit.
     due: Option<Instant>,
-    link_check: Option<fn(&mut D) -> bool>,
-    /// The last result of `link_check`.
+    has_carrier: fn(&mut D) -> bool,
+    /// The last result of `has_carrier`.
     state: Option<LinkState>,
     down_since: Option<Instant>,
     /// How long the link may stay down before the network counts as lost.
-    down_time_max: Duration,
+    down_time_max: Option<Duration>,
 }
 
 fn time(now: Instant) -> smoltcp::time::Instant {
@@ -52,7 +52,14 @@ const fn link_state(is_up: bool) -> LinkState {
 
 impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     /// Creates the network from a device and its interface. See [`Ethernet::interface`].
-    pub fn new(device: D, interface: Interface, memory: &'static mut TcpMemory<SOCKETS>) -> Self {
+    ///
+    /// `has_carrier` reads the PHY's link state. A leader without a carrier hands over to a voter that has one.
+    pub fn new(
+        device: D,
+        interface: Interface,
+        memory: &'static mut TcpMemory<SOCKETS>,
+        has_carrier: fn(&mut D) -> bool,
+    ) -> Self {
         let storage = memory.storage.write([SocketStorage::EMPTY; SOCKETS]);
         let mut sockets = SocketSet::new(&mut storage[..]);
         Self {
@@ -61,20 +68,17 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
             table: SocketTable::new(&mut sockets, &mut memory.buffers),
             sockets,
             due: None,
-            link_check: None,
+            has_carrier,
             state: None,
             down_since: None,
-            down_time_max: Duration::ZERO,
+            down_time_max: None,
         }
     }
 
-    /// Enables link monitoring. The mount ends with [`NetworkLost`](crate::Error::NetworkLost) if
-    /// `is_link_up` keeps returning `false` for `down_time_max`, for example because the cable is
-    /// unplugged. A leader hands over earlier if another voter has a link.
-    #[doc(alias = "monitor_link")]
-    pub fn watch(&mut self, is_link_up: fn(&mut D) -> bool, down_time_max: Duration) {
-        self.link_check = Some(is_link_up);
-        self.down_time_max = down_time_max;
+    /// Ends the mount with [`NetworkLost`](crate::Error::NetworkLost) once the carrier has been missing for this
+    /// long. By default the mount waits for its return.
+    pub const fn set_down_time_max(&mut self, time: Duration) {
+        self.down_time_max = Some(time);
     }
 
     /// The device.
@@ -88,9 +92,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     }
 
     fn check_link(&mut self, now: Instant) {
-        let Some(is_link_up) = self.link_check.map(|check| check(&mut self.device)) else {
-            return;
-        };
+        let is_link_up = (self.has_carrier)(&mut self.device);
         self.state = Some(link_state(is_link_up));
         match (is_link_up, self.down_since) {
             (false, None) => warn!("net: the interface is down"),
@@ -111,7 +113,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     }
 
     fn lost_at(&self) -> Option<Instant> {
-        Some(self.down_since? + self.down_time_max)
+        Some(self.down_since? + self.down_time_max?)
     }
 }
 

@@ -212,7 +212,12 @@ pub(crate) type Frames = Rc<RefCell<VecDeque<Vec<u8>>>>;
 pub(crate) const RING_FRAMES: usize = 1_000;
 
 /// One end of an Ethernet cable: its incoming and outgoing frames.
-pub(crate) struct Nic(Frames, Frames);
+pub(crate) struct Nic {
+    incoming: Frames,
+    outgoing: Frames,
+    has_carrier: bool,
+}
+
 pub(crate) struct RxFrame(Vec<u8>);
 pub(crate) struct TxSlot(Frames);
 
@@ -221,7 +226,11 @@ impl Nic {
     pub(crate) fn at(cable: &[Frames; 2], number: u8) -> Self {
         let end = usize::from(number) - 1;
         cable[end].take();
-        Self(cable[end].clone(), cable[1 - end].clone())
+        Self {
+            incoming: cable[end].clone(),
+            outgoing: cable[1 - end].clone(),
+            has_carrier: true,
+        }
     }
 }
 
@@ -230,11 +239,14 @@ impl Device for Nic {
     type TxToken<'a> = TxSlot;
 
     fn receive(&mut self, _: NetTime) -> Option<(RxFrame, TxSlot)> {
-        Some((RxFrame(self.0.borrow_mut().pop_front()?), TxSlot(self.1.clone())))
+        Some((
+            RxFrame(self.incoming.borrow_mut().pop_front()?),
+            TxSlot(self.outgoing.clone()),
+        ))
     }
 
     fn transmit(&mut self, _: NetTime) -> Option<TxSlot> {
-        (self.1.borrow().len() < RING_FRAMES).then(|| TxSlot(self.1.clone()))
+        (self.outgoing.borrow().len() < RING_FRAMES).then(|| TxSlot(self.outgoing.clone()))
     }
 
     fn capabilities(&self) -> DeviceCapabilities {
@@ -263,7 +275,9 @@ fn tcp<const SOCKETS: usize>(cable: &[Frames; 2], number: u8) -> Tcp<Nic, SOCKET
     let mut card = Nic::at(cable, number);
     let addresses = Ethernet::new([2, 0, 0, 0, 0, number], ip(number), 24, None);
     let interface = addresses.interface(&mut card, Instant(0), number.into()).unwrap();
-    Tcp::new(card, interface, Box::leak(Box::new(TcpMemory::EMPTY)))
+    Tcp::new(card, interface, Box::leak(Box::new(TcpMemory::EMPTY)), |card| {
+        card.has_carrier
+    })
 }
 
 #[test]
@@ -316,7 +330,8 @@ fn small_socket_pool_connects_and_delivers_data_before_close() {
 fn leader_with_dead_nic_steps_down_and_exits() {
     let medium = RamDisk::formatted(&VirtualClock::default(), 8);
     let mut voter = Voter::start(&medium, 1, 1, tcp::<10>(&Default::default(), 1));
-    voter.kit.network().watch(|_| false, Duration::from_secs(4));
+    voter.kit.network().device().has_carrier = false;
+    voter.kit.network().set_down_time_max(Duration::from_secs(4));
     run(&medium, 3, &mut [&mut voter]);
     assert!(voter.leads() && voter.kit.board().warning == Some(Error::LinkDown));
     run(&medium, 2, &mut [&mut voter]);
@@ -335,9 +350,9 @@ fn leader_hands_over_on_link_loss_from_nic_or_board() {
         run(&medium, 3, &mut [&mut first]);
         let mut second = Voter::start(&medium, 2, 2, tcp::<10>(&cable, 2));
         run(&medium, 3, &mut [&mut first, &mut second]);
-        *first.kit.network().device() = Nic(Frames::default(), Frames::default());
+        *first.kit.network().device() = Nic::at(&Default::default(), 1);
         if by_card {
-            first.kit.network().watch(|_| false, Duration::from_secs(60));
+            first.kit.network().device().has_carrier = false;
         } else {
             first.kit.board().orders.push(Order::Reachable(false));
         }
@@ -392,7 +407,7 @@ fn addresses_at_which_smoltcp_would_panic_are_rejected() {
         Ethernet::new([2; 6], ip(1), 33, None),
         Ethernet::new([2; 6], ip(1), 24, Some(Ipv4Addr::UNSPECIFIED)),
     ] {
-        let made = addresses.interface(&mut Nic(Frames::default(), Frames::default()), Instant(0), 1);
+        let made = addresses.interface(&mut Nic::at(&Default::default(), 1), Instant(0), 1);
         assert_eq!(made.err(), Some(Error::Address), "{addresses:?}");
     }
 }

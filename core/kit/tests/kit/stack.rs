@@ -164,6 +164,41 @@ fn leader_hands_over_on_address_or_carrier_loss() {
 }
 
 #[test]
+fn leader_does_not_listen_on_management_address() {
+    let (own, management, forwarded) = (ip(2), ip(9), [192, 0, 2, 1].into());
+    for (published, target, is_accepted) in
+        [(own, own, true), (own, management, false), (forwarded, own, true)]
+    {
+        let time = VirtualClock::default();
+        let cable = Default::default();
+        let [mut client, mut server] = [1, 2].map(|number| network(firmware(&time, &cable, number)));
+        server.stack().interface.update_ip_addrs(|addresses| {
+            addresses.push(IpCidr::new(management.into(), 24)).unwrap();
+        });
+
+        server
+            .request(NetRequest::Listen((published, 7000).into()))
+            .unwrap();
+        client
+            .request(NetRequest::Connect(ConnId::CLIENT, (target, 7000).into()))
+            .unwrap();
+        let mut sink = Sink::new();
+        for _ in 0..1_000 {
+            time.advance(Duration::from_millis(2));
+            client.receive(time.now(), &mut sink);
+            server.receive(time.now(), &mut Sink::new());
+        }
+
+        let expected = if is_accepted {
+            NetEvent::Connected
+        } else {
+            NetEvent::Closed(ConnId::CLIENT)
+        };
+        assert_eq!(sink.events, [expected], "{published} {target}");
+    }
+}
+
+#[test]
 fn input_received_during_flush_prevents_sleep() {
     let time = VirtualClock::default();
     let cable = Default::default();
