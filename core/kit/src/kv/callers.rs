@@ -1,7 +1,7 @@
 //! Runs the blocking calls of RTOS tasks one at a time, for Rust's `Client` and for C.
 //!
-//! An RTOS gives a mutex to the task of highest priority, so the call mutex alone can starve the others. If
-//! the firmware opts in, a caller that gets it out of turn releases it and sleeps for a tick. A semaphore
+//! An RTOS gives a mutex to the task of highest priority, and the call mutex alone could starve the others. So a
+//! caller that gets it out of turn releases it and sleeps for a tick. A semaphore
 //! cannot replace that sleep, because its signals also go to the highest priority.
 
 use super::Error;
@@ -51,10 +51,10 @@ pub trait CallerHooks {
     fn wait_for_result(&self);
 }
 
-/// Blocks until the node's task has run `call`. Without `sleep_one_tick`, the mutex decides the order.
+/// Blocks until the node's task has run `call`.
 pub fn call_in_order<H: CallerHooks>(
     hooks: &H,
-    sleep_one_tick: Option<impl Fn()>,
+    sleep_one_tick: impl Fn(),
     call: &Call<'_>,
     visit: &mut dyn FnMut(Progress<'_>),
 ) -> Result<bool, H::Error> {
@@ -62,13 +62,11 @@ pub fn call_in_order<H: CallerHooks>(
     let ticket = hooks.with_engine(|engine| engine.check(call).map(|()| engine.callers.join()))??;
     let mut sleeps: u8 = 0;
     loop {
-        let may_overtake = sleep_one_tick.is_none() || sleeps == SLEEPS_MAX;
+        let may_overtake = sleeps == SLEEPS_MAX;
         if let Some(succeeded) = hooks.lock_call(|| try_call(hooks, ticket, may_overtake, call, visit))? {
             return Ok(succeeded);
         }
-        if let Some(sleep) = &sleep_one_tick {
-            sleep();
-        }
+        sleep_one_tick();
         sleeps += 1;
     }
 }

@@ -17,9 +17,28 @@ use crate::{Board, Clock, Disk, Kit, Network};
 
 /// Two mutexes and two binary semaphores of your RTOS, for one node.
 pub trait Rtos {
-    /// Set this to serve callers in order of arrival, whatever their priority. It must block the calling
-    /// task briefly, so that lower priorities run. A caller that has slept 100 times overtakes the others.
-    const SLEEP_ONE_TICK: Option<fn(&Self)> = None;
+    /// Blocks the calling task briefly, so that lower priorities run. With it, callers are served in order of
+    /// arrival, whatever their priority. A caller that has slept 100 times overtakes the others.
+    ///
+    /// It must be `Some`. With `None` a caller could starve, so the calls of a [`Client`] do not build:
+    ///
+    /// ```compile_fail,E0080
+    /// # use ostrakon_kit::kv::{Client, Rtos, SharedNode};
+    /// struct Unordered;
+    ///
+    /// impl Rtos for Unordered {
+    ///     const SLEEP_ONE_TICK: Option<fn(&Self)> = None;
+    /// #   fn lock_node<T>(&self, _: impl FnOnce(&mut SharedNode) -> T) -> T { loop {} }
+    /// #   fn lock_call<T>(&self, work: impl FnOnce() -> T) -> T { work() }
+    /// #   fn wait_for_result(&self) {}
+    /// #   fn signal_result(&self) {}
+    /// #   fn wake_node(&self) {}
+    /// }
+    ///
+    /// let put: fn(Client<'_, Unordered>) = |store| drop(store.put(b"cfg/fan", b"70"));
+    /// # std::hint::black_box(put);
+    /// ```
+    const SLEEP_ONE_TICK: Option<fn(&Self)>;
 
     /// Runs `work` under the mutex that holds the [`SharedNode`]. It is held during disk requests, so it
     /// must not mask interrupts. It should have priority inheritance.
@@ -232,12 +251,9 @@ impl<R: Rtos> Client<'_, R> {
     }
 
     fn call(self, call: &Call<'_>, visit: &mut dyn FnMut(Progress<'_>)) -> Result<bool, Error> {
-        call_in_order(
-            &self,
-            R::SLEEP_ONE_TICK.map(|sleep| move || sleep(self.0)),
-            call,
-            visit,
-        )
+        let sleep =
+            const { R::SLEEP_ONE_TICK.expect("Rtos::SLEEP_ONE_TICK must be Some, or a caller can starve") };
+        call_in_order(&self, || sleep(self.0), call, visit)
     }
 }
 

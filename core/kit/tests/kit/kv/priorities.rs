@@ -59,7 +59,7 @@ impl Kernel {
     }
 }
 
-struct Scheduler<const IS_ORDERED: bool> {
+struct Scheduler {
     kernel: Mutex<Kernel>,
     changed: Condvar,
     node: Mutex<SharedNode>,
@@ -69,7 +69,7 @@ thread_local! {
     static PRIORITY: Cell<usize> = const { Cell::new(0) };
 }
 
-impl<const IS_ORDERED: bool> Scheduler<IS_ORDERED> {
+impl Scheduler {
     /// Applies `change`, and returns when this task runs again, with the object that it wants.
     fn switch(&self, state: Task, change: fn(&mut Kernel)) {
         let own = PRIORITY.get();
@@ -94,12 +94,8 @@ impl<const IS_ORDERED: bool> Scheduler<IS_ORDERED> {
     }
 }
 
-impl<const IS_ORDERED: bool> Rtos for Scheduler<IS_ORDERED> {
-    const SLEEP_ONE_TICK: Option<fn(&Self)> = if IS_ORDERED {
-        Some(|rtos| rtos.switch(Task::Sleeping, |_| ()))
-    } else {
-        None
-    };
+impl Rtos for Scheduler {
+    const SLEEP_ONE_TICK: Option<fn(&Self)> = Some(|rtos| rtos.switch(Task::Sleeping, |_| ()));
 
     fn lock_node<T>(&self, work: impl FnOnce(&mut SharedNode) -> T) -> T {
         if PRIORITY.get() == 0 && self.kernel.lock().unwrap().tasks.contains(&Task::Sleeping) {
@@ -133,7 +129,7 @@ impl<const IS_ORDERED: bool> Rtos for Scheduler<IS_ORDERED> {
 }
 
 /// Each caller makes back-to-back calls. Returns their priorities, as they arrived and as they were served.
-fn run_callers<const IS_ORDERED: bool>(to_suspend: Option<usize>) -> [Vec<usize>; 2] {
+fn run_callers(to_suspend: Option<usize>) -> [Vec<usize>; 2] {
     let (chassis, active, _) = Chassis::pair();
     let rtos = &Scheduler {
         kernel: Mutex::new(Kernel {
@@ -146,7 +142,7 @@ fn run_callers<const IS_ORDERED: bool>(to_suspend: Option<usize>) -> [Vec<usize>
         node: Mutex::new(SharedNode::EMPTY),
     };
     chassis.node(active).put(b"key", b"").unwrap();
-    let (store, node): (Client<'_, Scheduler<IS_ORDERED>>, _) =
+    let (store, node): (Client<'_, Scheduler>, _) =
         chassis.nodes[active].take().unwrap().share(rtos).unwrap();
     let [arrived, served]: &[Mutex<Vec<usize>>; 2] = &Default::default();
     scope(|threads| {
@@ -174,20 +170,13 @@ fn run_callers<const IS_ORDERED: bool>(to_suspend: Option<usize>) -> [Vec<usize>
 
 #[test]
 fn back_to_back_calls_do_not_starve_lower_priorities() {
-    let [arrived, served] = run_callers::<true>(None);
+    let [arrived, served] = run_callers(None);
     assert_eq!(served[..CALLERS + 1], [4, 3, 2, 1, 4]);
     assert_eq!(served, arrived);
 }
 
 #[test]
-fn callers_run_in_priority_order_without_sleep_hook() {
-    let [_, served] = run_callers::<false>(None);
-    assert_eq!(served, [4, 3, 2, 1].map(|priority| [priority; ROUNDS]).concat());
-}
-
-#[test]
 fn suspended_caller_does_not_block_others() {
-    for [_, served] in [run_callers::<false>(Some(3)), run_callers::<true>(Some(3))] {
-        assert_eq!(served[(CALLERS - 1) * ROUNDS..], [3; ROUNDS]);
-    }
+    let [_, served] = run_callers(Some(3));
+    assert_eq!(served[(CALLERS - 1) * ROUNDS..], [3; ROUNDS]);
 }

@@ -53,6 +53,9 @@ thread_local! {
 }
 
 impl Rtos for Threads {
+    const SLEEP_ONE_TICK: Option<fn(&Self)> =
+        Some(|_| std::thread::sleep(std::time::Duration::from_millis(1)));
+
     fn lock_node<T>(&self, work: impl FnOnce(&mut SharedNode) -> T) -> T {
         // Virtual time passes only while a caller waits, so that a slow machine causes no timeout.
         if IS_NODE.get() {
