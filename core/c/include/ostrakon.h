@@ -9,7 +9,7 @@
  *      ostrakon_kv_transaction                           change several keys atomically
  *      ostrakon_kv_watch, ostrakon_kv_next_change        receive changes
  *      ostrakon_kv_wait                                  keep the node running between calls
- *      ostrakon_kv_share                                 let any task of an RTOS make calls
+ *      ostrakon_kv_share_ordered                         let any task of an RTOS make calls
  *
  * 2. Leader election only, with a blocking disk driver (feature `kit`):
  *      ostrakon_kit_init_formatting_elector              with a serial link: ostrakon_kit_init_mount
@@ -32,7 +32,7 @@
  *
  * Calls that can fail return an error code: 0 (OSTRAKON_ERROR_NONE) on success, and
  * OSTRAKON_ERROR_NOTHING if there is nothing to return. ostrakon_error_text describes any code. Only
- * one thread at a time may use a handle, except after ostrakon_kv_share. The library never allocates
+ * one thread at a time may use a handle, except after ostrakon_kv_share_ordered. The library never allocates
  * and has no global state.
  * Times named ..._us are in microseconds, on a monotonic clock that keeps running during suspend.
  *
@@ -58,6 +58,25 @@
 #if UINTPTR_MAX > 0xffffffffu
 #define OSTRAKON_POINTERS_OF_64_BITS
 #endif
+
+/* The symbols of the initializing calls end with the version. An undefined reference to one of them means
+ * that the library has another version than this header, or lacks a feature. */
+#define OSTRAKON_LINK_NAME_(name) \
+    OSTRAKON_EXPAND_(name, OSTRAKON_VERSION_MAJOR, OSTRAKON_VERSION_MINOR, OSTRAKON_VERSION_PATCH)
+#define OSTRAKON_EXPAND_(name, major, minor, patch) OSTRAKON_JOIN_(name, major, minor, patch)
+#define OSTRAKON_JOIN_(name, major, minor, patch) name##_##major##_##minor##_##patch
+#define ostrakon_config_default OSTRAKON_LINK_NAME_(ostrakon_config_default)
+#define ostrakon_start OSTRAKON_LINK_NAME_(ostrakon_start)
+#define ostrakon_format OSTRAKON_LINK_NAME_(ostrakon_format)
+#define ostrakon_elector_config_default OSTRAKON_LINK_NAME_(ostrakon_elector_config_default)
+#define ostrakon_elector_start OSTRAKON_LINK_NAME_(ostrakon_elector_start)
+#define ostrakon_kit_init_elector OSTRAKON_LINK_NAME_(ostrakon_kit_init_elector)
+#define ostrakon_kit_init_formatting_elector OSTRAKON_LINK_NAME_(ostrakon_kit_init_formatting_elector)
+#define ostrakon_kit_init_mount OSTRAKON_LINK_NAME_(ostrakon_kit_init_mount)
+#define ostrakon_kit_init_shared_memory OSTRAKON_LINK_NAME_(ostrakon_kit_init_shared_memory)
+#define ostrakon_pin_board_init OSTRAKON_LINK_NAME_(ostrakon_pin_board_init)
+#define ostrakon_kv_start_serial OSTRAKON_LINK_NAME_(ostrakon_kv_start_serial)
+#define ostrakon_kv_start_tcp OSTRAKON_LINK_NAME_(ostrakon_kv_start_tcp)
 
 /* Bytes of memory, aligned to OSTRAKON_MOUNT_ALIGN, for a mount with this many clients. */
 #define OSTRAKON_MOUNT_BYTES(clients) \
@@ -126,8 +145,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 
-// Version of this header. Link the library of the same version: it checks only the configuration's
-// `size`, which does not change with every version.
+// Version of this header. A program links only with the library of the same version.
 #define OSTRAKON_VERSION_MAJOR 0
 
 // See `OSTRAKON_VERSION_MAJOR`.
@@ -388,8 +406,6 @@ enum ostrakon_error
     OSTRAKON_ERROR_REENTERED = 7,
     // The mount has not ended: unmount or force it, and wait for its last event.
     OSTRAKON_ERROR_NOT_ENDED = 8,
-    // The configuration's `size` differs from the size of the library's `ostrakon_config`.
-    OSTRAKON_ERROR_CONFIG_SIZE = 9,
     // The rid is 0.
     OSTRAKON_ERROR_CONFIG_RID = 10,
     // The server's address has a family other than 4 and 6, or port 0.
@@ -667,6 +683,9 @@ enum ostrakon_kv_change
     OSTRAKON_KV_CHANGE_DELETE = 3,
     // The copy is complete. Live changes follow.
     OSTRAKON_KV_CHANGE_SYNCED = 4,
+    // The changes since the last SYNCED or COMMITTED are one whole write, such as a put or a transaction.
+    // Stage the changes, and put them into effect at either of the two.
+    OSTRAKON_KV_CHANGE_COMMITTED = 5,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1072,7 +1091,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_LINE_SPEED = 107,
     // The fence parameter is all 0, or differs between the configuration and the board.
     OSTRAKON_KIT_ERROR_FENCE_PARAM = 108,
-    // The board's `random` failed or returned constant bytes.
+    // The board's `random` failed, returned constant bytes, or repeated a mount's earlier node ID.
     OSTRAKON_KIT_ERROR_ENTROPY = 109,
     // The board has not stepped down from an earlier leadership.
     OSTRAKON_KIT_ERROR_STILL_LEADS = 110,
@@ -1233,9 +1252,9 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_PENDING = 231,
     // `ostrakon_kv_result`: no call of `ostrakon_kv_begin` is in progress.
     OSTRAKON_KV_ERROR_NO_CALL = 232,
-    // This task may not make this call on a shared kit. See `ostrakon_kv_share`.
+    // This task may not make this call on a shared kit. See `ostrakon_kv_share_ordered`.
     OSTRAKON_KV_ERROR_WRONG_TASK = 233,
-    // `ostrakon_kv_share` lacks a hook, a distinct object or the board's `sleep`, or was called before.
+    // `ostrakon_kv_share_ordered` lacks a hook, a distinct object or the board's `sleep`, or was called before.
     OSTRAKON_KV_ERROR_RTOS = 234,
     // A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
     OSTRAKON_KV_ERROR_CANNOT_LISTEN = 235,
@@ -1679,8 +1698,7 @@ typedef struct ostrakon_service {
 
 // The configuration of one mount. Initialize it with `ostrakon_config_default`. Times are in microseconds.
 typedef struct ostrakon_config {
-    // `sizeof(ostrakon_config)`. `ostrakon_config_default` stores the library's value. A start rejects
-    // any other, but does not compare versions.
+    // `sizeof(ostrakon_config)`. The library does not read it.
     uint32_t size;
     // Maximum blocks per disk request, 1 to 128. Each disk buffer must hold this many.
     uint32_t transfer_blocks;
@@ -2034,7 +2052,7 @@ typedef struct ostrakon_link {
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Socket callbacks for your TCP stack, such as lwIP. The kit copies this structure, and does all
-// buffering and flow control. No callback may block or call into the kit.
+// buffering and flow control. All callbacks are required, and none may block or call into the kit.
 //
 // A socket is any non-negative number. Disable Nagle's algorithm on each. Incoming data and connections
 // must wake the board's `sleep`.
@@ -2055,9 +2073,14 @@ typedef struct ostrakon_tcp {
     int32_t (*read)(void *context, int32_t socket, uint8_t *bytes, size_t length);
     // Sends or queues at most `length` bytes. Returns as `read` does.
     int32_t (*write)(void *context, int32_t socket, const uint8_t *bytes, size_t length);
-    // Closes a socket. Queued data must still be sent. Called once per socket, unless that is aborted:
-    // see `ostrakon_kv_set_tcp_abort`.
+    // Closes a socket. Queued data must still be sent. Called once per socket, unless that is aborted.
     void (*close)(void *context, int32_t socket);
+    // Resets a connection: discards all queued data, and frees the socket at once. The node calls it instead
+    // of `close` when it gives up a connection, for example because the peer has stopped responding.
+    void (*abort)(void *context, int32_t socket);
+    // Returns nonzero while the interface has a carrier and its address. Polled in each turn. A leader
+    // without them hands over to a controller that has them.
+    int32_t (*has_carrier)(void *context);
 } ostrakon_tcp;
 #endif
 
@@ -2934,8 +2957,8 @@ int32_t ostrakon_kv_resign(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Sets whether this controller has a carrier and an address (1 or 0). A leader without them hands over
-// to a controller that has them. Call it from the board's `sleep`, which also runs while a call blocks.
+// Reports a network fault that the kit cannot see (0), or its end (1). A leader then hands over at once to a
+// controller that is reachable. Call it from the board's `sleep`, which also runs while a call blocks.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_set_reachable(struct ostrakon_kit *kit,
@@ -3006,7 +3029,7 @@ int32_t ostrakon_kv_pair_state(struct ostrakon_kit *kit,
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Starts a call without blocking, and copies its arguments. `ostrakon_kv_wait` and `ostrakon_kit_turn`
 // run it. Other calls return BUSY until `ostrakon_kv_result` has returned its outcome. After
-// `ostrakon_kv_share`, this returns WRONG_TASK.
+// `ostrakon_kv_share_ordered`, this returns WRONG_TASK.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
 int32_t ostrakon_kv_begin(struct ostrakon_kit *kit,
@@ -3046,8 +3069,7 @@ int32_t ostrakon_kv_start_serial(const struct ostrakon_kv_memory *memory,
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
-// this controller listens while it leads. Then call `ostrakon_kv_set_tcp_abort`, and report the link with
-// `ostrakon_kv_set_reachable`.
+// this controller listens while it leads.
 //
 // The pointers are null or valid.
 int32_t ostrakon_kv_start_tcp(const struct ostrakon_kv_memory *memory,
@@ -3066,34 +3088,14 @@ int32_t ostrakon_kv_start_tcp(const struct ostrakon_kv_memory *memory,
 // `ostrakon_kv_next_change`. Only other tasks may make the calls that wait for the store, which run one
 // at a time. Both mistakes return WRONG_TASK. Never call the kit from an interrupt.
 //
-// `kit` is null or comes from `ostrakon_kv_start_...`. `rtos` is null or valid, and its objects live as
-// long as the kit.
-int32_t ostrakon_kv_share(struct ostrakon_kit *kit,
-                          const struct ostrakon_kv_rtos *rtos);
-#endif
-
-#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Like `ostrakon_kv_share`, and serves callers in order of arrival, whatever their priority.
-// `sleep_one_tick` must block the calling task briefly, so that lower priorities run. A caller that has
-// slept 100 times overtakes the others. If it is null, the call mutex decides the order.
+// Callers are served in order of arrival, whatever their priority. `sleep_one_tick` is required, and must block
+// the calling task briefly, so that lower priorities run. A caller that has slept 100 times overtakes the others.
 //
-// As for `ostrakon_kv_share`. `sleep_one_tick` is null or valid.
+// `kit` is null or comes from `ostrakon_kv_start_...`. `rtos` and `sleep_one_tick` are null or valid, and the
+// objects of `rtos` live as long as the kit.
 int32_t ostrakon_kv_share_ordered(struct ostrakon_kit *kit,
                                   const struct ostrakon_kv_rtos *rtos,
                                   void (*sleep_one_tick)(void));
-#endif
-
-#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Gives a node on TCP a callback that resets a connection: it discards all queued data, and frees the
-// socket at once. The node calls it instead of `close` when it gives up a connection, for example because
-// the peer has stopped responding. Without it, such connections can fill a small stack for minutes.
-//
-// `abort` receives the `context` of the `ostrakon_tcp`, and null removes it. A node with a serial link
-// returns WRONG_KIND.
-//
-// `kit` is null or comes from `ostrakon_kv_start_...`.
-int32_t ostrakon_kv_set_tcp_abort(struct ostrakon_kit *kit,
-                                  void (*abort)(void *context, int32_t socket));
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))

@@ -220,18 +220,13 @@ impl ostrakon_config {
         }
     }
 
-    /// Borrows a configuration from C, after checking its `size`.
+    /// Borrows a configuration from C.
     ///
     /// # Safety
-    /// `config` is null or points to an `ostrakon_config` of any version.
+    /// `config` is null or points to an `ostrakon_config`.
     pub(crate) unsafe fn borrow<'a>(config: *const Self) -> Outcome<&'a Self> {
         check_pointer(config)?;
-        // SAFETY: `size` is the first field in every version, and is checked before the rest is
-        // read.
-        if unsafe { (&raw const (*config).size).read() } as usize != size_of::<Self>() {
-            return Err(ostrakon_error::ConfigSize);
-        }
-        // SAFETY: not null, aligned, and as large as `Self`.
+        // SAFETY: not null, and aligned.
         Ok(unsafe { &*config })
     }
 

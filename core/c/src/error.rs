@@ -26,8 +26,6 @@ pub enum ostrakon_error {
     Reentered = 7,
     /// The mount has not ended: unmount or force it, and wait for its last event.
     NotEnded = 8,
-    /// The configuration's `size` differs from the size of the library's `ostrakon_config`.
-    ConfigSize = 9,
     /// The rid is 0.
     ConfigRid = 10,
     /// The server's address has a family other than 4 and 6, or port 0.
@@ -82,7 +80,6 @@ impl ostrakon_error {
             6 => c"this memory already holds a node: release it first",
             7 => c"called from a callback of the same node, or from a second task",
             8 => c"the node is still running: unmount it or force a stop, and wait for its last event",
-            9 => c"wrong configuration size: the header and library versions differ",
             10 => c"rid is 0",
             11 => c"invalid server address: expected family 4 or 6 and a nonzero port",
             12 => c"transfer_blocks must be from 1 to 128",

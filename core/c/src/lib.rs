@@ -27,6 +27,22 @@
 #![allow(unsafe_code, reason = "C passes raw pointers")]
 #![allow(non_camel_case_types, reason = "the names are C's")]
 
+/// The symbol of a call that initializes memory. It has the version in it, as does the header's macro of that name,
+/// so a program links only with the library of its header.
+macro_rules! link_name {
+    ($name:literal) => {
+        concat!(
+            $name,
+            "_",
+            env!("CARGO_PKG_VERSION_MAJOR"),
+            "_",
+            env!("CARGO_PKG_VERSION_MINOR"),
+            "_",
+            env!("CARGO_PKG_VERSION_PATCH")
+        )
+    };
+}
+
 mod conformance;
 mod convert;
 #[cfg(feature = "durable")]
@@ -85,8 +101,7 @@ pub use volume::{ostrakon_format, ostrakon_new_volume};
 
 use ostrakon_core::bounds;
 
-/// Version of this header. Link the library of the same version: it checks only the configuration's
-/// `size`, which does not change with every version.
+/// Version of this header. A program links only with the library of the same version.
 pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 
 /// See `OSTRAKON_VERSION_MAJOR`.

@@ -13,6 +13,8 @@ use crate::{ostrakon_address, ostrakon_ballot, ostrakon_config, ostrakon_error, 
 ///
 /// # Safety
 /// `config` is null or points to an `ostrakon_config`.
+#[unsafe(export_name = link_name!("ostrakon_config_default"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_config_default(config: *mut ostrakon_config) -> ostrakon_error {
     let defaults = const { ostrakon_config::with_times_of(&Config::client(ANY_RID)) };
@@ -30,6 +32,8 @@ pub unsafe extern "C" fn ostrakon_config_default(config: *mut ostrakon_config) -
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `config` and `mount` are null or valid pointers.
+#[unsafe(export_name = link_name!("ostrakon_start"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_start(
     memory: *mut core::ffi::c_void,

@@ -34,8 +34,7 @@ pub struct ostrakon_address {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_config {
-    /// `sizeof(ostrakon_config)`. `ostrakon_config_default` stores the library's value. A start rejects
-    /// any other, but does not compare versions.
+    /// `sizeof(ostrakon_config)`. The library does not read it.
     pub size: u32,
     /// Maximum blocks per disk request, 1 to 128. Each disk buffer must hold this many.
     pub transfer_blocks: u32,

@@ -37,6 +37,8 @@ pub struct ostrakon_new_volume {
 /// # Safety
 /// `volume` is null or points to an `ostrakon_new_volume`; `block` is null or points to
 /// `OSTRAKON_BLOCK_BYTES` bytes; `write` takes `context`.
+#[unsafe(export_name = link_name!("ostrakon_format"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_format(
     volume: *const ostrakon_new_volume,

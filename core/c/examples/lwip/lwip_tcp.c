@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include "lwip/netif.h"
 #include "lwip/tcp.h"
 
 #if !NO_SYS
@@ -64,7 +65,7 @@ static struct tcp_pcb *detach(connection *it) {
     return it->pcb;
 }
 
-void lwip_tcp_abort(void *context, int32_t socket) {
+static void abort_socket(void *context, int32_t socket) {
     struct tcp_pcb *pcb = detach(&connections[socket]);
     if (pcb) tcp_abort(pcb);
 }
@@ -73,7 +74,7 @@ static void close_listener(void) {
     tcp_close(listener);
     listener = NULL;
     for (int socket = 0; socket < CONNECTIONS; socket++) {
-        if (connections[socket].state == UNACCEPTED) lwip_tcp_abort(NULL, socket);
+        if (connections[socket].state == UNACCEPTED) abort_socket(NULL, socket);
     }
 }
 
@@ -136,7 +137,7 @@ static int32_t connect_socket(void *context, const ostrakon_address *address) {
     IP_ADDR4(&peer, address->ip[0], address->ip[1], address->ip[2], address->ip[3]);
     attach(&connections[OUTGOING], pcb, CONNECTING);
     if (tcp_connect(pcb, &peer, address->port, connected) == ERR_OK) return OUTGOING;
-    lwip_tcp_abort(NULL, OUTGOING);
+    abort_socket(NULL, OUTGOING);
     return -1;
 }
 
@@ -172,7 +173,12 @@ static int32_t write_socket(void *context, int32_t socket, const uint8_t *bytes,
     return (int32_t)sent;
 }
 
+static int32_t has_carrier(void *context) {
+    return netif_default && netif_is_link_up(netif_default) && !ip4_addr_isany(netif_ip4_addr(netif_default));
+}
+
 const ostrakon_tcp lwip_tcp = {
     .listen = open_listener, .accept = accept_socket, .connect = connect_socket, .is_connected = is_connected,
-    .read = read_socket, .write = write_socket, .close = close_socket,
+    .read = read_socket, .write = write_socket, .close = close_socket, .abort = abort_socket,
+    .has_carrier = has_carrier,
 };

@@ -9,10 +9,7 @@
 
 #include "ostrakon.h"
 
-/* For ostrakon_kv_start_tcp, with OSTRAKON_KV_TCP(3). */
+/* For ostrakon_kv_start_tcp, with OSTRAKON_KV_TCP(3). It reports the link state of lwIP's default interface. */
 extern const ostrakon_tcp lwip_tcp;
-
-/* For ostrakon_kv_set_tcp_abort. */
-void lwip_tcp_abort(void *context, int32_t socket);
 
 #endif

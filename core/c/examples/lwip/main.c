@@ -41,11 +41,8 @@ unsigned network_random(void) {
 }
 
 static void run_lwip(void) {
-    const int has_carrier = ethernet_has_carrier();
-    if (has_carrier) netif_set_link_up(&interface);
+    if (ethernet_has_carrier()) netif_set_link_up(&interface);
     else netif_set_link_down(&interface);
-    /* Without this report, a leader whose cable is pulled stays active. */
-    check(ostrakon_kv_set_reachable(kit, has_carrier != 0));
     struct pbuf *frame;
     for (int count = 0; count < FRAMES_PER_TURN && (frame = ethernet_receive()); count++) {
         if (interface.input(frame, &interface) != ERR_OK) pbuf_free(frame);
@@ -97,7 +94,6 @@ int main(void) {
     config.server_addr = (ostrakon_address){.ip = {10, 0, 0, slot}, .port = 7000, .family = 4};
     start_lwip(&config.server_addr);
     check(ostrakon_kv_start_tcp(&memory, &board, &lwip_tcp, slot, &config, &kit));
-    check(ostrakon_kv_set_tcp_abort(kit, lwip_tcp_abort));
     static settings staged;
     uint32_t watch;
     check(ostrakon_kv_watch(kit, "cfg/", &watch));

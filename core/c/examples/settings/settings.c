@@ -28,9 +28,6 @@ static void idle(void *context, uint64_t time_max_us) {
     const uint32_t outcome = power_switch_outcome();
     if (outcome == OSTRAKON_FENCE_OUTCOME_PENDING) board_sleep(time_max_us);
     else check(ostrakon_kit_handle_fence(kit, victim, outcome));
-#ifdef WITH_TCP
-    check(ostrakon_kv_set_reachable(kit, board_has_link()));
-#endif
 }
 
 static uint32_t follow(void *context, uint64_t now_us, const ostrakon_leadership *leadership) {
@@ -73,7 +70,6 @@ int main(void) {
     ostrakon_config_default(&config);
     config.server_addr = board_address();
     check(ostrakon_kv_start_tcp(&memory, &board, &sockets, slot, &config, &kit));
-    check(ostrakon_kv_set_tcp_abort(kit, sockets_abort));
 #else
     const ostrakon_link link = {.read = uart_read, .write = uart_write, .bits_per_second = 115200};
     check(ostrakon_kv_start_serial(&memory, &board, &link, slot, NULL, &kit));

@@ -74,13 +74,15 @@ static int32_t net_write(void *context, int32_t fd, const uint8_t *bytes, size_t
 static void net_close(void *context, int32_t fd) { close(fd); }
 
 /* lwIP resets the connection only if data is outstanding, as a ping to a dead peer is. Otherwise it sends a FIN. */
-void sockets_abort(void *context, int32_t fd) {
+static void net_abort(void *context, int32_t fd) {
     const struct linger not_at_all = {.l_onoff = 1, .l_linger = 0};
     setsockopt(fd, SOL_SOCKET, SO_LINGER, &not_at_all, sizeof not_at_all);
     close(fd);
 }
 
+static int32_t net_has_carrier(void *context) { return board_has_link(); }
+
 const ostrakon_tcp sockets = {
     .listen = net_listen, .accept = net_accept, .connect = net_connect, .is_connected = net_is_connected,
-    .read = net_read, .write = net_write, .close = net_close,
+    .read = net_read, .write = net_write, .close = net_close, .abort = net_abort, .has_carrier = net_has_carrier,
 };

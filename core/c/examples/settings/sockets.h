@@ -7,9 +7,6 @@
 
 extern const ostrakon_tcp sockets;
 
-/* For ostrakon_kv_set_tcp_abort. */
-void sockets_abort(void *context, int32_t fd);
-
 /* Where this controller listens while it leads. */
 ostrakon_address board_address(void);
 /* 1 if the interface of that address has a carrier, or else 0. */

@@ -63,6 +63,8 @@ pub(crate) unsafe fn enter(
 ///
 /// # Safety
 /// `config` is null or points to an `ostrakon_config`.
+#[unsafe(export_name = link_name!("ostrakon_elector_config_default"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_elector_config_default(config: *mut ostrakon_config) -> ostrakon_error {
     let defaults = const { ostrakon_config::with_times_of(&Config::elector(ANY_RID, NO_PARAM)) };
@@ -80,6 +82,8 @@ pub unsafe extern "C" fn ostrakon_elector_config_default(config: *mut ostrakon_c
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `config` and `elector` are null or valid pointers.
+#[unsafe(export_name = link_name!("ostrakon_elector_start"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_elector_start(
     memory: *mut c_void,

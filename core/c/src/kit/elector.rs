@@ -86,6 +86,8 @@ impl<C: Clock, D: Disk> Controller for ElectorKit<C, D> {
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `board` and `kit` are null or valid pointers.
+#[unsafe(export_name = link_name!("ostrakon_kit_init_elector"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_init_elector(
     memory: *mut c_void,

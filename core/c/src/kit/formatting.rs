@@ -128,6 +128,8 @@ impl From<StartError> for ErrorCode {
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `board` and `kit` are null or valid pointers.
+#[unsafe(export_name = link_name!("ostrakon_kit_init_formatting_elector"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
     memory: *mut c_void,

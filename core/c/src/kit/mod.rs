@@ -111,10 +111,6 @@ trait Controller {
     /// Takes effect in the next turn of the engine.
     #[cfg(feature = "store")]
     fn set_reachable(&mut self, _is_reachable: bool) {}
-    #[cfg(feature = "store")]
-    fn sockets(&mut self) -> Option<&mut Sockets> {
-        None
-    }
 }
 
 #[derive(Clone, Copy)]

@@ -98,6 +98,8 @@ impl<C: Clock> Controller for MountKit<C> {
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `board`, `link` and `kit` are null or valid pointers.
+#[unsafe(export_name = link_name!("ostrakon_kit_init_mount"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_init_mount(
     memory: *mut c_void,

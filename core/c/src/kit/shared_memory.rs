@@ -258,6 +258,8 @@ pub(super) unsafe fn read_diskless_board(board: *const ostrakon_board) -> Outcom
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; the other pointers are null or valid.
+#[unsafe(export_name = link_name!("ostrakon_kit_init_shared_memory"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
     memory: *mut c_void,

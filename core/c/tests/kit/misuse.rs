@@ -73,7 +73,7 @@ fn invalid_board_error_names_the_field() {
 
 #[test]
 fn invalid_start_fails_and_leaves_kit_stopped() {
-    let cases: [Case; 5] = [
+    let cases: [Case; 4] = [
         (
             |it| it.hardware.has_entropy.set(false),
             Kit::Entropy as _,
@@ -94,7 +94,6 @@ fn invalid_start_fails_and_leaves_kit_stopped() {
             ostrakon_error::ConfigFence as _,
             "lease",
         ),
-        (|it| it.config.size = 0, ostrakon_error::ConfigSize as _, "size"),
     ];
     for kind in [Kind::Elector, Kind::Mount] {
         for (spoil, error, word) in cases {

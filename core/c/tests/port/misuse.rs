@@ -12,9 +12,8 @@ const FIFTY_DAYS_US: u64 = 50 * 86_400 * 1_000_000;
 #[test]
 fn validates_each_config_field() {
     type Change = fn(&mut ostrakon_config);
-    let cases: [(Change, E); 16] = [
+    let cases: [(Change, E); 15] = [
         (|_| {}, E::None),
-        (|config| config.size -= 4, E::ConfigSize),
         (|config| config.rid = 0, E::ConfigRid),
         (|config| config.seed = [0; 32], E::ConfigSeed),
         (|config| config.transfer_blocks = 0, E::ConfigTransferBlocks),

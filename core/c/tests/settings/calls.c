@@ -99,7 +99,16 @@ static void the_declared_memory_suffices(void) {
     }
 }
 
+static int32_t no_socket(void *c, const ostrakon_address *address) { return -1; }
+static int32_t no_peer(void *c, int32_t socket) { return -1; }
+static int32_t no_bytes(void *c, int32_t socket, uint8_t *bytes, size_t length) { return -1; }
+static int32_t no_room(void *c, int32_t socket, const uint8_t *bytes, size_t length) { return -1; }
+static void forget(void *c, int32_t socket) {}
+static int32_t no_carrier(void *c) { return 0; }
+
 static void wrong_starts_are_refused(void) {
+    const ostrakon_tcp no_abort = {NULL, no_socket, no_peer, no_socket, no_peer, no_bytes, no_room, forget, NULL, no_carrier};
+    const ostrakon_tcp blind = {NULL, no_socket, no_peer, no_socket, no_peer, no_bytes, no_room, forget, forget, NULL};
     const ostrakon_tcp no_functions = {0};
     ostrakon_kv_memory small = memory;
     ostrakon_config config;
@@ -111,10 +120,10 @@ static void wrong_starts_are_refused(void) {
     FAILS(ostrakon_kv_start_serial(&memory, &board, &cable, 0, NULL, &kit), KV_ERROR_SLOT);
     FAILS(ostrakon_kv_start_tcp(&memory, &board, &no_functions, 1, NULL, &kit), ERROR_CONFIG_ADDRESS);
     FAILS(ostrakon_kv_start_tcp(&memory, &board, &no_functions, 1, &config, &kit), KV_ERROR_TCP_FUNCTION);
+    FAILS(ostrakon_kv_start_tcp(&memory, &board, &no_abort, 1, &config, &kit), KV_ERROR_TCP_FUNCTION);
+    FAILS(ostrakon_kv_start_tcp(&memory, &board, &blind, 1, &config, &kit), KV_ERROR_TCP_FUNCTION);
     boot();
     FAILS(ostrakon_kv_start_serial(&memory, &board, &cable, 1, NULL, &kit), KIT_ERROR_IN_USE);
-    FAILS(ostrakon_kv_set_tcp_abort(kit, NULL), KIT_ERROR_WRONG_KIND);
-    FAILS(ostrakon_kv_set_tcp_abort(NULL, NULL), ERROR_NULL_POINTER);
 }
 
 static void a_plain_mount_tells_a_failing_disk_from_a_blank_one(void) {

@@ -150,6 +150,39 @@ fn invalid_memory_declaration_does_not_compile() {
     }
 }
 
+#[test]
+#[ignore = "builds the C library"]
+fn header_of_another_version_does_not_link() {
+    if !has_programs("the version in the link names", &["cmake", "make"], "cmake make") {
+        return;
+    }
+    let folder = build(&[]);
+    let header = include_str!("../../include/ostrakon.h");
+    let program = "void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) {}\n\
+        int main(void) { return ostrakon_kv_start_serial(0, 0, 0, 1, 0, 0); }\n";
+    let link = |header: &str| {
+        std::fs::write(folder.path().join("app.c"), format!("{header}{program}")).unwrap();
+        let arguments = ["app.c", "ostrakon/libostrakon_c.a", "-Wl,--gc-sections"];
+        compiler()
+            .current_dir(folder.path())
+            .args(arguments)
+            .output()
+            .unwrap()
+    };
+
+    assert!(link(header).status.success());
+
+    let other = link(&header.replace(
+        "#define OSTRAKON_VERSION_MAJOR ",
+        "#define OSTRAKON_VERSION_MAJOR 9",
+    ));
+    let errors = String::from_utf8_lossy(&other.stderr);
+    assert!(
+        !other.status.success() && errors.contains("ostrakon_kv_start_serial_9"),
+        "{errors}"
+    );
+}
+
 /// All C blocks of the guide.
 fn guide_code() -> String {
     let blocks = include_str!("../../../../docs/firmware/store.md").split("```");

@@ -90,7 +90,7 @@ static int32_t polled(const ostrakon_kv_request *request) {
     int32_t error = ostrakon_kv_begin(kit, request);
     if (error) return error;
     FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_BUSY);
-    FAILS(ostrakon_kv_share(kit, &rtos), KV_ERROR_BUSY);
+    FAILS(ostrakon_kv_share_ordered(kit, &rtos, sleep_one_tick), KV_ERROR_BUSY);
     while ((error = ostrakon_kv_result(kit, NULL, NULL, NULL)) == OSTRAKON_KV_ERROR_PENDING) OK(ostrakon_kv_wait(kit, 100000));
     FAILS(ostrakon_kv_result(kit, NULL, NULL, NULL), KV_ERROR_NO_CALL);
     return error;
@@ -142,15 +142,16 @@ static void bad_arguments_are_refused(void) {
     FAILS(polled(NULL), ERROR_NULL_POINTER);
     FAILS(polled(&(ostrakon_kv_request){0}), ERROR_UNKNOWN_VALUE);
     same.call_mutex = same.node_mutex, lacking.give = NULL;
-    FAILS(ostrakon_kv_share(kit, &same), KV_ERROR_RTOS);
-    FAILS(ostrakon_kv_share(kit, &lacking), KV_ERROR_RTOS);
+    FAILS(ostrakon_kv_share_ordered(kit, &rtos, NULL), KV_ERROR_RTOS);
+    FAILS(ostrakon_kv_share_ordered(kit, &same, sleep_one_tick), KV_ERROR_RTOS);
+    FAILS(ostrakon_kv_share_ordered(kit, &lacking, sleep_one_tick), KV_ERROR_RTOS);
 
     memset(memory.start, 0, memory.bytes);
     ostrakon_config_default(&config);
     OK(ostrakon_kit_init_mount(memory.start, memory.bytes, 0, &board, &uart, &kit));
     OK(ostrakon_kit_start(kit, &config));
     const uint64_t before = now;
-    FAILS(ostrakon_kv_share(kit, &rtos), KIT_ERROR_WRONG_KIND);
+    FAILS(ostrakon_kv_share_ordered(kit, &rtos, sleep_one_tick), KIT_ERROR_WRONG_KIND);
     FAILS(ostrakon_kv_wait(kit, 0), KIT_ERROR_WRONG_KIND);
     assert(now == before);
 }
@@ -187,7 +188,7 @@ static void an_unread_watch_does_not_keep_the_node_awake(void) {
     uint32_t watch;
     boot();
     OK(ostrakon_kv_put(kit, "count", &(uint32_t){0}, 4));
-    OK(ostrakon_kv_share(kit, &rtos));
+    OK(ostrakon_kv_share_ordered(kit, &rtos, sleep_one_tick));
     OK(ostrakon_kv_watch(kit, "", &watch));
     const uint64_t began = now;
     for (int round = 0; round < 1000; round++) OK(ostrakon_kv_wait(kit, 100000));
@@ -276,7 +277,7 @@ static void *supervise(void *unused) {
     FAILS(ostrakon_kv_next_change(kit, 1, &change, &entry), KV_ERROR_WRONG_TASK);
     FAILS(ostrakon_kv_copy_change(kit, 1, &change, &entry, &count, 1), KV_ERROR_BUFFER_TOO_SMALL);
     FAILS(polled(REQUEST(GET, .key = "k")), KV_ERROR_WRONG_TASK);
-    FAILS(ostrakon_kv_share(kit, &rtos), KV_ERROR_RTOS);
+    FAILS(ostrakon_kv_share_ordered(kit, &rtos, sleep_one_tick), KV_ERROR_RTOS);
     /* The end of the node must release a caller. */
     int32_t error = ostrakon_kit_unmount(kit);
     while (!error) error = ostrakon_kv_get(kit, "count", &count, 4, &length);

@@ -419,8 +419,8 @@ pub unsafe extern "C" fn ostrakon_kv_resign(kit: *mut ostrakon_kit) -> i32 {
     code(unsafe { enter(kit, |body| engine(body).map(Engine::resign)) })
 }
 
-/// Sets whether this controller has a carrier and an address (1 or 0). A leader without them hands over
-/// to a controller that has them. Call it from the board's `sleep`, which also runs while a call blocks.
+/// Reports a network fault that the kit cannot see (0), or its end (1). A leader then hands over at once to a
+/// controller that is reachable. Call it from the board's `sleep`, which also runs while a call blocks.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.

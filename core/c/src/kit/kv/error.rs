@@ -81,9 +81,9 @@ pub enum ostrakon_kv_error {
     Pending = 231,
     /// `ostrakon_kv_result`: no call of `ostrakon_kv_begin` is in progress.
     NoCall = 232,
-    /// This task may not make this call on a shared kit. See `ostrakon_kv_share`.
+    /// This task may not make this call on a shared kit. See `ostrakon_kv_share_ordered`.
     WrongTask = 233,
-    /// `ostrakon_kv_share` lacks a hook, a distinct object or the board's `sleep`, or was called before.
+    /// `ostrakon_kv_share_ordered` lacks a hook, a distinct object or the board's `sleep`, or was called before.
     Rtos = 234,
     /// A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
     CannotListen = 235,
@@ -128,8 +128,8 @@ impl ostrakon_kv_error {
             230 => c"the transaction is too long: use at most 128 steps, or raise value_bytes before you format",
             231 => c"the call has not finished yet",
             232 => c"no call is in progress: begin one",
-            233 => c"this task may not make this call: see ostrakon_kv_share",
-            234 => c"ostrakon_kv_share needs sleep, all hooks, four distinct objects and an unshared kit",
+            233 => c"this task may not make this call: see ostrakon_kv_share_ordered",
+            234 => c"ostrakon_kv_share_ordered needs sleep, all hooks, four distinct objects and an unshared kit",
             235 => c"cannot listen for the peer: check server_addr, the free sockets and address reuse",
             _ => return None,
         })

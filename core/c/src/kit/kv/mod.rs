@@ -27,9 +27,8 @@ pub use maintenance::*;
 pub use pair::*;
 pub use polled::*;
 pub use start::*;
-pub use tasks::{ostrakon_kv_rtos, ostrakon_kv_share, ostrakon_kv_share_ordered};
-pub(super) use tcp::Sockets;
-pub use tcp::{OSTRAKON_TCP_CONNECTION_BYTES, ostrakon_kv_set_tcp_abort, ostrakon_tcp};
+pub use tasks::{ostrakon_kv_rtos, ostrakon_kv_share_ordered};
+pub use tcp::{OSTRAKON_TCP_CONNECTION_BYTES, ostrakon_tcp};
 pub use update::*;
 
 fn engine(body: &mut KitBody) -> KitOutcome<&mut Engine> {

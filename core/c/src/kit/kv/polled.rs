@@ -81,7 +81,7 @@ fn polled_call(body: &mut KitBody) -> KitOutcome<&mut Option<PolledCall>> {
 
 /// Starts a call without blocking, and copies its arguments. `ostrakon_kv_wait` and `ostrakon_kit_turn`
 /// run it. Other calls return BUSY until `ostrakon_kv_result` has returned its outcome. After
-/// `ostrakon_kv_share`, this returns WRONG_TASK.
+/// `ostrakon_kv_share_ordered`, this returns WRONG_TASK.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.

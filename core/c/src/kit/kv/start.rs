@@ -134,17 +134,9 @@ trait NodeNetwork: Network + 'static {
     fn link_counters(&self) -> Option<ostrakon_link_counters> {
         None
     }
-
-    fn sockets(&mut self) -> Option<&mut Sockets> {
-        None
-    }
 }
 
-impl NodeNetwork for Sockets {
-    fn sockets(&mut self) -> Option<&mut Sockets> {
-        Some(self)
-    }
-}
+impl NodeNetwork for Sockets {}
 
 impl NodeNetwork for Link<'static, PortCalls> {
     fn link_counters(&self) -> Option<ostrakon_link_counters> {
@@ -209,10 +201,6 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
 
     fn set_reachable(&mut self, is_reachable: bool) {
         self.kit.board().reachable = Some(is_reachable);
-    }
-
-    fn sockets(&mut self) -> Option<&mut Sockets> {
-        self.kit.network().sockets()
     }
 }
 
@@ -297,6 +285,8 @@ unsafe fn start<N: NodeNetwork>(
 ///
 /// # Safety
 /// The pointers are null or valid.
+#[unsafe(export_name = link_name!("ostrakon_kv_start_serial"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_start_serial(
     memory: *const ostrakon_kv_memory,
@@ -331,11 +321,12 @@ pub unsafe extern "C" fn ostrakon_kv_start_serial(
 }
 
 /// Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
-/// this controller listens while it leads. Then call `ostrakon_kv_set_tcp_abort`, and report the link with
-/// `ostrakon_kv_set_reachable`.
+/// this controller listens while it leads.
 ///
 /// # Safety
 /// The pointers are null or valid.
+#[unsafe(export_name = link_name!("ostrakon_kv_start_tcp"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_start_tcp(
     memory: *const ostrakon_kv_memory,

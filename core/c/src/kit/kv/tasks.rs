@@ -42,7 +42,7 @@ pub struct ostrakon_kv_rtos {
 }
 
 /// What the entry points need of a shared kit. It is a trait object, so that the linker drops the code
-/// unless the firmware calls `ostrakon_kv_share`.
+/// unless the firmware calls `ostrakon_kv_share_ordered`.
 pub(in crate::kit) trait Sharing {
     fn is_node_task(&self) -> bool;
     fn lock(&self);
@@ -63,12 +63,12 @@ pub(super) struct SharedKit {
     tasks: Tasks,
 }
 
-/// The caller of `ostrakon_kv_share` guarantees that the kit, the hooks and their objects stay valid.
+/// The caller of `ostrakon_kv_share_ordered` guarantees that the kit, the hooks and their objects stay valid.
 struct Tasks {
     kit: *mut ostrakon_kit,
     node_task: *mut c_void,
     rtos: ostrakon_kv_rtos,
-    sleep_one_tick: Option<unsafe extern "C" fn()>,
+    sleep_one_tick: unsafe extern "C" fn(),
 }
 
 impl Sharing for Tasks {
@@ -108,7 +108,7 @@ impl Sharing for Tasks {
             return Err(ostrakon_kv_error::WrongTask.into());
         }
         // SAFETY: the hooks are valid.
-        let sleep = self.sleep_one_tick.map(|sleep| move || unsafe { sleep() });
+        let sleep = || unsafe { (self.sleep_one_tick)() };
         call_in_order(self, sleep, call, visit)
     }
 }
@@ -144,7 +144,7 @@ impl CallerHooks for Tasks {
 /// `kit` is null, or valid for reading eight bytes.
 #[inline(never)]
 pub(super) unsafe fn sharing(kit: *mut ostrakon_kit) -> MaybeShared {
-    // SAFETY: `ostrakon_kv_share` has written the `SharedKit`, which never changes.
+    // SAFETY: `ostrakon_kv_share_ordered` has written the `SharedKit`, which never changes.
     unsafe { is_shared(kit).then(|| (*kit.byte_add(TASKS_OFFSET).cast::<SharedKit>()).sharing) }
 }
 
@@ -188,21 +188,12 @@ pub(in crate::kit) unsafe fn require_node_task(kit: *mut ostrakon_kit) -> KitOut
 /// `ostrakon_kv_next_change`. Only other tasks may make the calls that wait for the store, which run one
 /// at a time. Both mistakes return WRONG_TASK. Never call the kit from an interrupt.
 ///
-/// # Safety
-/// `kit` is null or comes from `ostrakon_kv_start_...`. `rtos` is null or valid, and its objects live as
-/// long as the kit.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn ostrakon_kv_share(kit: *mut ostrakon_kit, rtos: *const ostrakon_kv_rtos) -> i32 {
-    // SAFETY: the caller guarantees the pointers.
-    unsafe { ostrakon_kv_share_ordered(kit, rtos, None) }
-}
-
-/// Like `ostrakon_kv_share`, and serves callers in order of arrival, whatever their priority.
-/// `sleep_one_tick` must block the calling task briefly, so that lower priorities run. A caller that has
-/// slept 100 times overtakes the others. If it is null, the call mutex decides the order.
+/// Callers are served in order of arrival, whatever their priority. `sleep_one_tick` is required, and must block
+/// the calling task briefly, so that lower priorities run. A caller that has slept 100 times overtakes the others.
 ///
 /// # Safety
-/// As for `ostrakon_kv_share`. `sleep_one_tick` is null or valid.
+/// `kit` is null or comes from `ostrakon_kv_start_...`. `rtos` and `sleep_one_tick` are null or valid, and the
+/// objects of `rtos` live as long as the kit.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_share_ordered(
     kit: *mut ostrakon_kit,
@@ -220,6 +211,7 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
     // which nothing refers until the kit is shared.
     let share = || unsafe {
         let rtos = read_callbacks(rtos, &HOOKS).map_err(|_| ostrakon_kv_error::Rtos)?;
+        let sleep_one_tick = sleep_one_tick.ok_or(ostrakon_kv_error::Rtos)?;
         let objects: [*mut c_void; 4] = [
             rtos.node_mutex,
             rtos.call_mutex,

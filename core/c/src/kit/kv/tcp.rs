@@ -11,9 +11,8 @@ use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
 
 use crate::convert::{check_pointer, read_callbacks};
-use crate::kit::enter;
-use crate::kit::error::{KitOutcome, code};
-use crate::{ostrakon_address, ostrakon_kit, ostrakon_kit_error, ostrakon_kv_error};
+use crate::kit::error::KitOutcome;
+use crate::{ostrakon_address, ostrakon_kv_error};
 
 /// Memory per connection. See `OSTRAKON_KV_TCP`.
 pub const OSTRAKON_TCP_CONNECTION_BYTES: usize = 5184;
@@ -31,7 +30,7 @@ const RETRY: Duration = Duration::from_millis(5);
 const LINGER: Duration = Duration::from_secs(3);
 
 /// Socket callbacks for your TCP stack, such as lwIP. The kit copies this structure, and does all
-/// buffering and flow control. No callback may block or call into the kit.
+/// buffering and flow control. All callbacks are required, and none may block or call into the kit.
 ///
 /// A socket is any non-negative number. Disable Nagle's algorithm on each. Incoming data and connections
 /// must wake the board's `sleep`.
@@ -55,41 +54,18 @@ pub struct ostrakon_tcp {
     /// Sends or queues at most `length` bytes. Returns as `read` does.
     pub write:
         unsafe extern "C" fn(context: *mut c_void, socket: i32, bytes: *const u8, length: usize) -> i32,
-    /// Closes a socket. Queued data must still be sent. Called once per socket, unless that is aborted:
-    /// see `ostrakon_kv_set_tcp_abort`.
+    /// Closes a socket. Queued data must still be sent. Called once per socket, unless that is aborted.
     pub close: unsafe extern "C" fn(context: *mut c_void, socket: i32),
+    /// Resets a connection: discards all queued data, and frees the socket at once. The node calls it instead
+    /// of `close` when it gives up a connection, for example because the peer has stopped responding.
+    pub abort: unsafe extern "C" fn(context: *mut c_void, socket: i32),
+    /// Returns nonzero while the interface has a carrier and its address. Polled in each turn. A leader
+    /// without them hands over to a controller that has them.
+    pub has_carrier: unsafe extern "C" fn(context: *mut c_void) -> i32,
 }
-
-/// Gives a node on TCP a callback that resets a connection: it discards all queued data, and frees the
-/// socket at once. The node calls it instead of `close` when it gives up a connection, for example because
-/// the peer has stopped responding. Without it, such connections can fill a small stack for minutes.
-///
-/// `abort` receives the `context` of the `ostrakon_tcp`, and null removes it. A node with a serial link
-/// returns WRONG_KIND.
-///
-/// # Safety
-/// `kit` is null or comes from `ostrakon_kv_start_...`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn ostrakon_kv_set_tcp_abort(
-    kit: *mut ostrakon_kit,
-    abort: Option<unsafe extern "C" fn(context: *mut c_void, socket: i32)>,
-) -> i32 {
-    // SAFETY: the caller guarantees the pointer.
-    code(unsafe {
-        enter(kit, |body| {
-            body.controller
-                .sockets()
-                .ok_or(ostrakon_kit_error::WrongKind)?
-                .abort = abort;
-            Ok(())
-        })
-    })
-}
-
-type AbortCall = Option<unsafe extern "C" fn(*mut c_void, i32)>;
 
 /// Offsets of the callbacks that must not be null.
-const REQUIRED: [usize; 7] = [
+const REQUIRED: [usize; 9] = [
     offset_of!(ostrakon_tcp, listen),
     offset_of!(ostrakon_tcp, accept),
     offset_of!(ostrakon_tcp, connect),
@@ -97,6 +73,8 @@ const REQUIRED: [usize; 7] = [
     offset_of!(ostrakon_tcp, read),
     offset_of!(ostrakon_tcp, write),
     offset_of!(ostrakon_tcp, close),
+    offset_of!(ostrakon_tcp, abort),
+    offset_of!(ostrakon_tcp, has_carrier),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,15 +107,22 @@ impl Connection {
     }
 
     /// Closes the socket, if there is one. If output is left, the stream is truncated anyway, so this aborts.
-    fn close(&mut self, tcp: &ostrakon_tcp, abort: AbortCall) {
-        self.end(tcp, if self.outgoing_bytes > 0 { abort } else { None });
+    fn close(&mut self, tcp: &ostrakon_tcp) {
+        self.end(
+            tcp,
+            if self.outgoing_bytes > 0 {
+                tcp.abort
+            } else {
+                tcp.close
+            },
+        );
     }
 
-    /// Frees the socket with `abort`, or else closes it.
-    fn end(&mut self, tcp: &ostrakon_tcp, abort: AbortCall) {
+    /// Frees the socket with `free`, which is the callback `close` or `abort`.
+    fn end(&mut self, tcp: &ostrakon_tcp, free: unsafe extern "C" fn(*mut c_void, i32)) {
         if core::mem::replace(&mut self.state, ConnState::Free) != ConnState::Free {
             // SAFETY: see `Sockets`.
-            unsafe { abort.unwrap_or(tcp.close)(tcp.context, self.socket) };
+            unsafe { free(tcp.context, self.socket) };
         }
         self.incoming_bytes = 0;
         self.outgoing_bytes = 0;
@@ -193,7 +178,8 @@ impl Connection {
 /// structure's contract.
 pub(in crate::kit) struct Sockets {
     tcp: ostrakon_tcp,
-    abort: AbortCall,
+    /// When the carrier was lost. `None` while there is one.
+    down_since: Option<Instant>,
     listener: Option<i32>,
     /// When to poll again for input that the last turn may have left unread.
     due: Instant,
@@ -224,7 +210,7 @@ impl Sockets {
             memory.cast::<u8>().write_bytes(0, bytes);
             Ok(Self {
                 tcp,
-                abort: None,
+                down_since: None,
                 listener: None,
                 due: Instant::NEVER,
                 message: core::slice::from_raw_parts_mut(first.add(count).cast(), MESSAGE_BYTES_MAX),
@@ -279,7 +265,7 @@ impl Network for Sockets {
     fn restart(&mut self, _seed: u64) {
         self.unlisten();
         for connection in self.connections.iter_mut() {
-            connection.close(&self.tcp, self.abort);
+            connection.close(&self.tcp);
         }
     }
 
@@ -295,7 +281,7 @@ impl Network for Sockets {
             NetRequest::Unlisten => self.unlisten(),
             NetRequest::Connect(conn, addr) => {
                 let connection = &mut self.connections[0];
-                connection.close(&self.tcp, self.abort);
+                connection.close(&self.tcp);
                 // SAFETY: see `Sockets`.
                 connection.socket = socket(unsafe { (self.tcp.connect)(self.tcp.context, &addr.into()) })?;
                 connection.state = ConnState::Connecting(conn);
@@ -310,10 +296,8 @@ impl Network for Sockets {
     }
 
     fn abort_connection(&mut self, conn: ConnId) {
-        match find(self.connections, conn) {
-            Some(connection) if self.abort.is_some() => connection.end(&self.tcp, self.abort),
-            Some(connection) => connection.state = ConnState::Lingering(None),
-            None => {}
+        if let Some(connection) = find(self.connections, conn) {
+            connection.end(&self.tcp, self.tcp.abort);
         }
         // A connection in the backlog may be waiting for this slot.
         self.due = Instant(0);
@@ -326,7 +310,7 @@ impl Network for Sockets {
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         let connection = find(self.connections, conn).ok_or(Closed)?;
         let Some(free_space) = connection.outgoing[connection.outgoing_bytes..].get_mut(..length) else {
-            connection.close(&self.tcp, self.abort);
+            connection.close(&self.tcp);
             return Err(Closed);
         };
         free_space.copy_from_slice(&self.message[..length]);
@@ -352,7 +336,7 @@ impl Network for Sockets {
                     || connection.has_failed
                     || now >= *until.get_or_insert(now + LINGER))
             {
-                connection.close(&self.tcp, self.abort);
+                connection.close(&self.tcp);
                 // A connection in the backlog may be waiting for this slot.
                 due = now;
             }
@@ -378,10 +362,18 @@ impl Network for Sockets {
                 self.due = now;
             }
             if connection.has_failed {
-                connection.close(&self.tcp, self.abort);
+                connection.close(&self.tcp);
                 sink.closed(now, conn);
             }
         }
         self.accept(now, sink);
+
+        // SAFETY: see `Sockets`.
+        let has_carrier = unsafe { (self.tcp.has_carrier)(self.tcp.context) } != 0;
+        self.down_since = (!has_carrier).then(|| self.down_since.unwrap_or(now));
+    }
+
+    fn cut_since(&self) -> Option<Instant> {
+        self.down_since
     }
 }

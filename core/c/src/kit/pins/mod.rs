@@ -193,6 +193,8 @@ unsafe fn read_board(board: *const ostrakon_board, slot: Slot) -> KitOutcome<ost
 ///
 /// # Safety
 /// The pointers are null or valid, and `pin_board` stays so.
+#[unsafe(export_name = link_name!("ostrakon_pin_board_init"))]
+#[allow(unused_attributes, reason = "cbindgen needs `no_mangle`")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_pin_board_init(
     pin_board: *mut ostrakon_pin_board,
