@@ -349,7 +349,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_STORE)
 // Bytes that the store client adds to a mount.
-#define OSTRAKON_MOUNT_STORE_BYTES 768
+#define OSTRAKON_MOUNT_STORE_BYTES 832
 #endif
 
 #if !defined(OSTRAKON_STORE)

@@ -35,7 +35,7 @@ pub const OSTRAKON_MOUNT_ALIGN: usize = 8;
 
 /// Bytes that the store client adds to a mount.
 #[cfg(feature = "store")]
-pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 768;
+pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 832;
 
 /// Without the `store` feature there is no store client.
 #[cfg(not(feature = "store"))]
