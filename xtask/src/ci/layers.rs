@@ -66,7 +66,7 @@ const HIERARCHIES: [Hierarchy; 5] = [
             &["regions", "rules"],
             &["history"],
             &["blocks", "report", "version"],
-            &["legacy", "message", "stall"],
+            &["rank", "message", "stall"],
             &["io", "verdict"],
             &["export", "link", "replica", "tunnel", "witness"],
             &["follower", "node", "shadow"],
