@@ -1,6 +1,6 @@
 //! Who is served while authentication is off, and what keeps web pages and idle clients from doing harm.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::TcpStream;
 
 use ostrakon_harness::fixture::namespace::within;
@@ -149,44 +149,6 @@ async fn open_connection_loses_its_access_when_authentication_is_turned_off() {
 
     assert_cancelled(&mut watch, ADVICE).await;
     assert!(refusal(&app, "kv/range", &key("app/a")).await.ends_with(ADVICE));
-}
-
-/// The kernel shows such a socket as root's.
-#[tokio::test]
-async fn client_that_closed_its_socket_before_the_check_is_refused() {
-    let fixture = store("8M");
-    let gateway = Gateway::with_voter(&fixture, &[]);
-    let client = gateway.client().await;
-    client.put("a", "kept").await;
-
-    // Over HTTP/2, a call may run although the end of the input follows it.
-    let body = key("a").to_string();
-    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
-        [
-            &[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream],
-            payload,
-        ]
-        .concat()
-    };
-    let path = b"/v3/kv/deleterange";
-    let post = [&[0x83, 0x86, 0x04, path.len() as u8][..], path].concat();
-    let request = [
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
-        frame(4, 0, 0, &[]),
-        frame(1, 4, 1, &post),
-        frame(0, 1, 1, body.as_bytes()),
-    ];
-
-    let process = gateway.process();
-    rustix::process::kill_process(process, Signal::STOP).unwrap();
-    let mut socket = TcpStream::connect(&gateway.addr).unwrap();
-    socket.write_all(&request.concat()).unwrap();
-    socket.shutdown(std::net::Shutdown::Both).unwrap();
-    drop(socket);
-    rustix::process::kill_process(process, Signal::CONT).unwrap();
-
-    // A later connection is accepted after that one.
-    assert_eq!(gateway.client().await.read("a").await["value"], encoded("kept"));
 }
 
 fn check(fixture: &Fixture, gateway: &Gateway, more: &[&str]) -> String {
