@@ -1244,7 +1244,7 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_DISK_VERSION = 227,
     // The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
     OSTRAKON_KV_ERROR_DISK_BLANK = 228,
-    // The store has format 4, which firmware cannot serve. Also passed to `warn`.
+    // The store has format 1 or 4, which firmware cannot serve. Also passed to `warn`.
     OSTRAKON_KV_ERROR_STORE_FORMAT = 229,
     // The transaction has too many steps or bytes. See `ostrakon_kv_transaction`.
     OSTRAKON_KV_ERROR_TRANSACTION_LENGTH = 230,

@@ -97,8 +97,8 @@ impl fmt::Display for Error {
             Self::LineSpeed(bits) => return write!(f, "link speed is {bits} bit/s, expected at least 9600"),
             #[cfg(feature = "kv")]
             Self::StoreFormat(found) => {
-                return write!(f, "the store has format {found}, expected at most 3: import its keys into a \
-                    volume formatted with --store-for-firmware");
+                return write!(f, "the store has format {found}, expected 2 or 3: run `ostrakon upgrade` on \
+                    format 1, or import the keys into a volume formatted with --store-for-firmware");
             }
             #[cfg(feature = "shared-memory")]
             Self::FenceParamLength(bytes) => {

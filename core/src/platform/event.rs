@@ -323,8 +323,8 @@ pub enum Fault {
         /// The server's ballot.
         server: Ballot,
     },
-    /// The store has this format, which this build cannot lead: format 4 needs the feature
-    /// `store-large`. The store stays off, and the node hands over to any voter that is ready.
+    /// The store has this format, which this build cannot lead: format 1 needs `ostrakon upgrade`, and
+    /// format 4 the feature `store-large`. The store stays off, and the node hands over to any voter that is ready.
     #[cfg(feature = "store")]
     StoreFormat(u32),
     /// The shared memory chip is readable but refuses writes: it is write-protected, or worn out. No failover

@@ -67,7 +67,7 @@ pub struct Client<A, const LANES: usize> {
 enum Session {
     /// The next write request must open a session first.
     Unopened,
-    /// The number of the session. It is 0 in a store of format 1, which has none.
+    /// The number of the session.
     Open(u64),
 }
 
@@ -329,10 +329,6 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                     self.opened(lane, number.ok_or(BadFrame)?);
                 }
             }
-            ServerFrame::Failed {
-                ticket,
-                failure: Failure::Malformed,
-            } if open_ticket == Some(ticket) && state.opens_session => self.opened(lane, 0),
             ServerFrame::Failed {
                 ticket,
                 failure: Failure::NoStore,

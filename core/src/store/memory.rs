@@ -63,7 +63,7 @@ impl Areas<'_> {
 
     /// Whether this memory is enough for this layout and number of clients.
     pub const fn serves(&self, layout: &Layout, clients: u32) -> bool {
-        layout.is_supported() && self.has(layout.cache_pages_min(), &Needs::of(layout, clients))
+        layout.is_served() && self.has(layout.cache_pages_min(), &Needs::of(layout, clients))
     }
 
     pub(super) const fn has(&self, cache_pages: usize, needs: &Needs) -> bool {

@@ -5,6 +5,7 @@
 //! of these checks leaves the store unchanged for another one.
 
 use super::disk::{Context, Layout, Opening, Recovery, WriteBatch};
+use super::limits::SERVES_LARGE;
 use super::rules::Generation;
 use super::serve::RunState;
 use super::{Lifecycle, Needs, Notice, Store, StoreMemory, unreadable};
@@ -92,7 +93,9 @@ impl<M: StoreMemory> Store<M> {
     #[inline(always)]
     pub(super) fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) {
         let layout = context.layout;
-        self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
+        // No leader has term 0. The offline tools replay a log of format 1 in it, to convert the store.
+        let is_offline_replay = SERVES_LARGE && context.generation.term == 0;
+        self.unsupported_format = (!layout.is_served() && !is_offline_replay).then(|| layout.version());
         if self.unsupported_format.is_some() {
             self.is_unfit = true;
             self.lacks_memory_for = None;

@@ -109,6 +109,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         | StoreError::ForeignData(_)
         | StoreError::ApplicationState(_)
         | StoreError::NeedsUpgrade
+        | StoreError::MayHaveCrashed
         | StoreError::RequestNeedsUpgrade
         | StoreError::RequestNotForFirmware
         | StoreError::NotForFirmware

@@ -159,7 +159,8 @@ fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
 // The option shared by the commands that change a volume offline.
 #[derive(clap::Args, Debug)]
 pub(super) struct Stopped {
-    /// Confirm that the voters of both seats have exited. Only needed for a --no-fence volume
+    /// Confirm that all voters have exited. Only needed for a --no-fence volume, or for a store of format 1
+    /// after a crash
     #[arg(long)]
     voters_are_stopped: bool,
 }

@@ -2,6 +2,7 @@
 //! Firmware cannot lead a format 4 store, so a store that firmware may lead stops at format 3 by default.
 
 use std::path::Path;
+use std::time::Duration;
 
 use ostrakon_core::format::Geometry;
 use ostrakon_core::store::Layout;
@@ -16,16 +17,21 @@ use crate::disk::Access;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::{Leaders, may_have_firmware_leader};
-use crate::offline::store::{quota, rewrite};
+use crate::offline::store::quota;
+use crate::offline::store::rewrite::{self, Voters};
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 use crate::offline::{StoreHead, Volume, mirror};
 use crate::stderr_log::log_error;
+
+/// How long the last writes of a crashed leader may take to land: the default of `--io-timeout-ms`.
+const WRITE_TIME: Duration = Duration::from_secs(4);
 
 /// Convert a volume to the current on-disk format.
 ///
 /// Install this release on all hosts first, because older ones cannot serve the result, and stop all
 /// nodes. The volume ID, quorum count, terms, revisions and history are preserved. If the command is
-/// interrupted, run it again.
+/// interrupted, run it again. A store of format 1 is not served until it is converted. If its last leader
+/// crashed, add --voters-are-stopped.
 ///
 /// Firmware may lead a fenced store of up to 128M, or one for at most 64 clients. Such a store stops at
 /// format 3 without --store-for-linux.
@@ -89,6 +95,12 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     } else {
         refuse_replicated(&device)?;
         let volume = upgrade_volume(&device, args)?;
+        let has_seats = present.is_some_and(|(_, geometry)| geometry.has_seats());
+        let voters = if !has_seats && (args.confirmed || voters == Voters::Stopped) {
+            Voters::StoppedOrCrashed(WRITE_TIME)
+        } else {
+            voters
+        };
         rewrite::upgrade(&device, voters, leaders, &mut write_durably)
             .map_err(|error| store_refusal(&device, error))?
             || volume == Upgrade::Converted

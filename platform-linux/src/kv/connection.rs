@@ -169,7 +169,7 @@ impl Connection {
         })
     }
 
-    /// Like [`send`](Self::send), for the requests that a store of format 1 does not support.
+    /// Like [`send`](Self::send), for the requests that [`Request`] lacks.
     pub fn send_extension(&self, request: &Extension<'_>) -> Answer {
         self.send_encoded(false, |bytes| request.encode(bytes))
     }

@@ -14,6 +14,7 @@ use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
 use crate::leftovers::Disks;
+use crate::offline::store::StoreError;
 use crate::offline::{OfflineError, Region, StoreHead, Volume};
 
 /// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
@@ -88,6 +89,7 @@ impl Setup {
         }
         if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
             super::seat::examine(options, volume, &mut findings);
+            store_format(volume, &mut findings);
             grown_size(volume, &mut findings);
             disks_are_named(options, &mut findings);
             sysfs(options, &mut findings);
@@ -98,6 +100,18 @@ impl Setup {
             advice::scheduler(options, volume, &mut findings);
         }
         findings
+    }
+}
+
+/// This voter would win the election, and then leave a store of format 1 off.
+fn store_format(volume: &Volume, findings: &mut Findings) {
+    let layout = StoreHead::quick_layout(volume).or_else(|| StoreHead::read(volume)?.layout());
+    if layout.is_some_and(|layout| layout.version() == 1) {
+        findings.about(Topic::Volume).refuse_error(
+            Cause::Unusable,
+            StoreError::NeedsUpgrade,
+            "Convert the store",
+        );
     }
 }
 

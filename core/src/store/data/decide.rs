@@ -324,14 +324,9 @@ impl Decider {
             }
             Control::KeepAlive(id) => {
                 let lease = data.lease(id)?.ok_or(Failure::NoSuchLease)?;
-                // A renewal is logged, or the next leader could expire the lease early. Format 1 needs no
-                // record, because there each new leader restarts all leases.
-                let verdict = match data.format() {
-                    Format::One => data.renew(id, lease.time_ms, 0).map(|()| Verdict::Respond)?,
-                    _ => Verdict::Record,
-                };
                 response.add(&fresh_lease(id, lease.time_ms));
-                return Ok(Some(verdict));
+                // A renewal is logged, or the next leader could expire the lease early.
+                return Ok(Some(Verdict::Record));
             }
             Control::Leases(above) => return self.list_leases(data, above, response),
             Control::Usage => _ = response.add(&Piece::Usage(data.usage())),

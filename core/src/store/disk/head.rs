@@ -127,7 +127,7 @@ impl HeadEvidence {
             let format = input.u32()?;
             return Some(match headers.read_any_label(bytes, index) {
                 None => Self::NewerLabel(format),
-                Some(label) if !label.layout.is_supported() => Self::UnsupportedLabel(format),
+                Some(label) if !label.layout.is_served() => Self::UnsupportedLabel(format),
                 Some(label) if label.is_closed || !label.layout.fits(state.geometry.reserved_blocks) => {
                     Self::Other
                 }

@@ -140,7 +140,6 @@ impl<'a> Parsed<'a> {
     pub(in crate::store) fn fits(&self, format: Format) -> bool {
         match self {
             Self::Extension(extension) => format >= extension.format(),
-            Self::Open => format > Format::One,
             _ => true,
         }
     }

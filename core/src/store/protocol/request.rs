@@ -42,7 +42,7 @@ pub struct Watch<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control {
     /// Grants a lease that expires this many milliseconds after its last keep-alive. Time without a
-    /// leader does not count. In format 1, each new leader restarts the TTL.
+    /// leader does not count.
     Grant(u64),
     /// Renews a lease.
     KeepAlive(LeaseId),

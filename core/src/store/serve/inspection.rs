@@ -18,7 +18,6 @@ use crate::server::stream::IsMounted;
 use crate::store::data::row_repair::{Candidate, Mended, Mender};
 use crate::store::data::tools::{is_valid_row, keys_between};
 use crate::store::disk::{Probe, Target};
-use crate::store::limits::Format;
 use crate::store::protocol::maintenance::Finding;
 use crate::store::tree::{Link, Stall, Traversal};
 
@@ -357,11 +356,8 @@ impl Inspection {
             }
             (Purpose::Check, Visit::Corrupt(_))
                 if self.repairs && disk.tree.rewrite(&self.traversal, is_valid_row)? => {}
-            // Format 1 cannot record an unfinished repair, and format 4's long keys need the offline tool.
-            (Purpose::Check, Visit::Corrupt(link))
-                if self.repairs
-                    && (disk.context.layout.format == Format::One || disk.context.layout.is_large()) =>
-            {
+            // Format 4's long keys need the offline tool.
+            (Purpose::Check, Visit::Corrupt(link)) if self.repairs && disk.context.layout.is_large() => {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }
             (Purpose::Check, Visit::Corrupt(link)) => {

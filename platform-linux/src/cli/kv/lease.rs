@@ -113,7 +113,7 @@ pub(super) fn run(command: &Command) -> Result<Exit, CommandError> {
 }
 
 fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandError> {
-    let session = target.volume.join_upgraded()?;
+    let session = target.volume.join()?;
     let mut output = Output::new(target.json, Style::LeaseId);
     for part in session.send_extension(&Extension::Grant { id, time_ms }) {
         output.print(&part?)?;
@@ -156,7 +156,7 @@ fn keys(One { target, id }: &One) -> Result<Exit, CommandError> {
             printable(key)
         }
     };
-    let keys = target.volume.join_upgraded()?.keys_of(*id)?;
+    let keys = target.volume.join()?.keys_of(*id)?;
     Ok(keys
         .iter()
         .map(|key| print_line(&line(key)))

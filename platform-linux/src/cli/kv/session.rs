@@ -107,12 +107,6 @@ impl Volume {
         limits::check_request_bytes(bytes, layout).map_err(|why| CommandError::Because(Exit::Refused, why))
     }
 
-    /// Like [`join`](Self::join), for requests that a store of format 1 does not know.
-    pub(super) fn join_upgraded(&self) -> Result<Session, CommandError> {
-        self.layout()?.map(reject_format_1).transpose()?;
-        self.join()
-    }
-
     /// Joins the cluster. A signal makes this process leave the cluster, and then ends the process.
     pub(super) fn join(&self) -> Result<Session, CommandError> {
         self.join_with(|_| false)
@@ -124,8 +118,8 @@ impl Volume {
         &self,
         intercept: impl Fn(i32) -> bool + Send + 'static,
     ) -> Result<Session, CommandError> {
-        // Fail early if the volume has no store: there may be no leader to report that.
-        self.layout()?;
+        // Fail early if the volume has no store that can be served: there may be no leader to report that.
+        self.layout()?.map(require_served).transpose()?;
         let timeout = Duration::from_millis(self.timeout_ms);
         let connection = self.with_timeout(move |device| Connection::open_with_timeout(device, timeout))?;
         let session = Session(Arc::new(connection));
@@ -146,16 +140,11 @@ fn layout_of(volume: &offline::Volume) -> Result<Option<Layout>, Error> {
     }
 }
 
-pub(super) fn reject_format_1(layout: Layout) -> Result<Layout, CommandError> {
-    let why = || {
-        format!(
-            "a store of format 1 does not support this operation: {}",
-            limits::UPGRADE
-        )
-    };
-    (layout.version() >= 2)
-        .then_some(layout)
-        .ok_or_else(|| CommandError::Because(Exit::Refused, why()))
+const fn require_served(layout: Layout) -> Result<Layout, StoreError> {
+    match layout.version() {
+        1 => Err(StoreError::NeedsUpgrade),
+        _ => Ok(layout),
+    }
 }
 
 /// Reads a volume's superblock and store layout. Prints an error unless the store has format 2 or later.
@@ -163,7 +152,7 @@ pub(in crate::cli) fn read_store_layout(device: &Path) -> Result<(SuperBlock, La
     let read = || {
         let volume = open(device)?;
         let layout = layout_of(&volume)?.ok_or(StoreError::NoLabel)?;
-        Ok((*volume.state(), reject_format_1(layout)?))
+        Ok((*volume.state(), require_served(layout)?))
     };
     read().map_err(CommandError::exit)
 }

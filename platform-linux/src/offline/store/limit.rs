@@ -112,7 +112,7 @@ impl Limit {
                 .to_owned();
         }
         match self {
-            Self::Request if needs_format_4 || layout.version() == 1 => {
+            Self::Request if needs_format_4 => {
                 format!("To raise the limit, {upgrade}. If it is still too low, {grow}")
             }
             Self::Request => format!("To raise the limit, {grow}"),

@@ -40,12 +40,20 @@ impl Voters {
     }
 }
 
+/// Whether the store has format 1, which no voter serves, or its conversion may have been interrupted.
+fn awaits_conversion(volume: &Volume) -> bool {
+    let is_unserved = |source: Source<'_>| {
+        source.codec.layout().version() == 1 || source.is_closed || source.is_half_closed
+    };
+    !volume.state().geometry.has_seats() && Source::open(volume).is_ok_and(is_unserved)
+}
+
 /// Pages reserved for a command's own edits to a draft: eight leaves, and their paths.
 const EDIT_PAGES: usize = 64;
 
 /// A locked volume on which no former leader's write can land, so the pages reserved for leaders are
-/// free. The proof is a clean stop (R9), plus the operator's confirmation if there is no fence. For a
-/// replica, it is the caller's lock.
+/// free. The proof is a clean stop (R9), plus the operator's confirmation if there is no fence. Where no
+/// voter can start after a crash, it is that confirmation alone. For a replica, it is the caller's lock.
 pub(super) struct LockedVolume {
     pub(super) volume: Volume,
     /// The voters' election blocks when the command began.
@@ -62,6 +70,12 @@ impl LockedVolume {
             (Err(unclean), Voters::StoppedOrCrashed(write_time)) if volume.state().geometry.has_seats() => {
                 await_crashed_voters(&volume, &region, write_time, unclean)?;
             }
+            (Err(unclean), _) if awaits_conversion(&volume) => match voters {
+                Voters::StoppedOrCrashed(write_time) => {
+                    await_crashed_voters(&volume, &region, write_time, unclean)?;
+                }
+                Voters::Unknown | Voters::Stopped => return Err(StoreError::MayHaveCrashed),
+            },
             (outcome, _) => outcome?,
         }
         Ok(Self { volume, region })

@@ -89,7 +89,10 @@ pub(crate) enum StoreError {
     Unrecoverable(BlockNo),
     /// This block is corrupt, and only `ostrakon kv repair` may discard its data.
     NeedsRepair(BlockNo),
+    /// The store has format 1, which only the offline tools open.
     NeedsUpgrade,
+    /// No voter can serve the store, and so none can clear the records of crashed nodes.
+    MayHaveCrashed,
     RequestNeedsUpgrade,
     RequestNotForFirmware,
     NotForFirmware,
@@ -130,7 +133,8 @@ impl fmt::Display for StoreError {
             Self::NeedsRepair(block) => write!(f, "block {block} is corrupt: stop all nodes, and run \
                 `ostrakon kv repair` first. `kv verify` shows in advance which data the repair would \
                 discard"),
-            Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: stop all nodes, and run `ostrakon upgrade` first"),
+            Self::NeedsUpgrade => f.write_str("the store has format 1, which can lose acknowledged writes; expected format 2 or later. Stop all nodes, and run `ostrakon upgrade` once"),
+            Self::MayHaveCrashed => f.write_str("the volume still lists nodes, which are running or have crashed. Stop ostrakon on every host, or power the host off. If the error persists after that, add --voters-are-stopped"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
             Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: stop all nodes, and run `ostrakon upgrade --store-for-linux` first"),
             Self::RequestNotForFirmware => f.write_str("a store for firmware allows requests of at most 1600K: lower --store-request-max"),

@@ -219,13 +219,41 @@ fn store_of_format_1_keeps_its_history_through_upgrade_and_growth() {
 }
 
 #[test]
+fn store_of_format_1_is_served_only_after_its_upgrade() {
+    for (name, has_crashed) in [("c2783ba9/store", false), ("c2783ba9/store-killed", true)] {
+        let mut trial = open(name);
+        assert_status(&trial, name, &[]);
+
+        let remedy = format!("`ostrakon upgrade {}`", trial.cluster.image().display());
+        let addr = trial.cluster.free_addr().unwrap();
+        let voter = format!("IMAGE --server-addr {addr} --fence lease");
+        for line in [
+            &format!("mount {voter}"),
+            &format!("run {voter} --disk none -- true"),
+            &format!("check {voter}"),
+            "kv put IMAGE town Delphi",
+        ] {
+            let message = refusal(&trial, line, 3);
+            assert!(message.contains(&remedy), "{line}: {message}");
+        }
+
+        if has_crashed {
+            assert!(refusal(&trial, "upgrade IMAGE", 3).contains("add --voters-are-stopped"));
+            trial.run("kv repair IMAGE --voters-are-stopped").unwrap();
+            trial.run("upgrade IMAGE --voters-are-stopped").unwrap();
+        } else {
+            trial.run("upgrade IMAGE").unwrap();
+        }
+
+        assert_elects(&mut trial);
+        assert_keys_and_history(&trial, "c2783ba9");
+        trial.run("kv put IMAGE town Delphi").unwrap();
+    }
+}
+
+#[test]
 fn stores_open_unchanged_with_their_history() {
-    for name in [
-        "c2783ba9/store",
-        "c2783ba9/store-killed",
-        "0.2.0/store",
-        "0.2.0/store-killed",
-    ] {
+    for name in ["0.2.0/store", "0.2.0/store-killed"] {
         let mut trial = open(name);
         assert_status(&trial, name, &[]);
         assert_elects(&mut trial);
@@ -432,6 +460,7 @@ fn export_of_format_1_is_imported() {
         .unwrap();
     new.write("export", stored("c2783ba9/export.jsonl").unwrap())
         .unwrap();
+    old.run("upgrade IMAGE").unwrap();
     old.elect(1).and_then(|_| new.elect(1)).unwrap();
     new.run("kv import IMAGE export").unwrap();
     // Keys with a lease are not part of a backup.

@@ -9,7 +9,7 @@ use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::world::World;
 
 use crate::corruption::{assert_stuck_at_one_of, blocks_of, has_kind, leaves_with, read_all, restart_on};
-use crate::scenarios::{control, exists, first_format, key, put, put_with, second_format, world};
+use crate::scenarios::{control, exists, key, put, put_with, second_format, world};
 
 const KEYS: u64 = 60;
 
@@ -182,7 +182,7 @@ fn read_errors_cause_bounded_handovers_and_corruption_causes_none() {
 
 #[test]
 fn lease_timer_pauses_during_disk_stall() {
-    for mut world in [world(1000, Machine::LARGE), first_format(1000, Machine::LARGE)] {
+    for mut world in [world(1000, Machine::LARGE), second_format(1000, Machine::LARGE)] {
         let (lease, _) = world
             .execute(0, &Request::Control(Control::Grant(3000)))
             .lease

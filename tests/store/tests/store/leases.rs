@@ -6,7 +6,7 @@ use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::{Call, abbreviate};
 use ostrakon_store_tests::world::World;
 
-use crate::scenarios::{control, exists, first_format, grant, key, put, put_with, world};
+use crate::scenarios::{control, exists, grant, key, put, put_with, world};
 
 pub(crate) fn execute(world: &mut World, extension: Extension<'_>) -> Call {
     let mut bytes = vec![0; extension.encode(&mut []).unwrap_err()];
@@ -127,20 +127,5 @@ fn advance_request_durably_raises_revision_and_lease_ids() {
     assert_eq!(
         world.execute(0, &watch).result,
         Some(Err(Failure::Compacted(1000)))
-    );
-}
-
-/// The first release would be stuck at such a record.
-#[test]
-fn store_of_format_1_keeps_its_limits() {
-    let mut world = first_format(1000, Machine::SMALLEST);
-    assert_eq!(put_with(&mut world, 0, &[1; 512], LeaseId::NONE), Ok(()));
-    assert_eq!(
-        put_with(&mut world, 0, &[1; 513], LeaseId::NONE),
-        Err(Failure::Malformed)
-    );
-    assert_eq!(
-        execute(&mut world, Extension::Advance(9)).result,
-        Some(Err(Failure::Malformed))
     );
 }

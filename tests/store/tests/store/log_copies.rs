@@ -6,7 +6,7 @@ use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::world::World;
 
 use crate::corruption::{has_kind, read_all, restart_on};
-use crate::scenarios::{first_format, key, put, second_format, world};
+use crate::scenarios::{key, put, second_format, world};
 
 fn log_blocks(world: &World) -> Vec<u64> {
     let blocks = world
@@ -56,7 +56,6 @@ fn single_corrupt_log_block_loses_no_acknowledged_request() {
             assert_eq!(harmful_corruptions(world), 0, "{machine:?}");
         }
     }
-    assert!(harmful_corruptions(first_format(1000, Machine::LARGE)) > 7);
 }
 
 #[test]
@@ -79,7 +78,10 @@ fn largest_requests_fit_smallest_log_across_failovers() {
 
 #[test]
 fn log_is_not_needed_after_clean_stop() {
-    for mut world in [world(1000, Machine::SMALLEST), first_format(1000, Machine::LARGE)] {
+    for mut world in [
+        world(1000, Machine::SMALLEST),
+        second_format(1000, Machine::LARGE),
+    ] {
         for number in 0..5 {
             put(&mut world, &key(number), b"answered");
         }

@@ -38,8 +38,7 @@ impl Plan {
         };
         let layout = Layout::plan_for(blocks, 16_000).unwrap().with_history(history);
         let layout = match rng.u8(..4) {
-            0 => layout.in_first_format().unwrap(),
-            1 => layout.in_second_format(),
+            0 | 1 => layout.in_second_format(),
             _ => layout,
         };
         Self::for_layout(layout, compacts, rng)
@@ -49,12 +48,12 @@ impl Plan {
     pub(crate) fn mixed(rng: &mut Rng) -> Self {
         let blocks = [rng.u64(450..650), rng.u64(450..1200)][rng.usize(..2)];
         let request_bytes: usize = [16_000, 50_000, 50_000][rng.usize(..3)];
-        let format: u8 = [1, 2, 3, 3, 4, 4, 4, 4][rng.usize(..8)];
+        let format: u8 = [2, 2, 3, 3, 4, 4, 4, 4][rng.usize(..8)];
         let mut layout = layout_of(format, blocks, request_bytes);
         if rng.bool() {
             layout = layout.with_history([0, 30_000, 400_000][rng.usize(..3)]);
         }
-        if rng.bool() && format > 1 {
+        if rng.bool() {
             layout = layout.with_seats();
         }
         let grow = |old: &Layout| old.grown_online(old.blocks() + blocks / 2, old);
@@ -211,7 +210,6 @@ pub(crate) fn layout_of(format: u8, blocks: u64, request_bytes: usize) -> Layout
     };
     let layout = plan(blocks).or_else(plan).unwrap();
     match format {
-        1 => layout.in_first_format().unwrap(),
         2 => layout.in_second_format(),
         _ => layout,
     }

@@ -52,11 +52,7 @@ fn expect_new_store(world: &mut World) {
 
 #[test]
 fn factory_reset_cancels_watches_and_keeps_revisions_increasing() {
-    for layout in [
-        layout(),
-        layout().in_second_format(),
-        layout().in_first_format().unwrap(),
-    ] {
+    for layout in [layout(), layout().in_second_format()] {
         let mut world = used(1, layout, Machine::LARGE);
         let watch = world.begin(
             0,

@@ -10,15 +10,6 @@ pub(crate) fn world(blocks: u64, machine: Machine) -> World {
     World::new(1, Layout::plan(blocks).unwrap(), machine, 2)
 }
 
-pub(crate) fn first_format(blocks: u64, machine: Machine) -> World {
-    World::new(
-        1,
-        Layout::plan(blocks).unwrap().in_first_format().unwrap(),
-        machine,
-        2,
-    )
-}
-
 pub(crate) fn second_format(blocks: u64, machine: Machine) -> World {
     World::new(1, Layout::plan(blocks).unwrap().in_second_format(), machine, 2)
 }
@@ -81,33 +72,13 @@ fn large_value_round_trips_across_failovers() {
 }
 
 #[test]
-fn format_1_lease_timer_restarts_on_failover() {
-    let mut world = first_format(1000, Machine::SMALLEST);
-    let lease = grant(&mut world, 1000);
-    assert_eq!(put_with(&mut world, 0, b"k", lease), Ok(()));
-    for round in 0..6 {
-        world.run_for(Duration::from_millis(900));
-        assert!(exists(&mut world, b"k"));
-        match round % 2 {
-            0 => assert_eq!(control(&mut world, Control::KeepAlive(lease)), Ok(())),
-            _ => world.fail_over(),
-        }
-    }
-    let watch = world.begin(
-        1,
-        &Request::Watch(Watch {
-            keys: Keys::One(b"k"),
-            from: 0,
-            previous: false,
-        }),
-    );
-    world.run_for(Duration::from_millis(1200));
-    assert_eq!(world.call(1, watch).lines, ["Deleted k c0 m3 v0 l0 "]);
-    assert_eq!(
-        control(&mut world, Control::KeepAlive(lease)),
-        Err(Failure::NoSuchLease)
-    );
-    assert_eq!(put_with(&mut world, 0, b"k", lease), Err(Failure::NoSuchLease));
+fn store_of_format_1_is_not_served_and_stays_unchanged() {
+    let layout = Layout::plan(1000).unwrap().in_first_format().unwrap();
+    let mut world = World::new(1, layout, Machine::LARGE, 1);
+
+    let call = world.execute(0, &Request::of(&[Op::put(b"k", b"")]));
+
+    assert_eq!((call.result, world.writes), (Some(Err(Failure::NoStore)), 0));
 }
 
 /// A lease scan may begin between the decision on a grant and its row.

@@ -7,7 +7,7 @@ use ostrakon_core::store::*;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::world::{World, rid};
 
-use crate::scenarios::{exists, first_format, put, world};
+use crate::scenarios::{exists, put, world};
 
 /// A put is executed, but its response is lost, and its mount is evicted. The next leader has lost the client
 /// table, and admits the mount. Returns the put's result and the key.
@@ -25,14 +25,6 @@ fn readmit(world: &mut World) -> (Result<(), Failure>, String) {
         world.call(0, call).result.unwrap(),
         world.execute(1, &Request::of(&[Op::get(b"k")])).lines.remove(0),
     )
-}
-
-#[test]
-fn request_executes_twice_without_sessions() {
-    assert_eq!(
-        readmit(&mut first_format(1000, Machine::LARGE)),
-        (Ok(()), "Found k c3 m4 v2 l0 ".to_owned())
-    );
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub enum ostrakon_kv_error {
     DiskVersion = 227,
     /// The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
     DiskBlank = 228,
-    /// The store has format 4, which firmware cannot serve. Also passed to `warn`.
+    /// The store has format 1 or 4, which firmware cannot serve. Also passed to `warn`.
     StoreFormat = 229,
     /// The transaction has too many steps or bytes. See `ostrakon_kv_transaction`.
     TransactionLength = 230,
@@ -123,8 +123,8 @@ impl ostrakon_kv_error {
             227 => c"the volume has another format version: run the firmware that wrote it",
             228 => c"the disk reads as blank or partly formatted, and formatting is disabled: check the disk \
                 and driver, or erase it with ostrakon_kv_reformat",
-            229 => c"the store has format 4, expected at most 3: import its keys into a volume formatted \
-                with --store-for-firmware",
+            229 => c"the store has format 4 or 1: run `ostrakon upgrade` on format 1, or import the keys \
+                into a volume formatted with --store-for-firmware",
             230 => c"the transaction is too long: use at most 128 steps, or raise value_bytes before you format",
             231 => c"the call has not finished yet",
             232 => c"no call is in progress: begin one",

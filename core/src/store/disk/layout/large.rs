@@ -90,6 +90,12 @@ impl Layout {
         self.version() <= FORMAT as u32
     }
 
+    /// Whether this build serves the store. Format 1 has one copy of its log, so a flipped bit could lose an
+    /// acknowledged write.
+    pub(in crate::store) const fn is_served(&self) -> bool {
+        self.is_supported() && !matches!(self.format, Format::One)
+    }
+
     pub(super) const fn newest_format(&self) -> Format {
         if self.is_for_firmware() {
             Format::Three

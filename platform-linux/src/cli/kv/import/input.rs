@@ -15,7 +15,7 @@ use super::repeats::Repeats;
 use super::spool::{self, KeyIndex, LeaseAttachment, Spool, Values};
 use super::{Args, capacity, etcd, refused};
 use crate::cli::Exit;
-use crate::cli::kv::session::{CommandError, reject_format_1};
+use crate::cli::kv::session::CommandError;
 use crate::kv::LeaseId;
 use crate::offline::compression::decompressor;
 use crate::untrusted::printable;
@@ -91,7 +91,7 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, CommandError>
         leases: BTreeMap::new(),
     };
     let origin = match args.source.from_etcd {
-        Some(_) => reject_format_1(layout).and_then(|_| etcd::read(ChildInput::None, &mut input))?,
+        Some(_) => etcd::read(ChildInput::None, &mut input)?,
         None => read_file(args, &mut input)?,
     };
     let (mut index, values) = input.spool.finish().map_err(spool::failed)?;
@@ -129,7 +129,6 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     }
     let has_end = file.metadata().map_err(unreadable)?.is_file();
     if head.get(SNAPSHOT_MAGIC_AT..) == Some(SNAPSHOT_MAGIC) {
-        reject_format_1(input.layout)?;
         let is_whole = has_end && (&file).stream_position().map_err(unreadable)? == HEAD_BYTES;
         return etcd::read(
             if is_whole {

@@ -20,7 +20,6 @@ use std::path::PathBuf;
 use ostrakon_core::store::Layout;
 use serde_json::json;
 
-use super::limits;
 use super::session::{CommandError, Target};
 use super::users::Users;
 use crate::cli::Exit;
@@ -164,13 +163,7 @@ fn prepare(
     // Advance even with --force: the source store cannot be distinguished from a new one that has reached
     // the same revision.
     match content.origin.revision {
-        Some(original) if layout.version() >= 2 => {
-            store.advance(revision::after(original, clock::unix_ms())?)?;
-        }
-        Some(_) => log_error(format_args!(
-            "a store of format 1 may reissue fencing tokens that the source has already issued: {}",
-            limits::UPGRADE
-        )),
+        Some(original) => store.advance(revision::after(original, clock::unix_ms())?)?,
         None if is_empty => log_error(
             "the input has no revision, so new fencing tokens may be lower than those that the \
                 source issued",

@@ -45,7 +45,7 @@ const WITH_SERVER: [&str; 16] = [
 ];
 
 pub(super) fn collect(facts: &mut Facts) {
-    let mut trial = Trial::of_stored(binary_under_test(), "c2783ba9/store-killed.img").unwrap();
+    let mut trial = Trial::of_stored(binary_under_test(), "0.2.0/store-killed.img").unwrap();
     let note = trial.write("note", NOTE_VARIABLES).unwrap().display().to_string();
     for line in &WITHOUT_SERVER {
         add_response(facts, &trial, line);
