@@ -36,7 +36,8 @@ pub enum Exit {
     NoServer = 8,
     /// The lock was lost, and its program was killed.
     LockLost = 9,
-    /// An export, a repair or a promotion completed, but skipped corrupt blocks. Or an export may be out of date.
+    /// An export, a repair or a promotion completed, but skipped corrupt blocks. Or an export may be out of date,
+    /// or an import lacks keys of its source.
     Salvaged = 10,
 }
 
@@ -108,6 +109,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::Change(_)
         | StoreError::ForeignData(_)
         | StoreError::ApplicationState(_)
+        | StoreError::Unreadable(_)
         | StoreError::NeedsUpgrade
         | StoreError::MayHaveCrashed
         | StoreError::RequestNeedsUpgrade

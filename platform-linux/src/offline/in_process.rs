@@ -10,7 +10,7 @@ use std::path::Path;
 use super::archive::Writer;
 use super::exclusive::{Write, write_durably};
 use super::format::Leaders;
-use super::store::rewrite::{self, GrowOptions, Voters};
+use super::store::rewrite::{self, GrowOptions, Unreadable, Voters};
 use super::store::{Salvage, Source, StoreError};
 use super::{Volume, mirror};
 use crate::disk::{Access, IoError};
@@ -113,7 +113,14 @@ pub fn convert(witness: &Path, replica: &Path) -> Result<(), Failure> {
 /// `ostrakon kv repair`. Returns whether the store was corrupt, or too full to recover.
 pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
     with_write_limit(limit, |write| {
-        rewrite::repair(volume, Voters::Stopped, &mut |_, _| {}, |_, _| Ok(()), write)
+        rewrite::repair(
+            volume,
+            Voters::Stopped,
+            Unreadable::Refuse,
+            &mut |_, _| {},
+            |_, _| Ok(()),
+            write,
+        )
     })
 }
 

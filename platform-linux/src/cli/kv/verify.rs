@@ -22,7 +22,7 @@ use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::mirror::ERASE_REPLICA;
 use crate::offline::store::online::{self, Verified};
-use crate::offline::store::rewrite::{Reported, Voters};
+use crate::offline::store::rewrite::{Reported, Unreadable, Voters};
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
 use crate::untrusted::printable_json;
 
@@ -46,6 +46,9 @@ pub(in crate::cli) struct RepairArgs {
     /// long
     #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
+    /// Also discard the data of blocks that have read errors, although they may be intact
+    #[arg(long)]
+    accept_loss: bool,
 }
 
 impl Args {
@@ -213,6 +216,7 @@ pub(super) fn repair(
         args,
         stopped,
         io_timeout_ms,
+        accept_loss,
     }: &RepairArgs,
 ) -> Result<Exit, CommandError> {
     let mut has_lost = false;
@@ -225,6 +229,11 @@ pub(super) fn repair(
         match stopped.voters() {
             Voters::Stopped => Voters::StoppedOrCrashed(Duration::from_millis(*io_timeout_ms)),
             unconfirmed => unconfirmed,
+        },
+        if *accept_loss {
+            Unreadable::Discard
+        } else {
+            Unreadable::Refuse
         },
         &mut progress::of("pages checked"),
         report,

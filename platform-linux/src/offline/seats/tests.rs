@@ -6,7 +6,7 @@ use tempfile::NamedTempFile;
 use super::*;
 use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
-use crate::offline::store::rewrite::{GrowOptions, Voters, grow, repair, upgrade};
+use crate::offline::store::rewrite::{GrowOptions, Unreadable, Voters, grow, repair, upgrade};
 
 const USED: SeatNumber = SeatNumber::One;
 const FREE: SeatNumber = SeatNumber::Two;
@@ -107,7 +107,14 @@ fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
     let never: &mut Write<'_> = &mut |_, at, _| panic!("block {at} is written");
     let upgraded = upgrade(file.path(), Voters::Unknown, Default::default(), never);
     assert!(matches!(upgraded, Err(StoreError::MayBePaused)));
-    let repaired = repair(file.path(), Voters::Unknown, &mut |_, _| {}, |_, _| Ok(()), never);
+    let repaired = repair(
+        file.path(),
+        Voters::Unknown,
+        Unreadable::Refuse,
+        &mut |_, _| {},
+        |_, _| Ok(()),
+        never,
+    );
     assert!(matches!(repaired, Err(StoreError::MayBePaused)));
     let grown = grow(file.path(), GrowOptions::default(), never);
     assert!(matches!(grown, Err(StoreError::MayBePaused)));

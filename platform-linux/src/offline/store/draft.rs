@@ -29,6 +29,8 @@ use crate::untrusted::printable;
 pub(crate) enum Loss {
     /// The changes after this revision may be missing, because a log block or a checkpoint record is lost.
     ChangesAfter(u64),
+    /// The store has later changes, but the surviving log does not prove that it has all of them.
+    SomeChangesAfter(u64),
     /// A key whose long value lacks a part.
     Value(Vec<u8>),
     /// A lost page had rows of the long keys with this prefix. Others of them may be intact.
@@ -50,6 +52,10 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ChangesAfter(revision) => write!(f, "the changes after revision {revision}"),
+            Self::SomeChangesAfter(revision) => write!(
+                f,
+                "possibly some of the changes after revision {revision}, even a part of a transaction"
+            ),
             Self::Value(key) => write!(f, "key {}, whose value is incomplete", printable(key)),
             Self::LongKeys(prefix) => {
                 write!(
@@ -176,12 +182,20 @@ impl Draft {
             .iter()
             .any(|flaw| matches!(flaw.kind, FlawKind::Log | FlawKind::Checkpoint))
         {
+            let doubtful = survey
+                .evidence
+                .filter(|evidence| !evidence.proves_all(&checkpoint.counters, counters));
+
             // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(checkpoint.counters.revision);
             self.kept = *counters;
+            if let Some(evidence) = doubtful {
+                self.losses.push(Loss::SomeChangesAfter(evidence.whole_revision));
+            }
             if survey.lacks_changes {
                 self.losses.push(Loss::ChangesAfter(counters.revision));
             }
+
             // Clients may have seen the lost revisions, and may hold them as fencing tokens. They must never
             // be issued again.
             Logs::read(source)?.skip_lost(counters);

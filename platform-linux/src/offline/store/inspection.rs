@@ -1,8 +1,13 @@
 //! A full scan of a store, with the plan of its repair. It writes nothing, so a command can refuse, or report
 //! the losses, before its first write.
 
+use std::time::{Duration, Instant};
+
 use super::survey::Progress;
 use super::{Draft, Flaw, FlawKind, Loss, Result, Scope, Source, Survey};
+
+/// How long blocks with read errors are retried before their data counts as lost.
+const RETRY_TIME: Duration = Duration::from_secs(10);
 
 pub(crate) struct Inspection {
     pub(super) survey: Survey,
@@ -10,10 +15,24 @@ pub(crate) struct Inspection {
 }
 
 impl Inspection {
+    /// Scans again whenever a block that had read errors turns out to be readable.
     pub(crate) fn of(source: &mut Source<'_>, progress: Progress<'_>) -> Result<Self> {
+        let mut found = Self::scan(source, progress)?;
+        let deadline = Instant::now() + RETRY_TIME;
+        while found.loses_data() && source.retry_unreadable(deadline) {
+            found = Self::scan(source, progress)?;
+        }
+        Ok(found)
+    }
+
+    fn scan(source: &mut Source<'_>, progress: Progress<'_>) -> Result<Self> {
         let survey = Survey::scan(source, Scope::Everything, progress)?;
         let draft = Draft::build(source, &survey)?;
         Ok(Self { survey, draft })
+    }
+
+    pub(super) fn loses_data(&self) -> bool {
+        self.survey.loses_data()
     }
 
     pub(crate) fn flaws(&self) -> &[Flaw] {

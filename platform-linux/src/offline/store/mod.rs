@@ -89,6 +89,8 @@ pub(crate) enum StoreError {
     Unrecoverable(BlockNo),
     /// This block is corrupt, and only `ostrakon kv repair` may discard its data.
     NeedsRepair(BlockNo),
+    /// This block has read errors, and a repair would lose data.
+    Unreadable(BlockNo),
     /// The store has format 1, which only the offline tools open.
     NeedsUpgrade,
     /// No voter can serve the store, and so none can clear the records of crashed nodes.
@@ -133,6 +135,9 @@ impl fmt::Display for StoreError {
             Self::NeedsRepair(block) => write!(f, "block {block} is corrupt: stop all nodes, and run \
                 `ostrakon kv repair` first. `kv verify` shows in advance which data the repair would \
                 discard"),
+            Self::Unreadable(block) => write!(f, "block {block} cannot be read, but may be intact, so nothing \
+                has changed. Check the device and its paths, and repeat this command. If the errors are \
+                permanent, add --accept-loss, which discards the data listed above"),
             Self::NeedsUpgrade => f.write_str("the store has format 1, which can lose acknowledged writes; expected format 2 or later. Stop all nodes, and run `ostrakon upgrade` once"),
             Self::MayHaveCrashed => f.write_str("the volume still lists nodes, which are running or have crashed. Stop ostrakon on every host, or power the host off. If the error persists after that, add --voters-are-stopped"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),

@@ -8,7 +8,7 @@
 use std::collections::{HashMap, HashSet};
 
 use ostrakon_core::store::rules::{Generation, RootName, Rules};
-use ostrakon_core::store::tools::{Codec, GUARD_SLOT, Link, Root, Row, Sheet, revision_of_row};
+use ostrakon_core::store::tools::{Codec, Counters, GUARD_SLOT, Link, Root, Row, Sheet, revision_of_row};
 
 use super::logs::{LogTail, Logs};
 use super::replay::TOOLS_TERM;
@@ -24,8 +24,43 @@ const TREES_MAX: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub(super) checkpoint: Root,
-    /// The log reaches back to the tree, and no other log has further records.
-    pub(super) has_all_changes: bool,
+    /// No revision is missing between the tree and the log, and no other log has further records. This
+    /// ranks the candidates. Only `evidence` proves that nothing is lost.
+    pub(super) has_all_revisions: bool,
+    pub(super) evidence: Evidence,
+}
+
+/// What proves that a reconstructed checkpoint and its log have every change. A checkpoint can capture a
+/// part of a transaction, and some records, such as a lease grant, leave the revision as it is.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Evidence {
+    /// The tree certainly has all changes up to this revision.
+    pub(super) whole_revision: u64,
+    log: LogEvidence,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum LogEvidence {
+    /// No record can lie between the tree and the log's first one.
+    ReachesTree,
+    /// An offline tool wrote the tree, so it has whole records only, and no log.
+    NotNeeded,
+    Missing,
+}
+
+impl Evidence {
+    /// Whether every change is there, after a replay has taken the counters from `start` to `end`.
+    pub(super) const fn proves_all(&self, start: &Counters, end: &Counters) -> bool {
+        match self.log {
+            // The record of the tree's newest revision must have been replayed, unless that is known to be whole.
+            LogEvidence::ReachesTree => {
+                self.whole_revision == start.revision
+                    || end.applied > start.applied && end.revision >= start.revision
+            }
+            LogEvidence::NotNeeded => true,
+            LogEvidence::Missing => false,
+        }
+    }
 }
 
 /// A summary of one tree's pages.
@@ -212,6 +247,7 @@ impl<'a> Rescue<'a> {
     /// `name`.
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
         let mut checkpoint = self.newest.unwrap_or_default();
+        let older = checkpoint.counters;
         let logs = &self.logs;
         let generation = name.generation;
         let end = logs.end(name.generation);
@@ -251,9 +287,28 @@ impl<'a> Rescue<'a> {
         });
         let needs_no_log = end == 0 && is_own_tree && self.maps.first() == Some(&name);
         let has_log = (joined.is_some() || needs_no_log) && !is_overtaken;
+
+        // A tree that has a part of a revision has all records before that one.
+        let overlaps_tree = |tail: LogTail| {
+            tail.is_entire_log && is_own_tree
+                || tail.first.index <= older.applied + 1
+                || tail.first.revision < pages.revision
+        };
+        let log = if needs_no_log && generation.term == TOOLS_TERM.0 {
+            LogEvidence::NotNeeded
+        } else if needs_no_log || joined.is_some_and(overlaps_tree) {
+            LogEvidence::ReachesTree
+        } else {
+            LogEvidence::Missing
+        };
+
         Candidate {
             checkpoint,
-            has_all_changes: logs.highest_revision(is_relevant) <= reached && has_log,
+            has_all_revisions: logs.highest_revision(is_relevant) <= reached && has_log,
+            evidence: Evidence {
+                whole_revision: older.revision.max(pages.revision.saturating_sub(1)).max(1),
+                log,
+            },
         }
     }
 }

@@ -84,11 +84,19 @@ fn is_unfinished(source: &Source<'_>) -> Result<bool> {
         })
 }
 
+/// What a repair that loses data does if some blocks have read errors, which may pass.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unreadable {
+    Refuse,
+    Discard,
+}
+
 /// Repairs a store. `report` gets the corrupt blocks and the losses before the first write, so that a
 /// power failure cannot hide them. Returns whether the store was corrupt, or too full to recover.
 pub(crate) fn repair(
     path: &Path,
     voters: Voters,
+    unreadable: Unreadable,
     progress: Progress<'_>,
     report: impl FnOnce(&[Flaw], &[Loss]) -> Reported,
     write: &mut Write<'_>,
@@ -97,6 +105,13 @@ pub(crate) fn repair(
     let mut source = Source::open(&locked.volume)?;
     let Inspection { survey, draft } = Inspection::of(&mut source, progress)?;
     report(&survey.flaws, &draft.losses)?;
+    if let Some(block) = source.first_unreadable()
+        && survey.loses_data()
+        && unreadable == Unreadable::Refuse
+    {
+        return Err(StoreError::Unreadable(block));
+    }
+
     let needs_repair = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
     if !survey.loses_data() {

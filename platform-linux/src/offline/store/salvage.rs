@@ -28,8 +28,12 @@ impl<'a> Salvage<'a> {
 
     /// The keys and changes that are lost besides those in the corrupt pages.
     pub(crate) fn lost_keys(&self) -> impl Iterator<Item = &Loss> {
-        (self.found.losses().iter())
-            .filter(|loss| matches!(loss, Loss::Value(_) | Loss::LongKeys(_) | Loss::ChangesAfter(_)))
+        (self.found.losses().iter()).filter(|loss| {
+            matches!(
+                loss,
+                Loss::Value(_) | Loss::LongKeys(_) | Loss::ChangesAfter(_) | Loss::SomeChangesAfter(_)
+            )
+        })
     }
 
     pub(crate) fn lost_users(&self) -> Option<&Loss> {

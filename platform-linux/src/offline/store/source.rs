@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::BlockNo;
@@ -25,6 +25,9 @@ const PAUSES: [Duration; 3] = [
     Duration::from_millis(800),
     Duration::ZERO,
 ];
+
+/// The pause between the rounds of [`Source::retry_unreadable`].
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A store on disk, as seen through the overlay.
 pub(crate) struct Source<'a> {
@@ -127,6 +130,29 @@ impl<'a> Source<'a> {
         self.overlay
             .get(&at)
             .map_or_else(|| self.device.read(at), |block| Ok(block.to_vec()))
+    }
+
+    /// The first block that was given up after read errors. Unlike a corrupt one, it may be intact.
+    pub(super) fn first_unreadable(&self) -> Option<BlockNo> {
+        let first = self.device.unreadable.borrow().iter().copied().min();
+        first.map(|at| self.volume_block(at))
+    }
+
+    /// Reads those blocks again until `deadline`. Returns whether any has become readable.
+    pub(super) fn retry_unreadable(&self, deadline: Instant) -> bool {
+        let mut unreadable = self.device.unreadable.borrow_mut();
+        let mut buffer = AlignedBuffer::blocks(1);
+        let mut is_readable = |at: u64| {
+            let device = self.volume.device();
+            Instant::now() < deadline && device.read_at(self.volume_block(at), buffer.bytes_mut()).is_ok()
+        };
+
+        let before = unreadable.len();
+        while before > 0 && unreadable.len() == before && Instant::now() < deadline {
+            std::thread::sleep(RETRY_PAUSE);
+            unreadable.retain(|&at| !is_readable(at));
+        }
+        unreadable.len() < before
     }
 
     pub(super) fn write_overlay(&mut self, blocks: impl IntoIterator<Item = (u64, Block)>) {

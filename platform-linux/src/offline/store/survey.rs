@@ -11,7 +11,7 @@ use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Sheet, is_valid_r
 
 use super::logs::Logs;
 use super::replay::TOOLS_TERM;
-use super::rescue::{Candidate, Rescue};
+use super::rescue::{Candidate, Evidence, Rescue};
 use super::{Flaw, FlawKind, Result, Source, StoreError, StoreHead, unfinished};
 use crate::offline::change::ChangeError;
 
@@ -43,6 +43,8 @@ pub(crate) struct Survey {
     pub(super) checkpoint: Root,
     /// Acknowledged writes may be missing after the end of its log.
     pub(super) lacks_changes: bool,
+    /// Only for a reconstructed checkpoint.
+    pub(super) evidence: Option<Evidence>,
     /// The leaves not found corrupt, in key order, each with its lower key bound. `Scope::WithoutLeaves`
     /// lists them unread.
     pub(super) leaves: Vec<(Vec<u8>, Link)>,
@@ -286,16 +288,11 @@ impl<'a> Pass<'a> {
     }
 
     /// Scans from a reconstructed checkpoint record, instead of the one on disk.
-    fn run_from(
-        mut self,
-        Candidate {
-            checkpoint,
-            has_all_changes,
-        }: Candidate,
-    ) -> Result<Survey> {
-        self.found.checkpoint = checkpoint;
-        self.found.lacks_changes = !has_all_changes;
-        self.add_lost_checkpoint(&checkpoint);
+    fn run_from(mut self, candidate: Candidate) -> Result<Survey> {
+        self.found.checkpoint = candidate.checkpoint;
+        self.found.lacks_changes = !candidate.has_all_revisions;
+        self.found.evidence = Some(candidate.evidence);
+        self.add_lost_checkpoint(&candidate.checkpoint);
         self.check()
     }
 

@@ -5,6 +5,7 @@
 
 mod busy;
 mod load;
+mod lost_checkpoint;
 mod power_cuts;
 mod tools;
 

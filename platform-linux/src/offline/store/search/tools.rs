@@ -19,7 +19,9 @@ use crate::disk::{Access, DeviceFile, IoError};
 use crate::offline::exclusive::{Write, write_durably};
 use crate::offline::format::{Leaders, StoreOptions};
 use crate::offline::store::draft::{DraftPage, pack};
-use crate::offline::store::rewrite::{GrowOptions, Skip, Voters, advance_counters, grow, repair, upgrade};
+use crate::offline::store::rewrite::{
+    GrowOptions, Skip, Unreadable, Voters, advance_counters, grow, repair, upgrade,
+};
 use crate::offline::store::tests::{flip, image, read};
 use crate::offline::store::{Draft, Flaw, Inspection, Loss, Result, Scope, Source, StoreError, Survey};
 use crate::offline::{Volume, checksum};
@@ -71,7 +73,15 @@ impl Tool {
                     report.losses.extend_from_slice(losses);
                     Ok(())
                 };
-                repair(path, Voters::Stopped, &mut |_, _| {}, record, write).map(drop)
+                repair(
+                    path,
+                    Voters::Stopped,
+                    Unreadable::Refuse,
+                    &mut |_, _| {},
+                    record,
+                    write,
+                )
+                .map(drop)
             }
             Self::Upgrade => upgrade(path, Voters::Stopped, Leaders::Linux, write).map(drop),
             Self::Grow(growth) => match grow(path, growth, write) {
@@ -143,13 +153,17 @@ impl Image {
     }
 
     /// The keys as `kv verify` and `kv export --salvage` find them.
+    pub(super) fn salvage(&self) -> (Map, Draft) {
+        let (content, _, draft) = read(self.file.path());
+        let keys = content.into_iter().map(|(key, (value, _))| (key, value));
+        (keys.collect(), draft)
+    }
+
+    /// The same, for a store that must have lost nothing.
     pub(super) fn export(&self) -> Map {
-        let (content, flaws, draft) = read(self.file.path());
-        assert!(draft.losses.is_empty(), "{flaws:?} {:?}", draft.losses);
-        content
-            .into_iter()
-            .map(|(key, (value, _))| (key, value))
-            .collect()
+        let (keys, draft) = self.salvage();
+        assert!(draft.losses.is_empty(), "{:?}", draft.losses);
+        keys
     }
 
     /// Corrupts some leaves. The repair may lose only the keys that it names.

@@ -1,3 +1,4 @@
+mod read_errors;
 mod slow;
 
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
-use super::rewrite::{GrowOptions, Voters, grow, rekey, repair};
+use super::rewrite::{GrowOptions, Unreadable, Voters, grow, rekey, repair};
 use super::*;
 use crate::disk::{Access, IoError};
 use crate::offline::exclusive::{Write, write_durably};
@@ -62,7 +63,14 @@ pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
 }
 
 fn run_repair(path: &Path, write: &mut Write<'_>) -> Result<bool> {
-    repair(path, Voters::Unknown, &mut |_, _| {}, |_, _| Ok(()), write)
+    repair(
+        path,
+        Voters::Unknown,
+        Unreadable::Refuse,
+        &mut |_, _| {},
+        |_, _| Ok(()),
+        write,
+    )
 }
 
 pub(super) fn flip(path: &Path, at: usize) {
@@ -263,6 +271,7 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
         repair(
             file.path(),
             Voters::Unknown,
+            Unreadable::Refuse,
             &mut |_, _| {},
             report,
             &mut write_durably,
@@ -385,6 +394,7 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
     let repaired = repair(
         file.path(),
         Voters::Stopped,
+        Unreadable::Refuse,
         &mut |_, _| {},
         report,
         &mut write_durably,
@@ -397,8 +407,10 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
     );
     let is_named = |key: &[u8]| {
         let mut ranges = flaws.iter().filter_map(|flaw| flaw.kind.keys());
-        let is_expected =
-            |loss: &Loss| matches!(loss, Loss::ChangesAfter(_)) || *loss == Loss::Value(key.to_vec());
+        let is_expected = |loss: &Loss| {
+            matches!(loss, Loss::ChangesAfter(_) | Loss::SomeChangesAfter(_))
+                || *loss == Loss::Value(key.to_vec())
+        };
         ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
             || losses.iter().any(is_expected)
     };
@@ -462,6 +474,7 @@ fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
             repair(
                 path,
                 Voters::Stopped,
+                Unreadable::Refuse,
                 &mut |_, _| {},
                 |_, _| Ok(()),
                 &mut write_durably,
