@@ -1,9 +1,9 @@
-//! The etcd side of `ostrakon kv import`. Reads the keys and leases of a running etcd or of a snapshot,
-//! and writes them to stdout as `Copied` records for the parent process.
+//! The etcd side of `ostrakon kv import`. Reads a snapshot, from stdin or from a running etcd, and writes
+//! its content to stdout as `Copied` records for the parent process.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
-use std::os::fd::AsFd;
+use std::io::{self, BufWriter, PipeWriter, Write};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Once;
 use std::time::Duration;
 
@@ -20,59 +20,52 @@ use tonic::{Code, Status, Streaming};
 
 use crate::http::{Transport, Undecoded};
 use crate::proto::json::Message;
-use crate::proto::{
-    Empty, KeyValue, LeasesResponse, RangeRequest, RangeResponse, TimeToLiveRequest, TimeToLiveResponse,
-    UsersResponse,
-};
+use crate::proto::{Empty, KeyValue, RangeRequest, RangeResponse, SnapshotResponse};
 use crate::snapshot::{self, Loaded};
-use crate::store::{NO_END, lease_id};
+use crate::store::lease_id;
 use crate::tls;
 use crate::wire::Wire;
 
 const CONNECT_TIME: Duration = Duration::from_secs(10);
-const CALL_TIME: Duration = Duration::from_secs(30);
-
-/// etcd counts all remaining keys for every page, so the page size doubles until it reaches `PAGE_BYTES`.
-const FIRST_PAGE_KEYS: i64 = 64;
-const PAGE_KEYS_MAX: i64 = 16_384;
-const PAGE_BYTES: usize = 16 << 20;
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_TIME: Duration = Duration::from_secs(30);
 
 struct Etcd {
     url: Url,
     calls: SendRequest<Full<Bytes>>,
 }
 
+/// Converts a snapshot of the etcd at `url`. Once the parent has imported it and closes stdin, this also
+/// sends etcd's revision, which shows whether clients have written meanwhile.
 pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
-    let connected = tokio::time::timeout(CONNECT_TIME, Etcd::connect(source, url)).await;
-    let mut etcd = connected.map_err(|_| format!("{url} did not respond within {CONNECT_TIME:?}"))??;
-    let mut out = output().map_err(|error| error.to_string())?;
-    let mut print = |record: Copied<'_>| {
-        record
-            .write(&mut out)
-            .map_err(|error| Status::aborted(error.to_string()))
+    let unreadable = |status: Status| {
+        let why = printable(status.message());
+        format!("cannot read {url}: {why}{}", remedy(&status, source))
     };
-    let copied = async {
-        let revision = etcd.keys(&mut print).await?;
-        let newest = etcd.leases(&mut print).await?;
-        etcd.warn_of_users().await;
-        print(Copied::End { revision, newest })
-    };
-    copied.await.map_err(|status| {
-        format!(
-            "cannot read {url}: {}{}",
-            printable(status.message()),
-            remedy(&status, source)
-        )
-    })?;
-    out.flush().map_err(|error| error.to_string())
+    let failed = |error: io::Error| error.to_string();
+
+    let mut etcd = Etcd::connect(source, url).await?;
+    let (reader, writer) = io::pipe().map_err(failed)?;
+    let converted = tokio::task::spawn_blocking(|| convert(OwnedFd::from(reader).into(), true));
+    etcd.download_snapshot(writer).await.map_err(unreadable)?;
+    converted.await.expect("it does not panic").map_err(failed)?;
+    drop(etcd);
+
+    io::copy(&mut io::stdin(), &mut io::sink()).map_err(failed)?;
+    let mut etcd = Etcd::connect(source, url).await?;
+    let revision = etcd.revision().await.map_err(unreadable)?;
+    let mut out = output().map_err(failed)?;
+    Copied::End { revision }.write(&mut out).map_err(failed)?;
+    out.flush().map_err(failed)
 }
 
-/// Reads the snapshot on standard input.
+/// Converts the snapshot on standard input.
 pub(crate) fn load(checks_hash: bool) -> io::Result<()> {
-    let input = io::stdin().as_fd().try_clone_to_owned()?;
+    convert(io::stdin().as_fd().try_clone_to_owned()?.into(), checks_hash)
+}
+
+fn convert(input: File, checks_hash: bool) -> io::Result<()> {
     let mut out = output()?;
-    let revision = snapshot::load(input.into(), checks_hash, |loaded| match loaded {
+    let revision = snapshot::load(input, checks_hash, |loaded| match loaded {
         Loaded::Key(kv) => record_of_key(&kv).write(&mut out),
         Loaded::Lease { id, seconds } => record_of_lease(id, seconds)
             .map_err(|status| io::Error::other(status.message()))?
@@ -83,8 +76,7 @@ pub(crate) fn load(checks_hash: bool) -> io::Result<()> {
         }
         .write(&mut out),
     })?;
-    let newest = revision;
-    Copied::End { revision, newest }.write(&mut out)?;
+    Copied::End { revision }.write(&mut out)?;
     out.flush()
 }
 
@@ -115,9 +107,13 @@ fn record_of_lease(id: i64, seconds: i64) -> Result<Copied<'static>, Status> {
 
 fn remedy(status: &Status, source: &Source) -> &'static str {
     match status.code() {
-        Code::OutOfRange => ". A client has compacted etcd during the copy: stop its clients, and copy again",
-        _ if status.message().contains("user name") || status.code() == Code::PermissionDenied => {
-            ". Use a client certificate with CN=root, or run `etcdctl auth disable`"
+        // etcd refuses a snapshot with the code `Unknown`, so only its text tells the cause.
+        code if code == Code::PermissionDenied
+            || ["user name", "permission denied"]
+                .iter()
+                .any(|text| status.message().contains(text)) =>
+        {
+            ". Use a client certificate with CN=root, or import a file from `etcdctl --user root snapshot save`"
         }
         Code::Aborted if source.cacert.is_none() => ". Is this the client port of etcd? Does it need https?",
         Code::Aborted if source.cert.is_none() => ". Does this etcd need --cert and --key?",
@@ -152,6 +148,11 @@ fn store_lease_id(id: i64) -> u64 {
 
 impl Etcd {
     async fn connect(source: &Source, url: &Url) -> Result<Self, String> {
+        let connected = tokio::time::timeout(CONNECT_TIME, Self::handshake(source, url)).await;
+        connected.map_err(|_| format!("{url} did not respond within {CONNECT_TIME:?}"))?
+    }
+
+    async fn handshake(source: &Source, url: &Url) -> Result<Self, String> {
         let failed = |error: &(dyn std::error::Error + 'static)| {
             format!("cannot connect to {url}: {}", tls::explain(error))
         };
@@ -176,102 +177,60 @@ impl Etcd {
         })
     }
 
-    async fn call<R: Message>(&mut self, method: &str, request: &impl Message) -> Result<R, Status> {
+    /// Sends a request, and returns the stream of its responses.
+    async fn call(&mut self, method: &str, request: &impl Message) -> Result<Streaming<Bytes>, Status> {
         let request = hyper::Request::post(format!("{}/etcdserverpb.{method}", self.url))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(Full::from(Wire::Grpc.encode(request).to_vec()))
             .map_err(|error| transport_error(&error))?;
-        let answered = async {
-            let response = self
-                .calls
-                .send_request(request)
-                .await
-                .map_err(|error| transport_error(&error))?;
-            if let Some(status) = Status::from_header_map(response.headers()) {
-                return Err(status);
-            }
-            let code = response.status();
-            let mut messages = Streaming::new_response(
-                Undecoded,
-                response.into_body(),
-                code,
-                None,
-                Some(RESPONSE_BYTES_MAX),
-            );
-            let bytes = messages
-                .message()
-                .await?
-                .ok_or_else(|| Status::aborted("empty response"))?;
-            R::decode(bytes).map_err(|error| transport_error(&error))
-        };
-        let late = |_| Status::deadline_exceeded(format!("no response within {CALL_TIME:?}"));
-        tokio::time::timeout(CALL_TIME, answered).await.map_err(late)?
+        let response = in_time(self.calls.send_request(request)).await?;
+        let response = response.map_err(|error| transport_error(&error))?;
+        if let Some(status) = Status::from_header_map(response.headers()) {
+            return Err(status);
+        }
+
+        let code = response.status();
+        Ok(Streaming::new_response(
+            Undecoded,
+            response.into_body(),
+            code,
+            None,
+            None,
+        ))
     }
 
-    /// Exports all keys at a single revision, and returns that revision.
-    async fn keys(
-        &mut self,
-        print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,
-    ) -> Result<u64, Status> {
-        let key = Bytes::from_static(&[0]);
-        let range_end = Bytes::from_static(NO_END);
-        let mut next = RangeRequest {
-            key,
-            range_end,
-            limit: FIRST_PAGE_KEYS,
+    async fn download_snapshot(&mut self, mut pipe: PipeWriter) -> Result<(), Status> {
+        let mut responses = self.call("Maintenance/Snapshot", &Empty {}).await?;
+        while let Some(SnapshotResponse { blob, .. }) = next(&mut responses).await? {
+            // The reader has rejected the snapshot, and reports why.
+            if pipe.write_all(&blob).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The cluster's revision, from a linearizable read. A snapshot shows only that of one member.
+    async fn revision(&mut self) -> Result<u64, Status> {
+        let request = RangeRequest {
+            key: Bytes::from_static(&[0]),
+            count_only: true,
             ..RangeRequest::default()
         };
-        loop {
-            let page: RangeResponse = match self.call("KV/Range", &next).await {
-                Err(status) if status.message().contains("message length too large") && next.limit > 1 => {
-                    next.limit = (next.limit / 8).max(1);
-                    continue;
-                }
-                page => page?,
-            };
-            if next.revision == 0 {
-                next.revision = page.header.as_ref().map_or(0, |header| header.revision);
-            }
-            for kv in &page.kvs {
-                print(record_of_key(kv))?;
-            }
-            let last = match page.kvs.last() {
-                Some(last) if page.more => last,
-                _ => return Ok(next.revision as u64),
-            };
-            next.key = [&last.key[..], &[0]].concat().into();
-            let is_short = prost::Message::encoded_len(&page) < PAGE_BYTES;
-            next.limit = if is_short { next.limit * 2 } else { next.limit / 2 }.clamp(1, PAGE_KEYS_MAX);
-        }
+        let response: Option<RangeResponse> = next(&mut self.call("KV/Range", &request).await?).await?;
+        let header = response.and_then(|response| response.header);
+        Ok(header.ok_or_else(|| Status::aborted("empty response"))?.revision as u64)
     }
+}
 
-    /// Users cannot be copied, because no etcd RPC returns password hashes. "Permission denied" also
-    /// implies that users exist.
-    async fn warn_of_users(&mut self) {
-        let has_users = match self.call::<UsersResponse>("Auth/UserList", &Empty {}).await {
-            Ok(list) => !list.users.is_empty(),
-            Err(status) => status.code() == Code::PermissionDenied,
-        };
-        if has_users {
-            warn("this etcd has users, and --from-etcd does not copy them. To keep them, import a snapshot");
-        }
-    }
+async fn in_time<T>(response: impl Future<Output = T>) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded(format!("no response within {RESPONSE_TIME:?}"));
+    tokio::time::timeout(RESPONSE_TIME, response).await.map_err(late)
+}
 
-    /// Exports each lease with its full TTL, so that none expires early. Returns etcd's current revision.
-    async fn leases(
-        &mut self,
-        print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,
-    ) -> Result<u64, Status> {
-        let list: LeasesResponse = self.call("Lease/LeaseLeases", &Empty {}).await?;
-        for id in list.leases.iter().map(|lease| lease.id) {
-            let lease: TimeToLiveResponse = self
-                .call("Lease/LeaseTimeToLive", &TimeToLiveRequest { id, keys: false })
-                .await?;
-            if lease.granted_ttl > 0 {
-                print(record_of_lease(id, lease.granted_ttl)?)?;
-            }
-        }
-        Ok(list.header.map_or(0, |header| header.revision as u64))
-    }
+async fn next<R: Message>(responses: &mut Streaming<Bytes>) -> Result<Option<R>, Status> {
+    let bytes = in_time(responses.message()).await??;
+    let decode = |bytes| R::decode(bytes).map_err(|error| transport_error(&error));
+    bytes.map(decode).transpose()
 }

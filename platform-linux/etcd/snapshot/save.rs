@@ -9,18 +9,14 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use ostrakon_linux::gateway_support::{Sorted, Sorter, Users};
-use ostrakon_linux::kv::{self, Connection, Control, Keys, LeaseId, Op, Part, Range, Request};
+use ostrakon_linux::gateway_support::{ENDED_LEASE_MS, Sorted, Sorter, Users};
+use ostrakon_linux::kv::{self, Connection, Keys, LeaseId, Op, Part, Range, Request};
 use prost::Message;
 use ring::digest::{Context, SHA256};
 
 use super::bolt::{Meta, Writer};
 use super::schema::{self, Directory, Lease, Named, RevisionKey, decode};
 use crate::store::{key_value, lease_id};
-
-/// The TTL for a lease that has ended since the snapshot's revision. If it were omitted, etcd would keep
-/// its keys forever.
-const ENDED_LEASE_MS: u64 = 1_000;
 
 /// The chunk size, as in etcd.
 const PART_BYTES: usize = 32 << 10;
@@ -75,6 +71,7 @@ impl Capture {
                 Part::Entry(_, entry) if entry.lease.is_of_mount() => {}
                 Part::Entry(_, entry) => {
                     if entry.lease != LeaseId::NONE {
+                        // Without its lease, etcd would keep the key forever.
                         add_lease(&mut leases, entry.lease, ENDED_LEASE_MS)?;
                     }
                     let modified = entry.modified;
@@ -87,7 +84,8 @@ impl Capture {
                 _ => {}
             }
         }
-        list_leases(store, &mut leases)?;
+        store
+            .each_lease(|lease| add_lease(&mut leases, lease.id, lease.time_ms).map_err(SaveError::Files))?;
         Ok(Self {
             revision: newest,
             records: records.into_inner().map_err(io::Error::from)?,
@@ -180,24 +178,6 @@ fn add_lease(leases: &mut Sorter, id: LeaseId, time_ms: u64) -> io::Result<()> {
         seconds: time_ms.div_ceil(1000).min(SECONDS_MAX) as i64,
     };
     leases.insert(&lease.id.to_be_bytes(), &lease.encode_to_vec())
-}
-
-fn list_leases(store: &Connection, leases: &mut Sorter) -> Result<(), SaveError> {
-    let mut above = LeaseId::NONE;
-    let mut has_more = true;
-    while std::mem::take(&mut has_more) {
-        for part in store.send(&Request::Control(Control::Leases(above))) {
-            match part? {
-                Part::Lease(lease) => {
-                    above = lease.id;
-                    add_lease(leases, lease.id, lease.time_ms)?;
-                }
-                Part::Done { more, .. } => has_more = more,
-                _ => {}
-            }
-        }
-    }
-    Ok(())
 }
 
 fn write_users(writer: &mut Writer<impl Write>, users: &Users) -> io::Result<()> {

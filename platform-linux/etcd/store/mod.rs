@@ -406,6 +406,6 @@ impl Store {
             let in_flight = self.begin(account, Lanes::Urgent, |store| store.send(&Request::of(&one)));
             self.collect(account, in_flight.await).await
         };
-        tokio::try_join!(read, self.status(account.into())).map(drop)
+        tokio::try_join!(read, self.check_status(account)).map(drop)
     }
 }

@@ -2,11 +2,14 @@
 //! keep users, members and token state.
 //!
 //! One version covers all of them. The store's *guard* flag records that authentication is enabled.
+//!
+//! They also hold the mark of an unfinished import. Every call needs current private values, so refusing to
+//! read them keeps all clients from a partial store.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{Extension, LeaseId, TOKENS_SLOT, USERS_SLOT};
+use ostrakon_linux::kv::{Extension, IMPORT_SLOT, LeaseId, TOKENS_SLOT, UNFINISHED_IMPORT, USERS_SLOT};
 
 use super::{Lanes, Requester, Store};
 use crate::error::{Error, Result};
@@ -18,6 +21,7 @@ pub(crate) enum Slot {
     Users = USERS_SLOT,
     Members = 1,
     Tokens = TOKENS_SLOT,
+    Import = IMPORT_SLOT,
 }
 
 /// A version of the private values. A request with a stamp is executed only while that version is current.
@@ -58,7 +62,8 @@ impl Store {
         Ok((MetadataStamp { mount, version }, status.is_guarded))
     }
 
-    /// Reads all values at `stamp`. Fails with `Outdated` if they have changed.
+    /// Reads all values at `stamp`. Fails with `Outdated` if they have changed, and with `Unavailable` during
+    /// an import.
     pub(crate) async fn private(
         &self,
         account: &Arc<Account>,
@@ -69,7 +74,8 @@ impl Store {
             account,
             stamp: Some(stamp),
         };
-        let (users, members, tokens) = tokio::try_join!(
+        let ((), users, members, tokens) = tokio::try_join!(
+            self.require_finished_import(requester),
             self.value(requester, Slot::Users),
             self.value(requester, Slot::Members),
             self.value(requester, Slot::Tokens)
@@ -81,6 +87,27 @@ impl Store {
             members,
             tokens,
         })
+    }
+
+    /// Queries the leader's status, and fails during an import.
+    pub(super) async fn check_status(&self, account: &Arc<Account>) -> Result<()> {
+        loop {
+            let checked = async {
+                let stamp = Some(self.stamp(account).await?.0);
+                self.require_finished_import(Requester { account, stamp }).await
+            };
+            match checked.await {
+                Err(Error::Outdated) => {}
+                checked => return checked,
+            }
+        }
+    }
+
+    async fn require_finished_import(&self, requester: Requester<'_>) -> Result<()> {
+        match self.value(requester, Slot::Import).await? {
+            Some(mark) if !mark.is_empty() => Err(Error::Unavailable(UNFINISHED_IMPORT.to_owned())),
+            _ => Ok(()),
+        }
     }
 
     async fn value(&self, requester: Requester<'_>, slot: Slot) -> Result<Option<Bytes>> {

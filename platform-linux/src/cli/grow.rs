@@ -21,15 +21,13 @@ use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
 use crate::offline::reserved::application_label;
+use crate::offline::store::growth::VOLUME_GIB_MAX;
 use crate::offline::store::growth::{check_format, online_obstacle, remarks};
 use crate::offline::store::rewrite::{GrowOptions, Voters, grow};
 use crate::offline::{StoreHead, Volume};
 use crate::stderr_log::log_error;
 
 const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";
-
-/// Enough for the largest store: 32 GiB of pages, plus its logs.
-pub(super) const VOLUME_GIB_MAX: u64 = 33;
 
 /// Expand the store or an application's volume.
 ///

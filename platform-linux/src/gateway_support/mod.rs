@@ -10,7 +10,7 @@ pub use self::local_users::{user_name, user_of_client};
 pub use self::log::{format_date, log, warn};
 pub use self::sorted::{Sorted, Sorter};
 pub use self::window::Window;
-pub use crate::offline::archive::Users;
+pub use crate::offline::archive::{ENDED_LEASE_MS, Users};
 pub use crate::offline::store::limit::Limit;
 
 /// The default of `--max-request-bytes`, as in etcd. The store may allow less.

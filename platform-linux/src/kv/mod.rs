@@ -65,3 +65,12 @@ pub const USERS_SLOT: u8 = crate::offline::archive::USERS_SLOT;
 /// The private value that holds the etcd gateway's token signing key. Clearing it invalidates all tokens.
 #[doc(hidden)]
 pub const TOKENS_SLOT: u8 = 2;
+
+/// The private value that is not empty while an import into an empty store is unfinished.
+#[doc(hidden)]
+pub const IMPORT_SLOT: u8 = crate::offline::archive::IMPORT_SLOT;
+
+/// What that means, and what to do.
+#[doc(hidden)]
+pub const UNFINISHED_IMPORT: &str = "an import has not finished, so the store may lack keys. If it is no longer \
+    running, repeat it. To serve the imported part instead, run `ostrakon kv accept-import`";

@@ -2,8 +2,8 @@
 //! is complete.
 
 use super::{
-    Answer, Compare, Connection, Control, Entry, Error, Extension, Failure, Keys, Lease, LeaseId, Op, Part,
-    Request, StoreStatus, Usage, Watch,
+    Answer, Compare, Connection, Control, Entry, Error, Extension, Failure, IMPORT_SLOT, Keys, Lease,
+    LeaseId, Op, Part, Request, StoreStatus, Usage, Watch,
 };
 
 /// The complete response to a transaction.
@@ -109,6 +109,35 @@ impl Connection {
             }
         }
         Ok(keys)
+    }
+
+    /// Visits all leases, one page per request.
+    #[doc(hidden)]
+    pub fn each_lease<E: From<Error>>(&self, mut visit: impl FnMut(Lease) -> Result<(), E>) -> Result<(), E> {
+        let mut above = LeaseId::NONE;
+        let mut has_more = true;
+        while std::mem::take(&mut has_more) {
+            for part in self.send(&Request::Control(Control::Leases(above))) {
+                match part? {
+                    Part::Lease(lease) => {
+                        above = lease.id;
+                        visit(lease)?;
+                    }
+                    Part::Done { more, .. } => has_more = more,
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The fingerprint of an unfinished import's input. It is empty if there is no such import.
+    pub(crate) fn import_mark(&self) -> Result<Vec<u8>, Error> {
+        match self.private(IMPORT_SLOT) {
+            // Format 2 has no private values.
+            Err(Error::Store(Failure::Malformed)) => Ok(Vec::new()),
+            read => read,
+        }
     }
 
     /// See [`Extension::Advance`].

@@ -1,19 +1,17 @@
 //! The backup format that `kv export` writes and `kv import` reads. Each line is a JSON object:
 //!
 //! ```text
-//! {"ostrakon_export":1,"revision":7}
+//! {"ostrakon_export":3,"revision":7}
+//! {"users_hex":"0a06ff","authentication":true}
+//! {"lease":"1f","ttl_ms":60000}
+//! {"key":"blob","value_hex":"ff00","lease":"1f","created":5}
 //! {"key":"town","value":"Delphi"}
-//! {"key":"blob","value_hex":"ff00","lease":"1f"}
 //! {"keys":2,"lost_blocks":0,"crc32c":1234567890}
 //! ```
 //!
-//! The checksum covers all lines before the last one. An export with users has version 2, and this
-//! second line:
-//!
-//! ```text
-//! {"users_hex":"0a06ff","authentication":true}
-//! ```
+//! `docs/internals/formats.md` specifies it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
@@ -22,9 +20,33 @@ use serde_json::{Value, json};
 
 use crate::untrusted::printable_json;
 
-/// An export without users keeps version 1, so that every release can import it.
-pub(crate) const VERSION_WITHOUT_USERS: u64 = 1;
-pub(crate) const VERSION_WITH_USERS: u64 = 2;
+/// An export has the lowest version that can hold it, so that as many releases as possible can import it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Version {
+    Keys = 1,
+    WithUsers = 2,
+    WithLeases = 3,
+}
+
+impl Version {
+    pub(crate) fn of(number: u64) -> Option<Self> {
+        [Self::Keys, Self::WithUsers, Self::WithLeases]
+            .into_iter()
+            .find(|&version| version as u64 == number)
+    }
+}
+
+/// The TTL of each lease, in milliseconds.
+pub(crate) type Leases = BTreeMap<LeaseId, u64>;
+
+/// The TTL that a backup gives to a lease that has ended since the backup's revision.
+pub const ENDED_LEASE_MS: u64 = 1_000;
+
+/// Over 100,000 years. Tools such as `jq` round larger numbers.
+const LEASE_MS_MAX: u64 = 1 << 52;
+
+/// The private value that is not empty while an import into an empty store is unfinished.
+pub(crate) const IMPORT_SLOT: u8 = 3;
 
 /// The private value that holds the users.
 pub(crate) const USERS_SLOT: u8 = 0;
@@ -77,6 +99,8 @@ pub(crate) fn users_of(object: &Value) -> Option<Users> {
 /// Writes an export.
 pub(crate) struct Writer<W> {
     out: W,
+    version: Version,
+    written_leases: BTreeSet<LeaseId>,
     keys: u64,
     checksum: u32,
 }
@@ -85,26 +109,61 @@ impl<W: Write> Writer<W> {
     pub(crate) const fn new(out: W) -> Self {
         Self {
             out,
+            version: Version::Keys,
+            written_leases: BTreeSet::new(),
             keys: 0,
             checksum: 0,
         }
     }
 
-    pub(crate) fn begin(&mut self, revision: u64, users: &Users) -> io::Result<()> {
-        if users.is_empty() {
-            return self.line(&json!({ "ostrakon_export": VERSION_WITHOUT_USERS, "revision": revision }));
+    /// Writes all that precedes the keys.
+    pub(crate) fn begin(&mut self, revision: u64, users: &Users, leases: &Leases) -> io::Result<()> {
+        // A restored store has none of the mounts.
+        let mut leases = leases.iter().filter(|(id, _)| !id.is_of_mount()).peekable();
+        let version = match leases.peek() {
+            Some(_) => Version::WithLeases,
+            None if users.is_empty() => Version::Keys,
+            None => Version::WithUsers,
+        };
+
+        self.add_header(version, revision, users)?;
+        leases.try_for_each(|(&id, &time_ms)| self.add_lease(id, time_ms))
+    }
+
+    pub(crate) fn add_header(&mut self, version: Version, revision: u64, users: &Users) -> io::Result<()> {
+        self.version = version;
+        self.line(&json!({ "ostrakon_export": version as u64, "revision": revision }))?;
+        if version == Version::Keys {
+            return Ok(());
         }
-        self.line(&json!({ "ostrakon_export": VERSION_WITH_USERS, "revision": revision }))?;
         self.line(&json!({ "users_hex": HEX.encode(&users.directory), "authentication": users.is_enforced }))
     }
 
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> io::Result<()> {
+    pub(crate) fn add_lease(&mut self, id: LeaseId, time_ms: u64) -> io::Result<()> {
+        self.written_leases.insert(id);
+        self.line(&json!({ "lease": lease_name(id), "ttl_ms": time_ms.min(LEASE_MS_MAX) }))
+    }
+
+    /// Whether an import restores the keys of this lease with it.
+    pub(crate) fn keeps(&self, lease: LeaseId) -> bool {
+        self.version == Version::WithLeases && lease != LeaseId::NONE && !lease.is_of_mount()
+    }
+
+    /// `created` is the key's create revision, which decides who holds an etcd lock.
+    pub(crate) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId, created: u64) -> io::Result<()> {
         let mut object = json!({});
         set_bytes(&mut object, "key", key);
         set_bytes(&mut object, "value", value);
         if lease != LeaseId::NONE {
             object["lease"] = lease_name(lease).into();
         }
+        if self.keeps(lease) {
+            object["created"] = created.into();
+            if !self.written_leases.contains(&lease) {
+                self.add_lease(lease, ENDED_LEASE_MS)?;
+            }
+        }
+
         self.keys += 1;
         self.line(&object)
     }

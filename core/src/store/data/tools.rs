@@ -31,8 +31,8 @@ pub enum Row<'a> {
     /// A live key, its value's id, and its chunk count. For a long key, whose row is a [`Tail`], the
     /// item's key is empty.
     Key(Item<'a>, LongValue, u16),
-    /// A lease.
-    Lease(LeaseId),
+    /// A lease, and its TTL in milliseconds.
+    Lease(LeaseId, u64),
     /// A part of a value, with its index.
     Chunk(LongValue, u16),
     /// An MVCC history entry: the value that it replaced, and its share of the history size.
@@ -69,7 +69,7 @@ impl<'a> Row<'a> {
             );
             if version.exists() { row } else { Self::Other }
         } else if let Some((id, [])) = Table::Leases.number(key) {
-            Lease::decode(value).map(|_| Self::Lease(LeaseId(id)))?
+            Self::Lease(LeaseId(id), Lease::decode(value)?.time_ms)
         } else if let Some((stamp, &[high, low])) = Stamp::of_row(Table::Chunks, key) {
             Self::Chunk(LongValue(stamp), u16::from_be_bytes([high, low]))
         } else if let Some(&[slot, high, low]) = Table::Private.within(key) {

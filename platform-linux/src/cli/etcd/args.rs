@@ -179,8 +179,8 @@ pub enum TlsVersion {
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Source {
-    /// Copy the keys and leases of the etcd cluster at this URL, instead of reading a file. Stop its clients
-    /// first
+    /// Import a snapshot of the etcd cluster at this URL, instead of a file. Stop its clients first, or the
+    /// exit code is 10
     #[arg(long, value_name = "URL", conflicts_with_all = ["file", "edited"])]
     pub from_etcd: Option<Url>,
     /// CA certificates for verifying the source etcd (PEM). Required for https

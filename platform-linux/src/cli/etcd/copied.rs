@@ -28,10 +28,9 @@ pub enum Copied<'a> {
         directory: &'a [u8],
         is_enforced: bool,
     },
-    /// All keys of `revision` were sent. Meanwhile, etcd has reached `newest`.
+    /// All keys of `revision` were sent. A running etcd's later revision follows in a second such record.
     End {
         revision: u64,
-        newest: u64,
     },
 }
 
@@ -53,7 +52,7 @@ impl<'a> Copied<'a> {
                 directory,
                 is_enforced,
             } => ([USERS, is_enforced.into(), 0], [directory, &[]]),
-            Self::End { revision, newest } => ([END, revision, newest], [&[], &[]]),
+            Self::End { revision } => ([END, revision, 0], [&[], &[]]),
         };
         out.write_all(words.map(u64::to_le_bytes).as_flattened())?;
         out.write_all(
@@ -96,10 +95,7 @@ impl<'a> Copied<'a> {
                 directory: key,
                 is_enforced: first != 0,
             },
-            _ => Self::End {
-                revision: first,
-                newest: second,
-            },
+            _ => Self::End { revision: first },
         })
     }
 }

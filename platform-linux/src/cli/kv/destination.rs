@@ -1,10 +1,10 @@
 //! The output of `kv export` and `state export`: stdout, or a file that is replaced atomically.
 //! A file is synced before the command reports success.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +20,23 @@ fn resolve(device: &Path) -> io::Result<PathBuf> {
     witness::call(device, Duration::from_secs(1), Path::canonicalize)?
 }
 
+/// A shell usually creates a file that every user can read, and an export has all secrets. A file that is
+/// closed to others already keeps its mode, and so its group's access.
+fn close_to_others(file: &File) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    let mode = metadata.permissions().mode();
+    if !metadata.is_file() || mode & 0o007 == 0 {
+        return Ok(());
+    }
+
+    file.set_permissions(Permissions::from_mode(mode & 0o700))
+        .map_err(|error| {
+            io::Error::other(format!(
+                "it is a file that every user can access, and its mode cannot be changed: {error}. Use --output"
+            ))
+        })
+}
+
 pub(in crate::cli) enum Destination {
     Stdout(File),
     /// A temporary file, readable only by its owner, that is renamed to the path when it is complete.
@@ -30,7 +47,8 @@ impl Destination {
     /// `device` is the volume, which an export must not replace.
     pub(in crate::cli) fn open(path: Option<&Path>, device: &Path) -> io::Result<Self> {
         let Some(path) = path.filter(|path| path.as_os_str() != "-") else {
-            return Ok(Self::Stdout(io::stdout().as_fd().try_clone_to_owned()?.into()));
+            let stdout = io::stdout().as_fd().try_clone_to_owned()?.into();
+            return close_to_others(&stdout).map(|()| Self::Stdout(stdout));
         };
         // Replace the target of a symlink, not the link.
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;

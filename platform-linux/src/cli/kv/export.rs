@@ -11,9 +11,9 @@ use super::progress;
 use super::session::{CommandError, Volume};
 use super::users::Users;
 use crate::cli::{Exit, advice};
-use crate::kv::{Error, Failure, Keys, Op, Part, Range, Request};
+use crate::kv::{Connection, Error, Failure, Keys, Op, Part, Range, Request, UNFINISHED_IMPORT};
 use crate::offline;
-use crate::offline::archive::Writer;
+use crate::offline::archive::{Leases, Writer};
 use crate::offline::change::ChangeError;
 use crate::offline::store::{Salvage, Source, StoreError};
 use crate::untrusted::printable;
@@ -21,8 +21,8 @@ use crate::untrusted::printable;
 /// Back up the store: write all keys of one revision to standard output.
 ///
 /// The store stays online. The export has one JSON object per line and ends with a checksum. It
-/// includes the etcd gateway's users, but neither history nor leases. An output file is synced before
-/// the command exits.
+/// includes leases and the etcd gateway's users, but no history. An output file is closed to other users,
+/// and synced before the command exits.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Export {
     #[command(flatten)]
@@ -41,6 +41,13 @@ pub(in crate::cli) struct Export {
 
 type Out = Writer<BufWriter<Destination>>;
 
+/// What an export lacks.
+#[derive(Clone, Copy)]
+struct Gaps {
+    lost_blocks: usize,
+    has_unfinished_import: bool,
+}
+
 pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     let destination = Destination::open(args.output.as_deref(), args.volume.device()).map_err(|error| {
         let name = args.output.as_deref().unwrap_or("standard output".as_ref());
@@ -56,8 +63,10 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     } else {
         None
     };
-    let lost_blocks = salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?;
-    let written = writer.finish(lost_blocks).and_then(|out| Ok(out.into_inner()?));
+    let gaps = salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?;
+    let written = writer
+        .finish(gaps.lost_blocks)
+        .and_then(|out| Ok(out.into_inner()?));
     written.and_then(Destination::commit).map_err(failed)?;
     let doubt = salvaged.and(doubt);
     if let Some(doubt) = doubt {
@@ -65,26 +74,47 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
             "ostrakon: {doubt}, so the export may lack recent changes. Export the other host's replica too"
         );
     }
-    Ok(if lost_blocks == 0 && doubt.is_none() {
-        Exit::Done
-    } else {
-        Exit::Salvaged
-    })
+    if gaps.has_unfinished_import {
+        eprintln!("ostrakon: {}", advice::complete(UNFINISHED_IMPORT));
+    }
+    Ok(
+        if gaps.lost_blocks == 0 && !gaps.has_unfinished_import && doubt.is_none() {
+            Exit::Done
+        } else {
+            Exit::Salvaged
+        },
+    )
 }
 
-/// Exports with one range request. Returns the number of corrupt blocks that were skipped.
-fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandError> {
+impl Export {
+    /// A corrupt store may still serve a salvaging or historical range. The rest is then read from the device.
+    const fn tolerates(&self, error: &Error) -> bool {
+        matches!(error, Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }))
+            && (self.salvage || self.revision.is_some())
+    }
+}
+
+/// Exports with one range request.
+fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandError> {
     let range = Range {
         revision: args.revision.unwrap_or(0),
         salvage: args.salvage,
         ..Range::of(Keys::Prefix(b""))
     };
     let session = args.volume.join()?;
+    let has_unfinished_import = match session.import_mark() {
+        Err(error) if args.tolerates(&error) => false,
+        mark => !mark?.is_empty(),
+    };
+    if has_unfinished_import && !args.salvage {
+        let why = format!("{UNFINISHED_IMPORT}. --salvage exports that part");
+        return Err(CommandError::Because(Exit::Refused, why));
+    }
+
     let mut lost = BTreeSet::new();
     let users = match Users::read(&session) {
-        // A corrupt store may still serve a salvaging or historical range, so read the users from disk.
-        Err(Error::Store(Failure::Damaged(block) | Failure::Stuck { block, .. }))
-            if args.salvage || args.revision.is_some() =>
+        Err(error @ Error::Store(Failure::Damaged(block) | Failure::Stuck { block, .. }))
+            if args.tolerates(&error) =>
         {
             let (users, are_intact) = users_on_device(&args.volume)?;
             if !are_intact {
@@ -96,11 +126,16 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandE
     };
     for part in session.send(&Request::of(&[Op::Range(range)])) {
         match part? {
+            // The revision is fixed now, so a lease that the list lacks has ended since.
             Part::Outcome { revision, .. } => writer
-                .begin(args.revision.unwrap_or(revision), &users)
+                .begin(
+                    args.revision.unwrap_or(revision),
+                    &users,
+                    &leases(args, &session)?,
+                )
                 .map_err(failed)?,
             Part::Entry(_, entry) => writer
-                .add(&entry.key, &entry.value, entry.lease)
+                .add(&entry.key, &entry.value, entry.lease, entry.created)
                 .map_err(failed)?,
             Part::Lost { block, key } => {
                 lost.insert(block.0);
@@ -113,7 +148,27 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandE
             _ => {}
         }
     }
-    Ok(lost.len())
+    Ok(Gaps {
+        lost_blocks: lost.len(),
+        has_unfinished_import,
+    })
+}
+
+fn leases(args: &Export, store: &Connection) -> Result<Leases, CommandError> {
+    let mut leases = Leases::new();
+    let listed = store.each_lease(|lease| {
+        leases.insert(lease.id, lease.time_ms);
+        Ok(())
+    });
+
+    match listed {
+        Ok(()) => Ok(leases),
+        Err(error) if args.tolerates(&error) => {
+            let volume = args.volume.open()?;
+            Ok(Salvage::scan(Source::open(&volume)?, &mut progress::of("pages checked"))?.leases()?)
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Reads the users directly from the device. Also returns whether they are intact.
@@ -137,10 +192,9 @@ fn failed(error: io::Error) -> CommandError {
     CommandError::failed("cannot write the export", &error)
 }
 
-/// Exports directly from the device, which recovers more keys than a leader can, and returns the number
-/// of lost blocks. `None` means that the caller must ask the leader, for example because one is working
-/// and wrote a checkpoint during the scan.
-fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<usize>, CommandError> {
+/// Exports directly from the device, which recovers more keys than a leader can. `None` means that the
+/// caller must ask the leader, for example because one is working and wrote a checkpoint during the scan.
+fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<Gaps>, CommandError> {
     let salvage = match Salvage::scan(Source::open(volume)?, &mut progress::of("pages checked")) {
         Err(
             StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Unrecoverable(_),
@@ -159,5 +213,8 @@ fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<usize>, 
         eprintln!("ostrakon: not exported: {loss}");
     }
     salvage.write(writer, failed)?;
-    Ok(Some(salvage.lost_blocks().count()))
+    Ok(Some(Gaps {
+        lost_blocks: salvage.lost_blocks().count(),
+        has_unfinished_import: salvage.has_unfinished_import()?,
+    }))
 }

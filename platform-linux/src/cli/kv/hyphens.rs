@@ -8,7 +8,6 @@ use rustix::fs::{FileType, fstat};
 
 use super::session::{CommandError, read_value};
 use crate::cli::Exit;
-use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 
 const REMEDY: &str = "If a key or a value begins with a hyphen, put -- before the key, as in \
@@ -64,9 +63,5 @@ pub(super) fn value_from_input() -> Result<Vec<u8>, CommandError> {
     {
         return Err(CommandError::Because(Exit::Usage, ambiguity));
     }
-    let value = read_value()?;
-    if value.is_empty() {
-        log_error(format_args!("storing an empty value: {ambiguity}"));
-    }
-    Ok(value)
+    read_value()
 }

@@ -91,7 +91,7 @@ pub(in crate::cli) struct Put {
     target: Target,
     /// The key: 1 to 4,096 bytes, or up to 592 in an older store or one for firmware
     key: OsString,
-    /// The value. Without it, the value is read from standard input
+    /// The value. Without it, the value is read from standard input, which must not be empty
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
     /// Attach the key to this lease

@@ -37,7 +37,8 @@ Exit codes:
   4  there is no ostrakon volume, or it has no store
   7  no key was found, or a condition does not hold
   8  no response from a leader in time; a write may or may not have been applied
-  10 export --salvage or repair skipped corrupt blocks, or the exported replica may be out of date";
+  10 export --salvage or repair skipped corrupt blocks, the exported replica may be out of date,
+     or an import lacks keys or changes of its source";
 
 /// Read and change the key-value store of a volume.
 ///
@@ -66,6 +67,11 @@ pub(super) enum Command {
     Lease(lease::Command),
     Export(export::Export),
     Import(import::Args),
+    /// Serve the keys of an unfinished import, although some may be missing.
+    ///
+    /// Gateways refuse their clients while an import into an empty store is unfinished. To get all keys,
+    /// repeat the import instead.
+    AcceptImport(session::Volume),
     /// Disable etcd authentication without the root password.
     ///
     /// Users and roles are kept, but any client that reaches a gateway gets full access. Set a new
@@ -94,6 +100,7 @@ pub(super) fn run(command: &Command) -> Exit {
         Command::Lease(command) => lease::run(command),
         Command::Export(args) => export::export(args),
         Command::Import(args) => import::run(args),
+        Command::AcceptImport(volume) => import::accept(volume),
         Command::DisableAuth(volume) => disable_auth(volume),
         Command::Verify(args) => verify::verify(args),
         Command::Repair(args) => verify::repair(args),

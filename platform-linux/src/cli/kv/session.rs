@@ -140,7 +140,7 @@ fn layout_of(volume: &offline::Volume) -> Result<Option<Layout>, Error> {
     }
 }
 
-const fn require_served(layout: Layout) -> Result<Layout, StoreError> {
+pub(super) const fn require_served(layout: Layout) -> Result<Layout, StoreError> {
     match layout.version() {
         1 => Err(StoreError::NeedsUpgrade),
         _ => Ok(layout),
@@ -258,14 +258,18 @@ fn exit_of(error: &Error) -> Exit {
     }
 }
 
-/// Reads a value from stdin.
+/// Reads a value from stdin. An empty input is refused, because it usually means that a script has lost its value.
 pub(super) fn read_value() -> Result<Vec<u8>, CommandError> {
     let mut value = Vec::new();
     let read = io::stdin()
         .take(LARGE_REQUEST_BYTES_LIMIT as u64)
         .read_to_end(&mut value);
     read.map_err(|error| CommandError::failed("cannot read the value from standard input", &error))?;
-    if value.len() == LARGE_REQUEST_BYTES_LIMIT {
+    if value.is_empty() {
+        let why = "standard input is empty, expected a value, so nothing was changed. To store an empty value, \
+            pass \"\" as an argument";
+        return Err(CommandError::Because(Exit::Usage, why.to_owned()));
+    } else if value.len() == LARGE_REQUEST_BYTES_LIMIT {
         let why =
             format!("the value is too long: no store accepts {LARGE_REQUEST_BYTES_LIMIT} bytes or more");
         return Err(CommandError::Because(Exit::Refused, why));

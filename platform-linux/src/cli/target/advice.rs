@@ -15,7 +15,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use super::configured::{Configured, file_of, is_shadowed};
 use super::line::{Line, Operand};
 use crate::cli::Cli;
-use crate::cli::grow::VOLUME_GIB_MAX;
+use crate::offline::store::growth::VOLUME_GIB_MAX;
 use crate::offline::{StoreHead, Volume, witness};
 use crate::runtime::RuntimeDir;
 use crate::untrusted::{printable, shell_word};

@@ -15,7 +15,7 @@ use ostrakon_mirror::{ExportName, Verification};
 use super::{MirrorError, Result};
 use crate::disk::{Access, UndoFile};
 use crate::offline::Volume;
-use crate::offline::archive::{Users, Writer};
+use crate::offline::archive::{Leases, Users, Writer};
 use crate::offline::store::{Salvage, Source, StoreError, online};
 use crate::stderr_log::log_error;
 use crate::sys::durable::sync_with_name;
@@ -125,7 +125,9 @@ impl Exports {
                     "{} is too corrupt to be salvaged, so its export has no keys",
                     self.replica.display()
                 ));
-                writer.begin(name.revision, &Users::default()).map_err(failed)?;
+                writer
+                    .begin(name.revision, &Users::default(), &Leases::new())
+                    .map_err(failed)?;
                 1
             }
             Err(error) => return Err(error.into()),

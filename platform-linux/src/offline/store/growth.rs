@@ -24,6 +24,9 @@ pub(crate) const GROWTH_STEP_BLOCKS: u64 = 256;
 /// Bounds that search. No store's allocation maps and logs are larger.
 const GROWTH_STEPS_MAX: u64 = 1024;
 
+/// Enough for the largest store: 32 GiB of pages, plus its logs.
+pub(crate) const VOLUME_GIB_MAX: u64 = 33;
+
 /// The smallest device size from `blocks` on, in whole steps, that suffices. It bisects, because the leader
 /// plans on its event loop.
 fn smallest_device(blocks: u64, suffices: impl Fn(u64) -> bool) -> Option<u64> {
@@ -173,6 +176,25 @@ fn plan_with_exact_limit(
         // The store is already at its maximum size.
         None => Ok(*present),
     }
+}
+
+/// A volume size in MiB to which `grow` can expand this store, so that it has at least this quota.
+pub(crate) fn volume_mib_for(present: &Layout, mut geometry: Geometry, quota_bytes: u64) -> Option<u64> {
+    // An online growth yields less, so its size suffices for both modes.
+    let mode = match online_obstacle(present) {
+        None => Mode::Online,
+        Some(_) => Mode::Offline,
+    };
+    let present_mib = (geometry.reserved.0 + present.blocks()).div_ceil(GROWTH_STEP_BLOCKS);
+
+    std::iter::successors(Some(present_mib + 1), |mib| Some(mib + mib.div_ceil(16)))
+        .take_while(|&mib| mib < VOLUME_GIB_MAX << 10)
+        .chain([VOLUME_GIB_MAX << 10])
+        .find(|mib| {
+            geometry.reserved_blocks = mib * GROWTH_STEP_BLOCKS - geometry.reserved.0;
+            plan_growth(present, &geometry, Default::default(), mode)
+                .is_ok_and(|grown| grown.capacity_bytes() >= quota_bytes)
+        })
 }
 
 /// Refuses what a store of this format cannot have at any size.

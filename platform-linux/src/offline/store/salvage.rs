@@ -5,9 +5,11 @@
 
 use std::io::{self, Write};
 
+use ostrakon_core::store::tools::Row;
+
 use super::survey::Progress;
 use super::{Flaw, Inspection, Loss, Result, Source, StoreError};
-use crate::offline::archive::{USERS_SLOT, Users, Writer};
+use crate::offline::archive::{IMPORT_SLOT, Leases, USERS_SLOT, Users, Writer};
 
 /// A store as a repair would leave it.
 pub(crate) struct Salvage<'a> {
@@ -49,6 +51,23 @@ impl<'a> Salvage<'a> {
         })
     }
 
+    pub(crate) fn leases(&self) -> Result<Leases> {
+        let mut leases = Leases::new();
+        for (_, leaf) in &self.found.draft.leaves {
+            for (key, value) in leaf.read(&self.source)?.rows() {
+                if let Some(Row::Lease(id, time_ms)) = Row::decode(key, value) {
+                    leases.insert(id, time_ms);
+                }
+            }
+        }
+        Ok(leases)
+    }
+
+    pub(crate) fn has_unfinished_import(&self) -> Result<bool> {
+        let values = self.found.draft.private_values(&self.source)?;
+        Ok(values.iter().any(|&(slot, _)| slot == IMPORT_SLOT))
+    }
+
     /// Writes an export up to its last line. `failed` converts the writer's errors.
     pub(crate) fn write<E: From<StoreError>>(
         &self,
@@ -56,10 +75,12 @@ impl<'a> Salvage<'a> {
         failed: impl Fn(io::Error) -> E,
     ) -> Result<(), E> {
         writer
-            .begin(self.found.draft.revision(), &self.users()?)
+            .begin(self.found.draft.revision(), &self.users()?, &self.leases()?)
             .map_err(&failed)?;
         self.found.draft.each_key(&self.source, |item, value| {
-            writer.add(item.key, value, item.lease).map_err(&failed)
+            writer
+                .add(item.key, value, item.lease, item.created)
+                .map_err(&failed)
         })
     }
 }

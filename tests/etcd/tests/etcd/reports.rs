@@ -178,11 +178,11 @@ fn restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
     };
     on(&[Role::Both], |old| {
         let client = Client::connect(old.addr(0))?;
-        let lease = client.call(&HOUR)?.id;
         client.call(&put("town", "Delphi"))?;
         let file = old.cluster.dir().join("export");
         std::fs::write(&file, output(&mut kv(old, "export"))? + "\n").during("saving the export")?;
-        // The clients of the old store know a revision that the export lacks.
+        // The clients of the old store know a lease and a revision that the export lacks.
+        let lease = client.call(&HOUR)?.id;
         let known = client.call(&put("town", "Athens"))?.header.revision;
 
         on(&[Role::Both], |new| {

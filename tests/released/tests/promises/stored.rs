@@ -432,7 +432,7 @@ fn imports_0_5_0_export_and_snapshot() {
             .map(|entry| ["key", "value", "value_hex"].map(|field| entry[field].clone()))
             .collect::<Vec<_>>()
     };
-    // The first key has a lease, which only a snapshot restores.
+    // The first key has a lease, which an export of this release lacks.
     for (backup, skipped) in [("export.jsonl", 1), ("snapshot.db", 0)] {
         let mut trial = Trial::new(binary_under_test()).unwrap();
         trial
@@ -442,7 +442,11 @@ fn imports_0_5_0_export_and_snapshot() {
             .write(backup, stored(&format!("e92dfa57/{backup}")).unwrap())
             .unwrap();
         trial.elect(1).unwrap();
-        trial.run(&format!("kv import IMAGE {backup}")).unwrap();
+        let imported = trial
+            .command(&format!("kv import IMAGE {backup}"))
+            .output()
+            .unwrap();
+        assert_eq!(imported.status.code(), Some([0, 10][skipped]), "{imported:?}");
         let found = pairs(&trial.run("kv get IMAGE '' --prefix --json").unwrap());
         assert!(
             found.len() == 1001 - skipped && found == pairs(&text("e92dfa57/keys.jsonl"))[skipped..],
@@ -462,11 +466,39 @@ fn export_of_format_1_is_imported() {
         .unwrap();
     old.run("upgrade IMAGE").unwrap();
     old.elect(1).and_then(|_| new.elect(1)).unwrap();
-    new.run("kv import IMAGE export").unwrap();
-    // Keys with a lease are not part of a backup.
+    // An export of this release lacks the leases.
+    let imported = new.command("kv import IMAGE export").output().unwrap();
+    assert_eq!(imported.status.code(), Some(10), "{imported:?}");
     old.run("kv del IMAGE leased").unwrap();
     let list = "kv get IMAGE '' --prefix";
     assert_eq!(new.run(list).unwrap(), old.run(list).unwrap());
+}
+
+#[test]
+fn export_with_leases_is_imported_whole() {
+    let mut trial = Trial::new(binary_under_test()).unwrap();
+    trial
+        .run("format IMAGE --size 16M --quorum-count 1 --store")
+        .unwrap();
+    trial
+        .write("export", stored("0.10.0/export.jsonl").unwrap())
+        .unwrap();
+    trial.elect(1).unwrap();
+
+    trial.run("kv import IMAGE export").unwrap();
+
+    // Only the revisions change, and with them the checksum.
+    let content = |export: &str| {
+        let mut objects = lines(export);
+        for object in objects.as_array_mut().unwrap() {
+            let fields = object.as_object_mut().unwrap();
+            fields.retain(|name, _| !["revision", "created", "crc32c"].contains(&name.as_str()));
+        }
+        objects
+    };
+    assert!(content(&trial.run("kv export IMAGE").unwrap()) == content(&text("0.10.0/export.jsonl")));
+    assert!(trial.run("kv lease list IMAGE").unwrap().starts_with("1267\t"));
+    assert_users(&mut trial, "");
 }
 
 #[test]

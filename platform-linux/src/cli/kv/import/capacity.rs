@@ -1,6 +1,7 @@
 //! Capacity checks that `kv import` runs before its first write: request limits and the store's quota.
 //! Also finds the point at which an interrupted import can resume.
 
+use ostrakon_core::format::Geometry;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
 
@@ -13,6 +14,7 @@ use crate::cli::kv::users::Users;
 use crate::kv::{
     Connection, Detail, Entry, Error, Extension, Failure, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
 };
+use crate::offline::store::growth::volume_mib_for;
 use crate::offline::store::limit::Limit;
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
@@ -61,19 +63,32 @@ pub(super) fn check_users(users: &Users, layout: Layout) -> Result<(), CommandEr
     .map_err(|why| refused(format!("cannot import the user list: {why}")))
 }
 
-pub(super) fn check_capacity(needed: u64, available: u64) -> Result<(), CommandError> {
-    let why = || {
-        format!(
-            "the keys need at least {} KiB, but this store has room for {} KiB: format a larger one, or use \
-             `ostrakon grow --size SIZE`",
-            needed.div_ceil(1024),
-            available >> 10
-        )
-    };
-    if needed > available {
-        return Err(refused(why()));
+/// The dimensions of the store and of its volume.
+#[derive(Clone, Copy)]
+pub(super) struct StoreSize {
+    pub(super) layout: Layout,
+    pub(super) geometry: Geometry,
+}
+
+impl StoreSize {
+    /// Why keys of `needed` bytes do not fit beside `kept` bytes, with a volume size at which they do.
+    pub(super) fn shortage(&self, needed: u64, kept: u64) -> String {
+        // With this margin, the store does not warn of low space at once.
+        let quota = (needed + kept) / 3 * 4;
+        let remedy = match volume_mib_for(&self.layout, self.geometry, quota) {
+            Some(mib) => format!("format a larger one, or use `ostrakon grow --size {mib}M`"),
+            None => "it cannot grow that far, so import fewer keys".to_owned(),
+        };
+        format!("{}: {remedy}", self.comparison(needed, kept))
     }
-    Ok(())
+
+    pub(super) fn comparison(&self, needed: u64, kept: u64) -> String {
+        format!(
+            "the keys need at least {} KiB, but this store has room for {} KiB",
+            needed.div_ceil(1024),
+            self.layout.capacity_bytes().saturating_sub(kept) >> 10
+        )
+    }
 }
 
 /// Sums the space needed by keys that are added in sorted order.
@@ -125,8 +140,9 @@ pub(super) fn check_empty_store(
     index: &mut KeyIndex,
     leases: usize,
     origin: &Origin,
-    layout: Layout,
+    size: StoreSize,
 ) -> Result<Option<OverQuota>, CommandError> {
+    let layout = size.layout;
     let mut estimate = SpaceEstimate {
         charged_bytes: leases as u64 * LEASE_CHARGE,
         ..SpaceEstimate::default()
@@ -143,17 +159,20 @@ pub(super) fn check_empty_store(
     }
     let needed = estimate.usage_bytes(layout);
     let quota = layout.capacity_bytes();
-    if needed > quota
-        && origin.revision.is_some()
-        && estimate.packing.bytes() <= layout.restore_capacity_bytes()
-    {
-        return Ok(Some(OverQuota {
-            needed,
-            quota,
-            is_exact: layout.is_large(),
-        }));
+    if needed <= quota {
+        return Ok(None);
     }
-    check_capacity(needed, quota).map(|()| None)
+
+    let refusal = size.shortage(needed, 0);
+    if origin.revision.is_none() || estimate.packing.bytes() > layout.restore_capacity_bytes() {
+        return Err(refused(refusal));
+    }
+    Ok(Some(OverQuota {
+        needed,
+        quota,
+        is_exact: layout.is_large(),
+        refusal,
+    }))
 }
 
 /// A backup that fits only with the store's reserved space.
@@ -162,6 +181,8 @@ pub(super) struct OverQuota {
     quota: u64,
     /// Before format 4, `needed` is only an estimate.
     is_exact: bool,
+    /// The message if the reserve is not granted.
+    refusal: String,
 }
 
 impl OverQuota {
@@ -169,7 +190,7 @@ impl OverQuota {
     pub(super) fn check_grant(&self, grant: Result<(), Error>) -> Result<(), CommandError> {
         match grant {
             // Firmware has no reserve.
-            Err(Error::Store(Failure::Malformed)) => return check_capacity(self.needed, self.quota),
+            Err(Error::Store(Failure::Malformed)) => return Err(refused(self.refusal.clone())),
             other => other?,
         }
         let verb = if self.is_exact { "will" } else { "may" };
@@ -205,8 +226,9 @@ fn entries(
 pub(super) fn check_beside_keys(
     store: &Connection,
     index: &mut KeyIndex,
-    layout: Layout,
+    size: StoreSize,
 ) -> Result<bool, CommandError> {
+    let layout = size.layout;
     let mut stored = entries(store, b"", Detail::Keys);
     let mut next = stored.next().transpose()?;
     let mut new = SpaceEstimate::default();
@@ -234,7 +256,11 @@ pub(super) fn check_beside_keys(
     } else {
         usage.used_bytes.saturating_sub(usage.history_bytes)
     };
-    check_capacity(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept)).map(|()| true)
+    let needed = new.usage_bytes(layout);
+    if needed > usage.used_bytes_max.saturating_sub(kept) {
+        return Err(refused(size.shortage(needed, kept)));
+    }
+    Ok(true)
 }
 
 /// The number of leading puts that would change nothing, as after an interrupted import.
@@ -275,6 +301,7 @@ mod tests {
             needed: 2048,
             quota: 1024,
             is_exact: false,
+            refusal: String::new(),
         };
         assert!(backup.check_grant(Ok(())).is_ok());
         assert!(matches!(

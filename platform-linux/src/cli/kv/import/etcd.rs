@@ -3,35 +3,57 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
-use std::process::Stdio;
+use std::process::{Child, ChildStdout, Stdio};
 
 use super::input::Input;
 use super::reader::Origin;
-use super::spool::LeaseAttachment;
 use crate::cli::Exit;
 use crate::cli::etcd::gateway::Copied;
 use crate::cli::etcd::{cannot_start, gateway_program};
 use crate::cli::kv::session::CommandError;
 use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
-use crate::stderr_log::log_error;
 
 fn failed(why: impl ToString) -> CommandError {
     CommandError::Because(Exit::Failed, why.to_string())
 }
 
-/// The child's standard input.
+/// A snapshot, as the child's standard input.
 pub(super) enum ChildInput {
-    /// No input: the command line names a running etcd.
-    None,
     File(File),
     /// The bytes that were read already, and the rest.
     Stream(Vec<u8>, File),
 }
 
-pub(super) fn read(child_input: ChildInput, input: &mut Input) -> Result<Origin, CommandError> {
-    let stdin = match child_input {
-        ChildInput::None => Stdio::null(),
+/// The child process, and the records that it sends.
+struct Converter {
+    child: Child,
+    records: BufReader<ChildStdout>,
+}
+
+impl Converter {
+    fn start(stdin: Stdio) -> Result<Self, CommandError> {
+        let started = gateway_program()
+            .map_err(failed)?
+            .stdin(stdin)
+            .stdout(Stdio::piped())
+            .spawn();
+        let mut child = started.map_err(|error| failed(cannot_start(&error)))?;
+        let records = BufReader::with_capacity(Copied::BUFFER_BYTES, child.stdout.take().expect("a pipe"));
+        Ok(Self { child, records })
+    }
+}
+
+impl Drop for Converter {
+    /// If the input was rejected early, this kills the child before it reports a broken pipe.
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+pub(super) fn read_snapshot(snapshot: ChildInput, input: &mut Input) -> Result<Origin, CommandError> {
+    let stdin = match snapshot {
         ChildInput::File(file) => file.into(),
         ChildInput::Stream(head, rest) => {
             let (reader, mut writer) = io::pipe().map_err(failed)?;
@@ -41,18 +63,45 @@ pub(super) fn read(child_input: ChildInput, input: &mut Input) -> Result<Origin,
             reader.into()
         }
     };
-    let started = gateway_program()
-        .map_err(failed)?
-        .stdin(stdin)
-        .stdout(Stdio::piped())
-        .spawn();
-    let mut child = started.map_err(|error| failed(cannot_start(&error)))?;
-    let mut records = BufReader::with_capacity(Copied::BUFFER_BYTES, child.stdout.take().expect("a pipe"));
-    let read = read_records(&mut records, input);
-    // If the input was rejected early, kill the child before it reports a broken pipe.
-    let _ = child.kill();
-    let _ = child.wait();
-    read
+    read_records(&mut Converter::start(stdin)?.records, input)
+}
+
+/// The etcd of `--from-etcd`, whose snapshot has been read.
+pub(super) struct RunningEtcd {
+    converter: Converter,
+    snapshot_revision: u64,
+}
+
+pub(super) fn read_running(input: &mut Input) -> Result<(Origin, RunningEtcd), CommandError> {
+    let mut converter = Converter::start(Stdio::piped())?;
+    let origin = read_records(&mut converter.records, input)?;
+    let etcd = RunningEtcd {
+        converter,
+        snapshot_revision: origin.revision.unwrap_or(0),
+    };
+    Ok((origin, etcd))
+}
+
+impl RunningEtcd {
+    /// Why the snapshot may lack changes that etcd has by now. `None` if it certainly has all.
+    pub(super) fn later_changes(mut self) -> Option<String> {
+        // The end of its input makes the child ask etcd for its revision.
+        drop(self.converter.child.stdin.take());
+
+        let snapshot = self.snapshot_revision;
+        match Copied::read(&mut self.converter.records, &mut Vec::new()) {
+            Ok(Copied::End { revision }) if revision <= snapshot => None,
+            Ok(Copied::End { revision }) => Some(format!(
+                "clients are still writing to etcd: the import is at revision {snapshot}, and lacks {} later \
+                 revisions. Before you migrate, stop these clients, and import again into a new volume",
+                revision - snapshot
+            )),
+            _ => Some(format!(
+                "the import is at revision {snapshot}, and may lack later ones, because etcd no longer \
+                 responds. Compare that revision with etcd's before you migrate"
+            )),
+        }
+    }
 }
 
 fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, CommandError> {
@@ -71,12 +120,8 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Co
                 value,
                 created,
                 lease,
-            } => {
-                let lease = LeaseId(lease);
-                let attachment = (lease != LeaseId::NONE).then_some(LeaseAttachment { created, lease });
-                input.add(key, value, lease, attachment)?;
-            }
-            Copied::Lease { id, time_ms } => _ = input.leases.insert(LeaseId(id), time_ms),
+            } => input.add(key, value, LeaseId(lease), Some(created))?,
+            Copied::Lease { id, time_ms } => input.add_lease(LeaseId(id), time_ms)?,
             Copied::Users {
                 directory,
                 is_enforced,
@@ -86,17 +131,9 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Co
                     is_enforced,
                 }
             }
-            Copied::End { revision, newest } => {
-                if newest > revision {
-                    log_error(format_args!(
-                        "clients are still writing to etcd: the import is at revision {revision}, and lacks \
-                         {} later revisions. Before you migrate, stop these clients, and import again into \
-                         a new volume",
-                        newest - revision
-                    ));
-                }
+            Copied::End { revision } => {
                 return Ok(Origin {
-                    revision: Some(newest),
+                    revision: Some(revision),
                     users,
                     has_leases: true,
                     ..Origin::default()

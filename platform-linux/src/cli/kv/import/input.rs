@@ -1,26 +1,27 @@
 //! The first phase of `kv import`: detects the input format, spools all keys to temporary files, and
 //! checks that they would fit into an empty store. Nothing is written to the store yet.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
 use std::os::fd::AsFd;
 
-use ostrakon_core::store::Layout;
-use ostrakon_core::store::tools::Packing;
+use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
 
-use super::etcd::ChildInput;
-use super::reader::{self, Origin};
+use super::capacity::StoreSize;
+use super::etcd::{ChildInput, RunningEtcd};
+use super::reader::{self, Item, Origin};
 use super::repeats::Repeats;
-use super::spool::{self, KeyIndex, LeaseAttachment, Spool, Values};
+use super::spool::{self, KeyIndex, Spool, Values};
 use super::{Args, capacity, etcd, refused};
 use crate::cli::Exit;
 use crate::cli::kv::session::CommandError;
 use crate::kv::LeaseId;
+use crate::offline::archive::Leases;
 use crate::offline::compression::decompressor;
 use crate::untrusted::printable;
 
-/// Input larger than this multiple of the store's capacity is rejected early, because it may be endless.
+/// Input larger than this multiple of the store's capacity is no longer spooled. A stream is rejected at
+/// once, because it may be endless.
 /// The margin allows for duplicate and skipped leased keys, which need no space.
 const INPUT_PER_CAPACITY_MAX: u64 = 2;
 
@@ -33,13 +34,16 @@ const SNAPSHOT_MAGIC_AT: usize = 16;
 
 /// Accumulates the input while it is read.
 pub(super) struct Input {
-    layout: Layout,
+    size: StoreSize,
     spool: Spool,
-    size_estimate: Packing,
+    /// Two measures of the space that the input needs, with its duplicates.
+    packing: Packing,
+    charged_bytes: u64,
     /// `None` if the input is certain to end.
     repeats: Option<Repeats>,
-    left_out: u64,
-    pub(super) leases: BTreeMap<LeaseId, u64>,
+    leases: Leases,
+    /// The CRC-32C of the keys and values so far.
+    checksum: u32,
 }
 
 /// The whole input.
@@ -47,61 +51,104 @@ pub(super) struct Content {
     pub(super) origin: Origin,
     pub(super) index: KeyIndex,
     pub(super) values: Values,
-    /// Keys that are left out, because their lease is not copied.
-    pub(super) left_out: u64,
+    /// Tells a rerun from the import of other keys. It is never empty.
+    pub(super) fingerprint: Vec<u8>,
+    pub(super) running_etcd: Option<RunningEtcd>,
     /// Whether the import may use the store's reserved space. It may if the store has no other keys,
     /// because the capacity check was then exact.
     pub(super) may_use_reserve: bool,
     pub(super) over_quota: Option<capacity::OverQuota>,
-    /// The leases to grant, with their TTLs in milliseconds.
-    pub(super) leases: BTreeMap<LeaseId, u64>,
+    pub(super) leases: Leases,
 }
 
 impl Input {
-    /// Validates and spools one key. A leased key without an `attachment` is skipped.
+    /// Validates and spools one key. `created` is its create revision in the source, and `None` if the input
+    /// lacks leases. A leased key is then skipped.
     pub(super) fn add(
         &mut self,
         key: &[u8],
         value: &[u8],
         lease: LeaseId,
-        attachment: Option<LeaseAttachment>,
+        created: Option<u64>,
     ) -> Result<(), CommandError> {
-        self.size_estimate.add(key.len(), 0, value.len() as u32);
-        if let Some(repeats) = &mut self.repeats {
-            repeats.admit(key, value).map_err(refused)?;
-        }
-        if self.size_estimate.bytes() > INPUT_PER_CAPACITY_MAX * self.layout.capacity_bytes() {
-            return capacity::check_capacity(self.size_estimate.bytes(), self.layout.capacity_bytes());
-        } else if lease != LeaseId::NONE && attachment.is_none() {
-            self.left_out += 1;
+        self.packing.add(key.len(), 0, value.len() as u32);
+        self.charged_bytes += put_charge(key.len(), value.len() as u32, lease);
+        if !self.admit(key, value)? {
             return Ok(());
         }
-        capacity::check_put(key, value, self.layout)?;
-        self.spool.add(key, value, attachment).map_err(spool::failed)
+
+        for bytes in [&(key.len() as u64).to_le_bytes()[..], key, value] {
+            self.checksum = crc32c::crc32c_append(self.checksum, bytes);
+        }
+        if lease != LeaseId::NONE && created.is_none() {
+            return self.spool.skip(key, lease).map_err(spool::failed);
+        }
+        capacity::check_put(key, value, self.size.layout)?;
+        let added = self.spool.add(key, value, lease, created.unwrap_or(0));
+        added.map_err(spool::failed)
+    }
+
+    pub(super) fn add_lease(&mut self, id: LeaseId, time_ms: u64) -> Result<(), CommandError> {
+        self.packing.add(0, 0, 0);
+        self.charged_bytes += LEASE_CHARGE;
+        if self.admit(&id.0.to_le_bytes(), &[])? {
+            self.leases.insert(id, time_ms);
+        }
+        Ok(())
+    }
+
+    /// Whether to keep the record that was just counted. The rest of an oversized file is only measured, so
+    /// that the refusal can name a sufficient size.
+    fn admit(&mut self, key: &[u8], value: &[u8]) -> Result<bool, CommandError> {
+        let is_oversized = self.is_oversized();
+        let Some(repeats) = &mut self.repeats else {
+            return Ok(!is_oversized);
+        };
+
+        repeats.admit(key, value).map_err(refused)?;
+        if is_oversized {
+            return Err(refused(format!(
+                "{}, and the input has not ended. To learn the size to which the store must grow, save the \
+                 input as a file, and import that",
+                self.size.comparison(self.packing.bytes(), 0)
+            )));
+        }
+        Ok(true)
+    }
+
+    fn is_oversized(&self) -> bool {
+        self.packing.bytes() > INPUT_PER_CAPACITY_MAX * self.size.layout.capacity_bytes()
     }
 }
 
-pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, CommandError> {
+pub(super) fn read(args: &Args, size: StoreSize) -> Result<Content, CommandError> {
     let mut input = Input {
-        layout,
+        size,
         spool: Spool::new().map_err(spool::failed)?,
-        size_estimate: Packing::default(),
+        packing: Packing::default(),
+        charged_bytes: 0,
         repeats: None,
-        left_out: 0,
-        leases: BTreeMap::new(),
+        leases: Leases::new(),
+        checksum: 0,
     };
-    let origin = match args.source.from_etcd {
-        Some(_) => etcd::read(ChildInput::None, &mut input)?,
-        None => read_file(args, &mut input)?,
+    let (origin, running_etcd) = match args.source.from_etcd {
+        Some(_) => etcd::read_running(&mut input).map(|(origin, etcd)| (origin, Some(etcd)))?,
+        None => (read_file(args, &mut input)?, None),
     };
+    if input.is_oversized() {
+        let needed = input.packing.bytes().max(input.charged_bytes);
+        return Err(refused(size.shortage(needed, 0)));
+    }
+
     let (mut index, values) = input.spool.finish().map_err(spool::failed)?;
-    capacity::check_users(&origin.users, layout)?;
-    let over_quota = capacity::check_empty_store(&mut index, input.leases.len(), &origin, layout)?;
+    capacity::check_users(&origin.users, size.layout)?;
+    let over_quota = capacity::check_empty_store(&mut index, input.leases.len(), &origin, size)?;
     Ok(Content {
+        fingerprint: [&index.count().to_le_bytes()[..], &input.checksum.to_le_bytes()].concat(),
         origin,
         index,
         values,
-        left_out: input.left_out,
+        running_etcd,
         may_use_reserve: true,
         over_quota,
         leases: input.leases,
@@ -130,7 +177,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     let has_end = file.metadata().map_err(unreadable)?.is_file();
     if head.get(SNAPSHOT_MAGIC_AT..) == Some(SNAPSHOT_MAGIC) {
         let is_whole = has_end && (&file).stream_position().map_err(unreadable)? == HEAD_BYTES;
-        return etcd::read(
+        return etcd::read_snapshot(
             if is_whole {
                 ChildInput::File(file)
             } else {
@@ -141,11 +188,12 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     }
     input.repeats = (!has_end).then(Repeats::new);
     let mut stop = None;
-    let origin = reader::read(BufReader::new(head.chain(file)), |record| {
-        input
-            .add(&record.key, &record.value, record.lease, None)
-            .map_err(|why| stop = Some(why))
-            .map_err(|()| String::new())
+    let origin = reader::read(BufReader::new(head.chain(file)), |item| {
+        let added = match item {
+            Item::Key(record) => input.add(&record.key, &record.value, record.lease, record.created),
+            Item::Lease { id, time_ms } => input.add_lease(id, time_ms),
+        };
+        added.map_err(|why| stop = Some(why)).map_err(|()| String::new())
     });
     origin.map_err(|why| {
         stop.unwrap_or(CommandError::Because(

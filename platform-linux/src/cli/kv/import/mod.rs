@@ -2,8 +2,9 @@
 //!
 //! 1. `input` reads JSON (`objects`, `reader`, `repeats`), or an etcd or its snapshot (`etcd`).
 //! 2. `spool` sorts the keys in temporary files, and `capacity` checks that they fit.
-//! 3. `revision` picks the store's new revision, and the users are restored.
-//! 4. `loader` writes the keys.
+//! 3. An empty store gets a *mark*, which makes gateways refuse their clients.
+//! 4. `revision` picks the store's new revision, and the users are restored.
+//! 5. `loader` writes the keys, and the mark is cleared.
 
 mod capacity;
 mod etcd;
@@ -14,28 +15,33 @@ mod reader;
 mod repeats;
 mod revision;
 mod spool;
+mod text;
 
 use std::path::PathBuf;
 
-use ostrakon_core::store::Layout;
 use serde_json::json;
 
-use super::session::{CommandError, Target};
+use super::limits;
+use super::session::{CommandError, Target, Volume, require_served};
 use super::users::Users;
 use crate::cli::Exit;
 use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
-use crate::kv::{Connection, Detail, Error, Failure, Keys, Op, Range};
+use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range};
 use crate::stderr_log::log_error;
+use capacity::StoreSize;
 use input::Content;
 
 /// Load keys from a file or a running etcd into an empty store.
 ///
 /// The file can be an export, an etcd snapshot, lines such as {"key":"a","value":"b"}, or the output of
 /// `etcdctl get -w json`. All input is validated before the first write. Revisions, fencing tokens and
-/// lease IDs continue above those of the source. Leases are restored from a snapshot; with other files,
-/// leased keys such as locks are skipped.
+/// lease IDs continue above those of the source. Exports and snapshots restore leases. Other files lack
+/// them, so their leased keys are skipped, and the exit code is 10.
+///
+/// Gateways refuse their clients until an import into an empty store has finished. If it is interrupted,
+/// repeat it.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
@@ -44,7 +50,7 @@ pub(in crate::cli) struct Args {
     file: Option<PathBuf>,
     /// Import into a non-empty store, overwriting keys of the same name.
     ///
-    /// This also completes an interrupted import. Users in the input replace the store's users.
+    /// Users in the input replace the store's users.
     #[arg(long)]
     force: bool,
     /// Accept an edited export, whose checksum no longer matches
@@ -61,33 +67,70 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     args.source
         .check()
         .map_err(|why| CommandError::Because(Exit::Usage, why))?;
-    let layout = args
-        .target
-        .volume
-        .layout()?
-        .ok_or(Error::Store(Failure::NoStore))?;
-    let mut content = input::read(args, layout)?;
+    let volume = &args.target.volume;
+    let size = StoreSize {
+        layout: require_served(volume.layout()?.ok_or(Error::Store(Failure::NoStore))?)?,
+        geometry: volume.open()?.state().geometry,
+    };
+    let mut content = input::read(args, size)?;
     check_origin(args, &content)?;
-    let store = args.target.volume.join()?;
-    let done = prepare(&store, &mut content, args.force, layout)?;
+
+    let store = volume.join()?;
+    let done = prepare(&store, &mut content, args.force, size)?;
     let keys = content.index.count();
-    let left_out = content.left_out;
+    let skipped = content.index.skipped;
     let has_leases = content.origin.has_leases;
-    let expired = loader::put_all(&store, content, done, layout).inspect_err(|_| {
+    let mark = content.fingerprint.clone();
+    let source = content.running_etcd.take();
+    let expired = loader::put_all(&store, content, done, size.layout).inspect_err(|_| {
         log_error(
             "the import is incomplete: fix the cause, and repeat the import with --force, which overwrites \
              keys of the same name",
         );
     })?;
+    // Another import may have replaced the mark meanwhile.
+    if store.import_mark()? == mark {
+        store.set_private(IMPORT_SLOT, &[])?;
+    }
+
     let keys = keys - expired;
-    let leased = left_out + expired;
-    Ok(print_line(&if args.target.json {
+    let leased = skipped.of_mounts + skipped.of_leases + expired;
+    let printed = print_line(&if args.target.json {
         json!({ "type": "imported", "keys": keys, "left_out": leased }).to_string()
     } else if has_leases {
         format!("keys imported: {keys}; skipped because their lease has expired: {leased}")
     } else {
         format!("keys imported: {keys}; skipped because they had a lease: {leased}")
-    }))
+    });
+
+    let lacks_keys = (skipped.of_leases + expired > 0).then(|| {
+        "the store lacks the skipped keys, because the input has no live lease for them. A snapshot or a new \
+         export has the leases"
+            .to_owned()
+    });
+    let lacks_changes = source.and_then(etcd::RunningEtcd::later_changes);
+    let gaps: Vec<String> = lacks_keys.into_iter().chain(lacks_changes).collect();
+    for gap in &gaps {
+        log_error(gap);
+    }
+    Ok(if printed == Exit::Done && !gaps.is_empty() {
+        Exit::Salvaged
+    } else {
+        printed
+    })
+}
+
+/// `kv accept-import`: clears the mark of an unfinished import.
+pub(super) fn accept(volume: &Volume) -> Result<Exit, CommandError> {
+    let store = volume.join()?;
+    if store.import_mark()?.is_empty() {
+        return Ok(print_line("the store has no unfinished import"));
+    }
+
+    store.set_private(IMPORT_SLOT, &[])?;
+    Ok(print_line(
+        "the imported keys are now served, although some may be missing",
+    ))
 }
 
 const fn refused(why: String) -> CommandError {
@@ -127,30 +170,45 @@ fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), Co
     Err(refused(why.to_owned()))
 }
 
-/// Checks the store, and then sets its revision and its users. Returns how many leading keys are already
-/// stored and can be skipped.
+/// Checks the store, and then sets its mark, its revision and its users. Returns how many leading keys are
+/// already stored and can be skipped.
 fn prepare(
     store: &Connection,
     content: &mut Content,
     force: bool,
-    layout: Layout,
+    size: StoreSize,
 ) -> Result<u64, CommandError> {
     let first = Range {
         detail: Detail::Keys,
         limit: 1,
         ..Range::of(Keys::Prefix(b""))
     };
-    let first = store.txn(&[], &[Op::Range(first)], &[])?;
-    let is_empty = first.entries.is_empty();
+    let is_empty = store.txn(&[], &[Op::Range(first)], &[])?.entries.is_empty();
+    let mark = store.import_mark()?;
+    let is_rerun = mark == content.fingerprint;
+    let force = force || is_rerun;
+
     let mut done = 0;
-    if !is_empty && !force {
+    if is_empty && !size.layout.has_private_values() {
+        return Err(refused(format!(
+            "a store of format 2 cannot record that an import is unfinished: {}",
+            limits::UPGRADE
+        )));
+    } else if !is_empty && !force {
         let why = "the store is not empty; --force imports anyway, overwriting keys of the same name, \
             and also completes an interrupted import";
         return Err(refused(why.to_owned()));
     } else if !is_empty {
-        content.may_use_reserve = !capacity::check_beside_keys(store, &mut content.index, layout)?;
+        let has_other_keys = capacity::check_beside_keys(store, &mut content.index, size)?;
+        if has_other_keys && !mark.is_empty() && !is_rerun {
+            let why = "the store has a part of another input, whose import has not finished. Repeat that \
+                import, keep the part with `ostrakon kv accept-import`, or delete all keys first";
+            return Err(refused(why.to_owned()));
+        }
+        content.may_use_reserve = !has_other_keys;
         done = capacity::count_done(store, &mut content.index, &content.values)?;
     }
+
     let users = &content.origin.users;
     if !users.is_empty() {
         check_stored_users(&Users::read(store)?, users, force)?;
@@ -160,16 +218,26 @@ fn prepare(
     {
         backup.check_grant(store.use_reserve())?;
     }
+    let revision = (content.origin.revision)
+        .map(|original| revision::after(original, clock::unix_ms()))
+        .transpose()?;
+
+    // A store that had keys before stays in service.
+    if is_empty || !mark.is_empty() {
+        store.set_private(IMPORT_SLOT, &content.fingerprint)?;
+    }
+
     // Advance even with --force: the source store cannot be distinguished from a new one that has reached
     // the same revision.
-    match content.origin.revision {
-        Some(original) => store.advance(revision::after(original, clock::unix_ms())?)?,
+    match revision {
+        Some(revision) => store.advance(revision)?,
         None if is_empty => log_error(
             "the input has no revision, so new fencing tokens may be lower than those that the \
                 source issued",
         ),
         None => {}
     }
+
     // Restore the users before any key, so that no key is ever unprotected.
     if !users.is_empty() {
         users.write(store)?;

@@ -5,10 +5,11 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
 use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
+
+use super::text::Decoded;
 
 /// Allows for JSON escapes, which take six bytes per byte.
 const OBJECT_BYTES_MAX: usize = 7 * LARGE_REQUEST_BYTES_LIMIT;
@@ -25,15 +26,9 @@ const ETCD_KEYS: &str = "kvs";
 pub(super) type OnObject<'a> = &'a mut dyn FnMut(Value, bool) -> Result<(), String>;
 
 pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json::Result<()> {
-    // Without the passthrough, invalid UTF-8 would be replaced instead of refused.
-    let input = DecodeReaderBytesBuilder::new()
-        .utf8_passthru(true)
-        .strip_bom(true)
-        .build(input);
-
     let allowance = Cell::new(OBJECT_BYTES_MAX);
     let input = Limited {
-        input,
+        input: Decoded::new(input),
         allowance: &allowance,
     };
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(input));
@@ -52,8 +47,8 @@ pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json
     Ok(())
 }
 
-/// A reader that fails after `allowance` bytes, to stop endless input. Each complete key resets the
-/// allowance.
+/// A reader that fails after `allowance` bytes, to stop endless input. Each complete key or lease
+/// resets the allowance.
 struct Limited<'a, R> {
     input: R,
     allowance: &'a Cell<usize>,
@@ -126,7 +121,10 @@ impl<'de> Visitor<'de> for Objects<'_> {
                 return Err(A::Error::custom(why));
             }
         }
-        if object.contains_key("key") || object.contains_key("key_hex") {
+        if ["key", "key_hex", "ttl_ms"]
+            .iter()
+            .any(|name| object.contains_key(*name))
+        {
             self.allowance.set(OBJECT_BYTES_MAX);
         }
         (self.take)(object.into(), self.in_kvs).map_err(A::Error::custom)

@@ -11,7 +11,7 @@ use super::objects::each_object;
 use crate::cli::kv::lease::parse_lease;
 use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
-use crate::offline::archive::{VERSION_WITH_USERS, VERSION_WITHOUT_USERS, Writer, bytes_of, users_of};
+use crate::offline::archive::{Version, Writer, bytes_of, users_of};
 
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
@@ -19,11 +19,22 @@ const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
 /// The JSON parser reports another encoding as a syntax error.
 const ENCODINGS: &str = "If the file is neither UTF-8 nor UTF-16 with a byte order mark, save it as UTF-8";
 
+const CONSUL: &str = "found \"flags\", as in an export of Consul, whose values are in base64; expected plain \
+    values. If they are all text, convert the file with `jq -c '.[] | {key, value: (.value | @base64d)}'`";
+
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
     pub(super) lease: LeaseId,
+    /// The create revision of a key whose lease the input has.
+    pub(super) created: Option<u64>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Item {
+    Key(Record),
+    Lease { id: LeaseId, time_ms: u64 },
 }
 
 /// Metadata about the source of an import.
@@ -43,8 +54,8 @@ pub(super) struct Origin {
 /// The parser's position in the input.
 enum Stage {
     Start,
-    /// Expects the users line of an export. Holds the revision from the header.
-    Users(u64),
+    /// Expects the users line of an export. Holds the version and the revision from the header.
+    Users(Version, u64),
     /// Inside an export. Re-encodes it to compute the checksum, so that reformatted JSON still matches.
     Export(Writer<io::Sink>),
     /// Plain objects or etcdctl output. Counts the keys since the end of the last etcdctl response.
@@ -53,16 +64,18 @@ enum Stage {
 }
 
 impl Stage {
-    fn export(revision: u64, users: &Users) -> Self {
+    fn export(version: Version, revision: u64, users: &Users) -> Self {
         let mut writer = Writer::new(io::sink());
-        writer.begin(revision, users).expect("a sink takes everything");
+        writer
+            .add_header(version, revision, users)
+            .expect("a sink takes everything");
         Self::Export(writer)
     }
 }
 
 pub(super) fn read(
     input: impl BufRead,
-    mut take: impl FnMut(Record) -> Result<(), String>,
+    mut take: impl FnMut(Item) -> Result<(), String>,
 ) -> Result<Origin, String> {
     let mut stage = Stage::Start;
     let mut origin = Origin::default();
@@ -77,29 +90,30 @@ pub(super) fn read(
     })?;
     match stage {
         Stage::Start => Err(format!("the input is empty; {KINDS}")),
-        Stage::Users(_) | Stage::Export(_) => {
+        Stage::Users(..) | Stage::Export(_) => {
             Err("the export is truncated: its final checksum line is missing".to_owned())
         }
         Stage::Plain(_) | Stage::End => Ok(origin),
     }
 }
 
-/// Consumes one object, and returns it as a record if it is a key. `in_kvs` is set inside etcdctl's key list.
+/// Consumes one object, and returns it if it is a key or a lease. `in_kvs` is set inside etcdctl's key list.
 fn step(
     stage: &mut Stage,
     origin: &mut Origin,
     object: &Value,
     in_kvs: bool,
-) -> Result<Option<Record>, String> {
+) -> Result<Option<Item>, String> {
     let has = |name| object.get(name).is_some();
     match stage {
         Stage::Start if has("ostrakon_export") => {
-            let version = object["ostrakon_export"].as_u64();
+            let version = object["ostrakon_export"].as_u64().and_then(Version::of);
+            origin.has_leases = version == Some(Version::WithLeases);
             origin.revision = object["revision"].as_u64();
             *stage = match version.zip(origin.revision) {
-                Some((VERSION_WITHOUT_USERS, revision)) => Stage::export(revision, &origin.users),
-                Some((VERSION_WITH_USERS, revision)) => Stage::Users(revision),
-                _ => {
+                Some((Version::Keys, revision)) => Stage::export(Version::Keys, revision, &origin.users),
+                Some((version, revision)) => Stage::Users(version, revision),
+                None => {
                     return Err(
                         "the export header is invalid or from a later release. Import it with the release \
                          that wrote it"
@@ -108,9 +122,9 @@ fn step(
                 }
             };
         }
-        &mut Stage::Users(revision) => {
+        &mut Stage::Users(version, revision) => {
             origin.users = users_of(object).ok_or("the export's second line is not a valid user list")?;
-            *stage = Stage::export(revision, &origin.users);
+            *stage = Stage::export(version, revision, &origin.users);
         }
         Stage::Start => {
             *stage = Stage::Plain(0);
@@ -121,12 +135,22 @@ fn step(
             *stage = Stage::End;
             origin.lost_blocks = object["lost_blocks"].as_u64().unwrap_or(0);
         }
+        Stage::Export(writer) if origin.has_leases && has("ttl_ms") => {
+            let id = lease_of(object)?;
+            let time_ms = (object["ttl_ms"].as_u64())
+                .filter(|&time_ms| time_ms > 0 && writer.keeps(id))
+                .ok_or("found an invalid lease, expected an ID in \"lease\" and a positive \"ttl_ms\"")?;
+            writer.add_lease(id, time_ms).expect("a sink takes everything");
+            return Ok(Some(Item::Lease { id, time_ms }));
+        }
         Stage::Export(writer) => {
-            let record = plain_record(object)?;
+            let mut record = plain_record(object)?;
+            let created = object["created"].as_u64().unwrap_or(0);
+            record.created = writer.keeps(record.lease).then_some(created);
             writer
-                .add(&record.key, &record.value, record.lease)
+                .add(&record.key, &record.value, record.lease, created)
                 .expect("a sink takes everything");
-            return Ok(Some(record));
+            return Ok(Some(Item::Key(record)));
         }
         Stage::Plain(keys) if has("header") => {
             let mut names = object
@@ -152,6 +176,9 @@ fn step(
         Stage::Plain(_) if has("crc32c") => {
             return Err("the export has a checksum line, but its header line is missing".to_owned());
         }
+        Stage::Plain(_) if has("key") && object["flags"].is_number() => {
+            return Err(CONSUL.to_owned());
+        }
         Stage::Plain(keys) => {
             *keys += 1;
             origin.revision = origin.revision.max(object["mod_revision"].as_u64());
@@ -160,7 +187,7 @@ fn step(
             } else {
                 plain_record(object)
             }
-            .map(Some);
+            .map(|record| Some(Item::Key(record)));
         }
         Stage::End => {
             return Err(
@@ -175,14 +202,17 @@ fn plain_record(object: &Value) -> Result<Record, String> {
     let field = |name| {
         bytes_of(object, name).ok_or_else(|| format!("{KINDS}; found an object without a string \"{name}\""))
     };
-    let lease = object["lease"]
-        .as_str()
-        .map_or(Ok(LeaseId(object["lease"].as_u64().unwrap_or(0))), parse_lease)?;
     Ok(Record {
         key: field("key")?,
         value: field("value")?,
-        lease,
+        lease: lease_of(object)?,
+        created: None,
     })
+}
+
+fn lease_of(object: &Value) -> Result<LeaseId, String> {
+    let number = LeaseId(object["lease"].as_u64().unwrap_or(0));
+    object["lease"].as_str().map_or(Ok(number), parse_lease)
 }
 
 /// etcdctl omits an empty value, and the lease 0. Any lease becomes ID 1, because leased keys are skipped.
@@ -199,6 +229,7 @@ fn etcd_record(object: &Value) -> Result<Record, String> {
         key: field("key")?,
         value: field("value")?,
         lease: LeaseId(has_lease.into()),
+        created: None,
     })
 }
 
@@ -207,11 +238,14 @@ mod tests {
     use std::io::Read;
 
     use super::*;
+    use crate::offline::archive::{ENDED_LEASE_MS, Leases};
 
     fn all(input: impl BufRead) -> Result<(Vec<Record>, Option<u64>), String> {
         let mut records = Vec::new();
-        let origin = read(input, |record| {
-            records.push(record);
+        let origin = read(input, |item| {
+            if let Item::Key(record) = item {
+                records.push(record);
+            }
             Ok(())
         })?;
         (!origin.is_changed)
@@ -224,6 +258,7 @@ mod tests {
             key: key.to_vec(),
             value: value.to_vec(),
             lease: LeaseId(lease),
+            created: None,
         }
     }
 
@@ -242,9 +277,9 @@ mod tests {
         ];
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes);
-        writer.begin(7, users).unwrap();
+        writer.begin(7, users, &Leases::new()).unwrap();
         for each in &records {
-            writer.add(&each.key, &each.value, each.lease).unwrap();
+            writer.add(&each.key, &each.value, each.lease, 5).unwrap();
         }
         writer.finish(0).unwrap();
         (String::from_utf8(bytes).unwrap(), records)
@@ -279,10 +314,15 @@ mod tests {
 
     #[test]
     fn import_refuses_other_encodings() {
+        let units = "\u{feff}{\"key\":\"a\",\"value\":\"😀\"}".encode_utf16();
+        let is_kept = |unit: &u16| !(0xdc00..0xe000).contains(unit);
+        let unpaired_surrogate: Vec<u8> = units.filter(is_kept).flat_map(u16::to_le_bytes).collect();
+
         for bytes in [
             &b"{\"key\":\"a\",\"value\":\"M\xfcller\"}"[..],
             b"\xef\xbb\xbf{\"key\":\"a\",\"value\":\"M\xfcller\"}",
             b"{\0}\0",
+            &unpaired_surrogate,
         ] {
             assert!(all(bytes).unwrap_err().ends_with(ENCODINGS), "{bytes:?}");
         }
@@ -305,6 +345,53 @@ mod tests {
             let origin = read(text.as_bytes(), |_| Ok(())).unwrap();
             assert_eq!((origin.users, origin.is_changed), (users, false));
         }
+    }
+
+    #[test]
+    fn export_has_the_lease_of_each_key_except_those_of_mounts() {
+        let [live, ended, of_mount] = [1, 2, 1 << 63 | 3].map(LeaseId);
+        let mut writer = Writer::new(Vec::new());
+        let leases = Leases::from([(live, 60_000), (of_mount, 9)]);
+        writer.begin(7, &Users::default(), &leases).unwrap();
+        for lease in [live, ended, of_mount] {
+            writer.add(b"k", b"v", lease, 5).unwrap();
+        }
+        let text = String::from_utf8(writer.finish(0).unwrap()).unwrap();
+
+        let mut items = Vec::new();
+        let origin = read(text.as_bytes(), |item| {
+            items.push(item);
+            Ok(())
+        });
+
+        let lease = |id, time_ms| Item::Lease { id, time_ms };
+        let key = |id: LeaseId, created| {
+            Item::Key(Record {
+                created,
+                ..record(b"k", b"v", id.0)
+            })
+        };
+        let expected = [
+            lease(live, 60_000),
+            key(live, Some(5)),
+            lease(ended, ENDED_LEASE_MS),
+            key(ended, Some(5)),
+            key(of_mount, None),
+        ];
+        assert_eq!((&items[..], origin.unwrap().is_changed), (&expected[..], false));
+        for (old, new) in [
+            ("60000", "60001"),
+            ("60000", "0"),
+            ("\"created\":5", "\"created\":6"),
+        ] {
+            assert!(all(text.replace(old, new).as_bytes()).is_err(), "{new}");
+        }
+    }
+
+    #[test]
+    fn refuses_export_of_consul() {
+        let consul = br#"[{"key":"town","flags":0,"value":"RGVscGhp"}]"#;
+        assert!(all(&consul[..]).unwrap_err().contains("Consul"));
     }
 
     #[test]

@@ -15,13 +15,16 @@ pub(super) fn failed(error: io::Error) -> CommandError {
     CommandError::failed("cannot buffer the keys in a temporary file under TMPDIR", &error)
 }
 
-/// The lease that a key stays attached to.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LeaseAttachment {
-    /// The key's create revision in the source.
-    pub(super) created: u64,
-    pub(super) lease: LeaseId,
+/// The keys whose last line has a lease that the input lacks.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Skipped {
+    /// These are never restored, because their mounts do not exist in the new store.
+    pub(super) of_mounts: u64,
+    pub(super) of_leases: u64,
 }
+
+/// In place of an offset, this marks a skipped key. It stays in the index, to replace earlier values.
+const SKIPPED: u64 = u64::MAX;
 
 /// A key, and the location of its value in the values file.
 pub(super) struct SpooledKey {
@@ -29,6 +32,8 @@ pub(super) struct SpooledKey {
     offset: u64,
     pub(super) value_bytes: u32,
     pub(super) lease: LeaseId,
+    /// The key's create revision in the source.
+    created: u64,
 }
 
 impl SpooledKey {
@@ -39,6 +44,7 @@ impl SpooledKey {
             offset: number(0),
             value_bytes: number(1) as u32,
             lease: LeaseId(number(2)),
+            created: number(3),
         }
     }
 }
@@ -46,9 +52,9 @@ impl SpooledKey {
 pub(super) struct Spool {
     values: BufWriter<File>,
     length: u64,
+    /// The last entry of a key wins.
     keys: Sorter,
-    /// A second index of the leased keys, each prefixed with its create revision.
-    leased: Sorter,
+    has_leased_keys: bool,
 }
 
 impl Spool {
@@ -57,32 +63,50 @@ impl Spool {
             values: BufWriter::with_capacity(WRITE_BYTES, tempfile::tempfile()?),
             length: 0,
             keys: Sorter::default(),
-            leased: Sorter::default(),
+            has_leased_keys: false,
         })
     }
 
-    /// A key with an attachment must be added only once.
-    pub(super) fn add(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        attachment: Option<LeaseAttachment>,
-    ) -> io::Result<()> {
-        let lease = attachment.map_or(LeaseId::NONE, |attachment| attachment.lease);
-        let location = [self.length, value.len() as u64, lease.0].map(u64::to_be_bytes);
+    pub(super) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId, created: u64) -> io::Result<()> {
+        let location = [self.length, value.len() as u64, lease.0, created].map(u64::to_be_bytes);
         self.keys.insert(key, location.as_flattened())?;
-        if let Some(LeaseAttachment { created, .. }) = attachment {
-            self.leased
-                .insert(&[&created.to_be_bytes(), key].concat(), location.as_flattened())?;
-        }
+        self.has_leased_keys |= lease != LeaseId::NONE;
         self.length += value.len() as u64;
         self.values.write_all(value)
     }
 
+    /// Leaves a leased key out, with any value that it had on an earlier line.
+    pub(super) fn skip(&mut self, key: &[u8], lease: LeaseId) -> io::Result<()> {
+        self.has_leased_keys = true;
+        let location = [SKIPPED, 0, lease.0, 0].map(u64::to_be_bytes);
+        self.keys.insert(key, location.as_flattened())
+    }
+
     pub(super) fn finish(self) -> io::Result<(KeyIndex, Values)> {
+        let mut keys = self.keys.finish()?;
+        let mut leased = Sorter::default();
+        let mut skipped = Skipped::default();
+        if self.has_leased_keys {
+            for entry in keys.iter() {
+                let (key, location) = entry?;
+                let spooled = SpooledKey::decode((key, location.clone()));
+                if spooled.offset == SKIPPED && spooled.lease.is_of_mount() {
+                    skipped.of_mounts += 1;
+                } else if spooled.offset == SKIPPED {
+                    skipped.of_leases += 1;
+                } else if spooled.lease != LeaseId::NONE {
+                    leased.insert(
+                        &[&spooled.created.to_be_bytes()[..], &spooled.key].concat(),
+                        &location,
+                    )?;
+                }
+            }
+        }
+
         let index = KeyIndex {
-            keys: self.keys.finish()?,
-            leased: self.leased.finish()?,
+            keys,
+            leased: leased.finish()?,
+            skipped,
         };
         let values = Values {
             file: self.values.into_inner()?,
@@ -94,18 +118,22 @@ impl Spool {
 
 pub(super) struct KeyIndex {
     keys: Sorted,
+    /// A second index of the leased keys, each prefixed with its create revision.
     leased: Sorted,
+    pub(super) skipped: Skipped,
 }
 
 impl KeyIndex {
+    /// The number of keys to import.
     pub(super) fn count(&self) -> u64 {
-        self.keys.count()
+        self.keys.count() - self.skipped.of_mounts - self.skipped.of_leases
     }
 
     pub(super) fn by_key(&mut self) -> impl Iterator<Item = Result<SpooledKey, CommandError>> {
         self.keys
             .iter()
             .map(|read| read.map(SpooledKey::decode).map_err(failed))
+            .filter(|spooled| !spooled.as_ref().is_ok_and(|key| key.offset == SKIPPED))
     }
 
     /// Keys with a lease come last, in the order of their creation, which decides who holds a lock.

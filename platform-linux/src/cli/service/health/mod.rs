@@ -1,12 +1,14 @@
 //! The health check behind `ostrakon status`: queries the leader, and compares its view with the volume.
 //!
 //! - `leader`: finds the leader, and asks it.
+//! - `import`: whether the store has an unfinished import.
 //! - `summary`: one sentence on the service or the leader.
 //! - `report`: the verdict, the host table and the recommended actions.
 //! - `application`: what both say about a durable application.
 //! - `json`: the same as JSON.
 
 mod application;
+mod import;
 mod json;
 mod leader;
 mod report;
@@ -22,6 +24,7 @@ pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
 
 use self::application::StoredApplication;
+use self::import::Import;
 use self::leader::LeaderStatus;
 use super::file::ServiceFile;
 use crate::cli::status::corruption;
@@ -45,6 +48,7 @@ pub(in crate::cli) struct Health<'a> {
     pub(super) has_store: bool,
     application: Option<StoredApplication>,
     store_format: Option<u32>,
+    import: Import,
     /// The voters that are recorded on the volume, but not connected to the leader.
     absent: BTreeSet<SocketAddr>,
     /// The absent voters that answer as leaders themselves, which suggests a cloned disk.
@@ -121,7 +125,9 @@ impl<'a> Health<'a> {
         let mut subject = client.subject;
         let mut absent = BTreeSet::new();
         let mut other_leaders = BTreeSet::new();
+        let mut import = Import::None;
         if let LeaderStatus::Answers(_, reply) = &leader {
+            import = Import::query(client.device, &reply.view());
             absent = absent_from(&reply.view());
             other_leaders = rivals(&mut volume, reply, &absent);
             if subject == Subject::Undetermined && reply.view().has_service() {
@@ -147,6 +153,7 @@ impl<'a> Health<'a> {
                 _ => split_brain_advice(&volume).or_else(|| corruption::advice(&volume)),
             },
             other_leaders,
+            import,
             application: StoredApplication::read(&volume),
             subject,
             name,
@@ -191,6 +198,7 @@ impl<'a> Health<'a> {
         match leader.store {
             None if leader.is_application_down || lacks_application => Some("its application is not serving"),
             None if self.has_store => Some("its store is not serving: see its log"),
+            Some(_) if self.import == Import::Unfinished => Some("its store has an unfinished import"),
             Some(fill) if fill.is_full => Some("its store is full"),
             _ if self.view().has_lost_all_gateways() => Some("no voter's etcd gateway is serving"),
             _ => None,

@@ -206,6 +206,7 @@ impl Health<'_> {
             );
         }
         advice.extend(self.quarantine_advice());
+        advice.extend(self.import.advice());
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that ostrakon runs there")

@@ -36,6 +36,7 @@ fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<St
         lacks_admin: false,
     };
     let health = Health {
+        import: super::Import::None,
         name: "test",
         file: &ServiceFile::default(),
         subject: Subject::Voters,

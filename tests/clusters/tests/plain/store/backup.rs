@@ -2,11 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
 use ostrakon_core::store::tools::Packing;
 use ostrakon_harness::wait::until;
-use ostrakon_linux::kv::Keys;
+use ostrakon_linux::kv::{Keys, Op};
 
 use super::linux::syncs_of;
 use super::maintenance::lines;
@@ -31,6 +32,51 @@ fn export_syncs_file_and_directory() {
             "{synced:?}"
         );
         assert!(fs::read_to_string(&file).unwrap().contains("Delphi"));
+    }
+}
+
+#[test]
+fn export_closes_a_redirected_file_to_other_users() {
+    let site = Site::of_size("4M");
+    let path = site.fixture.image().with_file_name("backup");
+
+    for (before, after) in [(0o644, 0o600), (0o640, 0o640)] {
+        let file = File::create(&path).unwrap();
+        file.set_permissions(fs::Permissions::from_mode(before)).unwrap();
+        let mut export = site.fixture.command(&words("kv export IMAGE"));
+        assert!(export.stdout(file).status().unwrap().success());
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, after);
+    }
+}
+
+#[test]
+fn export_restores_leases_and_the_order_of_their_keys() {
+    let old = Site::of_size("4M");
+    let store = old.connect();
+    let [holder, waiter, unused] = [1, 2, 3].map(|hours| store.grant(hours * 3_600_000).unwrap());
+    for (key, lease) in [(b"z", holder.id), (b"a", waiter.id), (b"m", store.own_lease())] {
+        let put = Op::Put {
+            key,
+            value: b"",
+            lease,
+            previous: false,
+        };
+        store.txn(&[], &[put], &[]).unwrap();
+    }
+
+    for line in ["kv export IMAGE", "kv export IMAGE --salvage"] {
+        let new = Site::of_size("4M");
+        let imported = new.feed("kv import IMAGE", old.stdout(0, line).as_bytes());
+        assert!(imported.status.success(), "{line}: {imported:?}");
+
+        let restored = new.connect();
+        for lease in [&holder, &waiter, &unused] {
+            assert_eq!(restored.keep_alive(lease.id).unwrap().time_ms, lease.time_ms);
+        }
+        let [first, second] = [b"z", b"a"].map(|key| restored.get(key).unwrap().unwrap());
+        assert_eq!([first.lease, second.lease], [holder.id, waiter.id]);
+        assert!(first.created < second.created);
+        assert_eq!(restored.get(b"m").unwrap(), None);
     }
 }
 
@@ -208,7 +254,6 @@ mod slow {
             if has_other_key {
                 store.put(b"other", b"").unwrap();
             }
-            site.expect_error(3, &import, "completes an interrupted import");
             site.stdout(0, &format!("{import} --force"));
             let export = site.stdout(0, "kv export IMAGE");
             let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));

@@ -1,4 +1,4 @@
-//! Keys and values that look like options.
+//! Keys and values that look like options, or are missing.
 
 use super::Site;
 
@@ -31,5 +31,23 @@ fn key_or_value_with_leading_hyphen_is_never_silently_parsed_as_option() {
     assert!(site.stdout(0, "kv put --help").contains("Usage"));
     assert!(site.feed("kv put IMAGE key --json", b"piped").status.success());
     assert_eq!(site.stdout(0, "kv get IMAGE key"), "piped");
-    assert!(!site.feed("kv put IMAGE key --json", b"").stderr.is_empty());
+}
+
+#[test]
+fn empty_input_is_no_value() {
+    let site = Site::of_size("8M");
+    site.stdout(0, "kv put IMAGE key old");
+
+    for line in [
+        "kv put IMAGE key",
+        "kv put IMAGE key --json",
+        "kv txn IMAGE --then put-stdin key",
+    ] {
+        let output = site.feed(line, b"");
+        assert_eq!(output.status.code(), Some(2), "{line}: {output:?}");
+    }
+    assert_eq!(site.stdout(0, "kv get IMAGE key"), "old");
+
+    site.fixture.expect(0, &["kv", "put", "IMAGE", "key", ""]);
+    assert_eq!(site.stdout(0, "kv get IMAGE key"), "");
 }

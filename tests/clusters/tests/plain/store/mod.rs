@@ -3,6 +3,7 @@
 mod backup;
 mod growth;
 mod hyphens;
+mod import;
 mod linux;
 mod locks;
 mod long_keys;

@@ -1,16 +1,18 @@
-//! `kv import --from-etcd`, from a real etcd.
+//! `kv import --from-etcd` from a real etcd, and the gateway during an import.
 
+use std::fs;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::skipped;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::client::{encoded, number};
 use super::gateway::{Gateway, store};
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
-use ostrakon_harness::wait::find;
+use ostrakon_harness::wait::{find, until};
 
 fn start_etcd(fixture: &Fixture, addr: &str) -> Node {
     let url = format!("http://{addr}");
@@ -38,6 +40,16 @@ fn start_etcd(fixture: &Fixture, addr: &str) -> Node {
     etcd
 }
 
+fn etcdctl(addr: &str, script: &str) -> String {
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-ec", script])
+        .env("ETCDCTL_API", "3")
+        .env("ETCDCTL_ENDPOINTS", addr)
+        .env("ETCDCTL_COMMAND_TIMEOUT", "60s");
+    output(&mut shell).unwrap()
+}
+
 #[tokio::test]
 async fn import_copies_keys_leases_and_lock_order() {
     if !is_installed("etcd") || !is_installed("etcdctl") {
@@ -46,16 +58,8 @@ async fn import_copies_keys_leases_and_lock_order() {
     let fixture = store("16M");
     let addr = free_addr();
     let _etcd = start_etcd(&fixture, &addr);
-    let etcdctl = |script: &str| {
-        let mut shell = Command::new("sh");
-        shell
-            .args(["-ec", script])
-            .env("ETCDCTL_API", "3")
-            .env("ETCDCTL_ENDPOINTS", &addr)
-            .env("ETCDCTL_COMMAND_TIMEOUT", "60s");
-        output(&mut shell).unwrap()
-    };
-    // More keys than the first page has, and two members of a lock whose names sort opposite to their age.
+    let etcdctl = |script: &str| etcdctl(&addr, script);
+    // The lock has two members, whose names sort opposite to their age.
     etcdctl(
         r"{ echo; seq -f 'put key%g v' 100; echo; echo; } | etcdctl txn
           printf '\377\000' | etcdctl put bytes
@@ -65,12 +69,7 @@ async fn import_copies_keys_leases_and_lock_order() {
     let gateway = Gateway::with_voter(&fixture, &[]);
     let import = ["kv", "import", "IMAGE", "--from-etcd", &format!("http://{addr}")];
     assert!(fixture.expect(0, &import).0.starts_with("keys imported: 103;"));
-    etcdctl("etcdctl user add ann:word");
-    let printed = fixture.expect(3, &import).1;
-    assert!(
-        printed.contains("the store is not empty") && printed.contains("has users"),
-        "{printed}"
-    );
+    assert!(fixture.expect(3, &import).1.contains("the store is not empty"));
 
     let client = gateway.client().await;
     let copy = client
@@ -99,6 +98,87 @@ async fn import_copies_keys_leases_and_lock_order() {
         .watch(json!({ "key": encoded("bytes"), "start_revision": original["header"]["revision"] }))
         .await;
     assert!(number(&old_watch.next().await["result"]["compact_revision"]) > 0);
+}
+
+#[test]
+fn import_copies_users_and_reports_writes_after_its_snapshot() {
+    if !is_installed("etcd") || !is_installed("etcdctl") {
+        return skipped::note("an import from etcd", "etcd or etcdctl is missing");
+    }
+    let fixture = store("16M");
+    let addr = free_addr();
+    let _etcd = start_etcd(&fixture, &addr);
+    etcdctl(&addr, "etcdctl put town Delphi; etcdctl user add ann:word");
+    let import = ["kv", "import", "IMAGE", "--from-etcd", &format!("http://{addr}")];
+
+    // The import joins the cluster only after it has read its snapshot, and then waits for the paused leader.
+    let mut voter = fixture.voter(&[]);
+    voter.wait("store_ready");
+    voter.signal(Signal::STOP);
+    let mut command = fixture.command(&[&import[..], &["--timeout-ms", "600000"]].concat());
+    let running = command.stderr(Stdio::piped()).spawn().unwrap();
+    until("the snapshot is read", || {
+        has_thread(running.id(), "ostrakon-signal")
+    });
+    etcdctl(&addr, "etcdctl put town Athens");
+    voter.signal(Signal::CONT);
+
+    let output = running.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(10), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("lacks 1 later revisions"));
+    let gateway = Gateway::standalone(&fixture, &[]);
+    assert_eq!(etcdctl(&gateway.addr, "etcdctl user list").trim(), "ann");
+}
+
+fn has_thread(process: u32, name: &str) -> bool {
+    let mut threads = fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();
+    threads
+        .any(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(|found| found.trim() == name))
+}
+
+#[tokio::test]
+async fn gateway_is_unavailable_while_an_import_is_unfinished() {
+    let fixture = store("16M");
+    let gateway = Gateway::with_voter(&fixture, &["--io-delay-ms", "50"]);
+    let client = gateway.client().await;
+    let key = encoded("0");
+    client.call("kv/range", json!({ "key": key })).await;
+
+    let file = fixture.image().with_file_name("keys");
+    let keys = (0..20_000).map(|number| json!({ "key": number.to_string(), "value": "v" }));
+    fs::write(&file, keys.collect::<Value>().to_string()).unwrap();
+    let mut import = fixture.command(&["kv", "import", "IMAGE", file.to_str().unwrap()]);
+    let mut import = import.spawn().unwrap();
+    until("the first key", || {
+        let found = fixture.command(&["kv", "get", "IMAGE", "0"]).output().unwrap();
+        found.status.success()
+    });
+    import.kill().and_then(|()| import.wait()).unwrap();
+
+    for (path, request) in [
+        ("kv/range", json!({ "key": key })),
+        (
+            "kv/range",
+            json!({ "key": key, "range_end": "AA==", "serializable": true }),
+        ),
+        ("kv/put", json!({ "key": key })),
+        ("lease/grant", json!({ "TTL": 60 })),
+        ("maintenance/hash", json!({})),
+        ("maintenance/snapshot", json!({})),
+    ] {
+        let (status, body) = client.try_call(path, request).await;
+        assert!(
+            status == 503 && body.to_string().contains("import has not finished"),
+            "{path}: {body}"
+        );
+    }
+    for path in ["/health", "/readyz"] {
+        assert_eq!(client.get(path).await.0, 503, "{path}");
+    }
+
+    fixture.expect(0, &["kv", "accept-import", "IMAGE"]);
+    assert_eq!(client.read("0").await["value"], encoded("v"));
+    assert_eq!(client.get("/health").await.0, 200);
 }
 
 #[test]
