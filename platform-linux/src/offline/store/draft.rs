@@ -189,7 +189,9 @@ impl Draft {
             // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(checkpoint.counters.revision);
             self.kept = *counters;
-            if let Some(evidence) = doubtful {
+            if let Some(evidence) = doubtful
+                && (evidence.whole_revision < counters.revision || !survey.lacks_changes)
+            {
                 self.losses.push(Loss::SomeChangesAfter(evidence.whole_revision));
             }
             if survey.lacks_changes {

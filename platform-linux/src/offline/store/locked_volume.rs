@@ -74,7 +74,8 @@ impl LockedVolume {
                 Voters::StoppedOrCrashed(write_time) => {
                     await_crashed_voters(&volume, &region, write_time, unclean)?;
                 }
-                Voters::Unknown | Voters::Stopped => return Err(StoreError::MayHaveCrashed),
+                Voters::Stopped => return Err(unclean.into()),
+                Voters::Unknown => return Err(StoreError::MayHaveCrashed),
             },
             (outcome, _) => outcome?,
         }

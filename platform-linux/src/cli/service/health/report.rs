@@ -9,6 +9,7 @@ use crate::cli::advice::complete_for;
 use crate::clock;
 use crate::gateway_support::format_date;
 use crate::host::{Copies, CopyStanding, Part};
+use crate::offline::store::StoreError;
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::untrusted::{OMISSION, printable, shell_word};
 
@@ -207,6 +208,7 @@ impl Health<'_> {
         }
         advice.extend(self.quarantine_advice());
         advice.extend(self.import.advice());
+        advice.extend((self.store_format == Some(1)).then(|| StoreError::NeedsUpgrade.to_string()));
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that ostrakon runs there")

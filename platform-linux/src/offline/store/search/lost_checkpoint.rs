@@ -58,7 +58,8 @@ fn count_torn_transactions(rng: &mut Rng) -> usize {
         let kept = found.values().filter(|value| **value == moved).count();
         let is_torn = (1..KEYS as usize / 10).contains(&kept);
         if lost.is_empty() {
-            assert!(found == keys && losses == [Loss::History], "{losses:?}");
+            assert!(found == keys, "{losses:?}");
+            assert!(losses.iter().all(|loss| *loss == Loss::History), "{losses:?}");
         } else if is_torn {
             let is_of_changes =
                 |loss: &Loss| matches!(loss, Loss::SomeChangesAfter(_) | Loss::ChangesAfter(_));

@@ -83,7 +83,7 @@ fn restored_store_never_reuses_revisions_or_ids() {
         };
         let before = numbers(&old);
         let new = Site::of_size("4M");
-        let edited = export.replacen('\n', &format!("\n{}", lines(1, 1)), 1);
+        let edited = export.replacen("{\"keys\":", &format!("{}{{\"keys\":", lines(1, 1)), 1);
         assert_eq!(
             new.feed("kv import IMAGE", edited.as_bytes()).status.code(),
             Some(1)

@@ -172,13 +172,13 @@ async fn gateway_is_unavailable_while_an_import_is_unfinished() {
             "{path}: {body}"
         );
     }
-    for path in ["/health", "/readyz"] {
+    for path in ["health", "readyz"] {
         assert_eq!(client.get(path).await.0, 503, "{path}");
     }
 
     fixture.expect(0, &["kv", "accept-import", "IMAGE"]);
     assert_eq!(client.read("0").await["value"], encoded("v"));
-    assert_eq!(client.get("/health").await.0, 200);
+    assert_eq!(client.get("health").await.0, 200);
 }
 
 #[test]
