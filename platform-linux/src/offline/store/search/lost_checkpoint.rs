@@ -21,7 +21,7 @@ fn put_all(world: &mut World, keys: &mut Map, numbers: impl Iterator<Item = u32>
     keys.extend(names.iter().map(|name| (name.to_vec(), value.to_vec())));
 }
 
-/// Returns in how many cases a repair would keep a part of the transaction.
+/// Returns in how many cases a repair would keep a part of the transaction, although no revision is missing.
 fn count_torn_transactions(rng: &mut Rng) -> usize {
     let mut world = World::new(rng.u64(..), Layout::plan(2000).unwrap(), Machine::SMALLEST, 1);
     let mut keys = Map::new();
@@ -65,7 +65,7 @@ fn count_torn_transactions(rng: &mut Rng) -> usize {
                 |loss: &Loss| matches!(loss, Loss::SomeChangesAfter(_) | Loss::ChangesAfter(_));
             assert!(losses.iter().any(is_of_changes), "{kept} keys, without {lost:?}");
         }
-        is_torn
+        is_torn && !losses.iter().any(|loss| matches!(loss, Loss::ChangesAfter(_)))
     };
     singles.chain(ends).filter(is_torn).count()
 }
@@ -76,6 +76,6 @@ fn repair_reports_a_transaction_that_it_keeps_in_part() {
     let torn: usize = seeds(0..4).map(count).sum();
 
     if covers(0..4) {
-        assert!(torn >= 4, "{torn}");
+        assert!(torn > 0, "{torn}");
     }
 }

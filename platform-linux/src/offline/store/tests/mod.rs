@@ -227,7 +227,11 @@ fn revisions_of_lost_log_are_not_reused() {
 
 #[test]
 fn refuses_to_rewrite_store_with_live_leader() {
-    let killed = stored("c2783ba9/store-killed");
+    assert!(matches!(
+        run_repair(stored("c2783ba9/store-killed").path(), &mut write_durably),
+        Err(StoreError::MayHaveCrashed)
+    ));
+    let killed = stored("0.2.0/store-killed");
     assert!(matches!(
         run_repair(killed.path(), &mut write_durably),
         Err(StoreError::Change(ChangeError::ServerLive(_)))
