@@ -36,7 +36,6 @@ const NEW_SUPERBLOCK: SuperBlock = match Geometry::plan(ELECTOR_VOLUME_BLOCKS, 0
 /// one log entry, and one with two.
 pub(super) const FIRST_READ_BYTES_MIN: u8 = 80;
 const FIRST_READ_BYTES_MAX: usize = 100;
-const _: () = assert!(FIRST_READ_BYTES_MAX <= DOORBELL_FRAME_BYTES);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BlockKind {

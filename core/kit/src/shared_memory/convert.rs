@@ -1,13 +1,14 @@
 //! Converts an area from layout 1 to layout 2, in place. The kit never calls this.
 //!
-//! Both layouts have the region, the first superblock copy, and the second copy of the settings with its header
-//! in the same places. These carry the data through the conversion, so after a power failure at any byte the
+//! Both layouts have most of the region, the first superblock copy, and the second copy of the settings with its
+//! header in the same places. These carry the data through the conversion, so after a power failure at any byte the
 //! area opens in one layout or the other, with damage that its leader repairs:
 //!
 //! 1. In layout 1, make sure that the second copy has the newest record, and that the first label is intact.
-//! 2. Copy the second superblock copy to its new place. That overwrites only doorbells and the first copy.
+//! 2. Copy the second superblock copy to its new place. That overwrites only one vote block, and the
+//!    election tolerates the loss of several.
 //! 3. Replace the last label, which decides the layout. While it is torn, the first one does.
-//! 4. In layout 2, write the first copy, its header, the doorbells and the first label.
+//! 4. In layout 2, write the first copy, its header, unused doorbells and that vote block, and the first label.
 
 use core::pin::pin;
 
@@ -18,7 +19,8 @@ use super::hash::hash;
 use super::header::Header;
 use super::layout::{
     CHUNK_BYTES, DOORBELL_FRAME, DOORBELL_FRAME_BYTES, HEADER_FRAME, HEADER_FRAME_BYTES, LABEL_BYTES, Layout,
-    SECOND_SUPER_FRAME, SETTINGS_BYTES_MAX, SMALL_FRAME_BYTES, SPLICE_AT, ZEROS,
+    MOVED_FRAME, REGION_FRAME_BYTES, SECOND_SUPER_FRAME, SETTINGS_BYTES_MAX, SMALL_FRAME_BYTES, SPLICE_AT,
+    ZEROS,
 };
 use super::{Area, BUFFER_BYTES, Error, SharedMemory, TRANSFER_BYTES_MAX};
 use crate::DiskError;
@@ -187,11 +189,16 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
         // does not differ, and so is not written.
         self.put_copy(1, header, record).await?;
         self.put_copy(0, header, record).await?;
-        for frame in DOORBELL_FRAME..HEADER_FRAME {
-            let mut unused = [0; DOORBELL_FRAME_BYTES];
+        let doorbells = (DOORBELL_FRAME..HEADER_FRAME).map(|frame| (frame, DOORBELL_FRAME_BYTES));
+        for (frame, length) in doorbells.chain([(MOVED_FRAME, REGION_FRAME_BYTES)]) {
+            let mut unused = [0; REGION_FRAME_BYTES];
             unused[MARKER_AT] = marker(frame);
-            self.put(area.frame_offset(frame), &unused).await?;
+            self.put(area.frame_offset(frame), &unused[..length]).await?;
         }
+
+        // The space between the first copy and that vote block may hold a part of the old copy.
+        let gap = area.settings_offset(0) + area.settings_bytes() as u32..area.frame_offset(MOVED_FRAME);
+        self.put(gap.start, &ZEROS[..gap.len()]).await?;
 
         let old_header = area.in_layout(Layout::One).frame_offset(HEADER_FRAME);
         self.put(old_header, &ZEROS[..HEADER_FRAME_BYTES]).await?;

@@ -1,13 +1,15 @@
 //! Where everything lies on the chip. This is stored data: any change needs a new [`Layout`].
 //!
 //! A flipped address bit sends a write elsewhere. Layout 2 therefore keeps every redundant pair more than one
-//! transfer apart: the settings, their headers, the superblock copies and the labels. It leaves the region, the
-//! first superblock copy and the second copy of the settings where layout 1 has them, so that
-//! a conversion can switch between the two with a single write.
+//! transfer apart: the settings, their headers, the superblock copies and the labels. The doorbells take nearly all
+//! writes, so they lie where a single flip sends them into the region. Most of the region, the first
+//! superblock copy and the second copy of the settings stay where layout 1 has them, so that a conversion can switch
+//! between the two with a single write.
 //!
 //! ```text
-//! 1: label | region | super 0 | super 1 | doorbells | copy 0 | copy 1 | header 0 | header 1 | label
-//! 2: label | region | super 0 | (label) | header 0 | copy 0 | doorbells | super 1 | copy 1 | header 1 | label
+//! 1: label | votes 0-63 | super 0 | super 1 | doorbells | copy 0 | copy 1 | header 0 | header 1 | label
+//! 2: label | votes 0-15 | super 1 | doorbells | votes 17-63 | super 0 | (label) | header 0 | copy 0 | vote 16 |
+//!    copy 1 | header 1 | label
 //! ```
 //!
 //! A *label* identifies a formatted area by its layout version and its bounds. Boards that disagreed on those
@@ -41,8 +43,7 @@ pub(super) const LOG_ENTRIES_MAX: u8 = 8;
 pub(super) const REGION_FRAME_BYTES: usize = 368;
 /// The size of a superblock frame, and in layout 1 of a doorbell frame.
 pub(super) const SMALL_FRAME_BYTES: usize = 128;
-/// Leaves space for a header and a label, so that an area holds as much as in layout 1.
-pub(super) const DOORBELL_FRAME_BYTES: usize = 104;
+pub(super) const DOORBELL_FRAME_BYTES: usize = 56;
 pub(super) const HEADER_FRAME_BYTES: usize = 24;
 
 // The number of the first frame of each kind. Region frames begin at 0.
@@ -58,9 +59,12 @@ const SETTINGS_AT: usize = SMALL_FRAMES_AT + (HEADER_FRAME - SUPER_FRAME) as usi
 const INNER_LABEL_AT: usize = SMALL_FRAMES_AT + 2 * SMALL_FRAME_BYTES;
 const FIRST_HEADER_AT: usize = INNER_LABEL_AT + LABEL_BYTES;
 const FIRST_COPY_AT: usize = FIRST_HEADER_AT + HEADER_FRAME_BYTES;
-/// The frames of layout 2 from [`SECOND_SUPER_FRAME`] on, by ascending offset.
-const LAST_FRAMES: [u8; 6] = [70, 68, 69, 66, 67, 71];
-const _: () = assert!(FIRST_COPY_AT + 2 * DOORBELL_FRAME_BYTES + 2 * SMALL_FRAME_BYTES == SETTINGS_AT);
+/// In layout 2, the second superblock copy and the doorbells take the place of this region frame, which separates
+/// the copies of the settings instead.
+pub(super) const MOVED_FRAME: u8 = 16;
+const SECOND_SUPER_AT: usize = LABEL_BYTES + MOVED_FRAME as usize * REGION_FRAME_BYTES;
+const DOORBELLS_AT: usize = SECOND_SUPER_AT + 2 * SMALL_FRAME_BYTES;
+const _: () = assert!(DOORBELLS_AT + 2 * DOORBELL_FRAME_BYTES == SECOND_SUPER_AT + REGION_FRAME_BYTES);
 const _: () = assert!(SETTINGS_AT - FIRST_COPY_AT > TRANSFER_BYTES_MAX);
 /// The space for both settings headers and the last label.
 const TAIL_BYTES: usize = 2 * HEADER_FRAME_BYTES + LABEL_BYTES;
@@ -141,15 +145,14 @@ impl Area {
     }
 
     pub(super) const fn frame_offset(&self, frame: u8) -> u32 {
-        let after_first_copy = FIRST_COPY_AT + self.settings_bytes();
         let at = match (self.layout, frame) {
+            (Layout::Two, MOVED_FRAME) => SETTINGS_AT + self.settings_bytes() - REGION_FRAME_BYTES,
             (_, ..SUPER_FRAME) => LABEL_BYTES + frame as usize * REGION_FRAME_BYTES,
             (Layout::Two, SECOND_SUPER_FRAME..DOORBELL_FRAME) => {
-                let index = (frame - SECOND_SUPER_FRAME) as usize;
-                after_first_copy + 2 * DOORBELL_FRAME_BYTES + index * SMALL_FRAME_BYTES
+                SECOND_SUPER_AT + (frame - SECOND_SUPER_FRAME) as usize * SMALL_FRAME_BYTES
             }
             (Layout::Two, DOORBELL_FRAME..HEADER_FRAME) => {
-                after_first_copy + (frame - DOORBELL_FRAME) as usize * DOORBELL_FRAME_BYTES
+                DOORBELLS_AT + (frame - DOORBELL_FRAME) as usize * DOORBELL_FRAME_BYTES
             }
             (Layout::Two, HEADER_FRAME) => FIRST_HEADER_AT,
             (_, SUPER_FRAME..HEADER_FRAME) => {
@@ -164,10 +167,14 @@ impl Area {
 
     /// The frame that has `position` frames before it on the chip. `None` after the last.
     pub(super) fn frame_at_position(&self, position: u8) -> Option<u8> {
-        match (self.layout, position.checked_sub(SECOND_SUPER_FRAME)) {
-            (Layout::Two, Some(index)) => LAST_FRAMES.get(usize::from(index)).copied(),
-            _ => (position < FRAMES).then_some(position),
-        }
+        Some(match (self.layout, position) {
+            (_, FRAMES..) => return None,
+            (Layout::Two, MOVED_FRAME..20) => SECOND_SUPER_FRAME + position - MOVED_FRAME,
+            (Layout::Two, 20..69) => position - 3,
+            (Layout::Two, 69) => HEADER_FRAME,
+            (Layout::Two, 70) => MOVED_FRAME,
+            _ => position,
+        })
     }
 
     /// Whether these bits of an SPI chip's status register protect a part of the area. BP1 and BP0 protect

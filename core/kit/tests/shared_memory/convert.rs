@@ -82,7 +82,8 @@ fn released_chip_keeps_its_leader_and_its_settings() {
         let disk = &mut chip.disk();
         [16, 32]
             .into_iter()
-            .chain(64..128)
+            .chain(64..80)
+            .chain(81..128)
             .map(|block| transfer(disk, block, None).unwrap())
             .collect::<Vec<_>>()
     };

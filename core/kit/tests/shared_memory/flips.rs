@@ -99,3 +99,27 @@ fn search_finds_the_loss_in_layout_1() {
     let range = area(368, 64);
     assert!(find_loss(&Chip::of_layout_1(&range), &range, 1).is_some());
 }
+
+/// Heartbeats are nearly all writes, so on a noisy bus two of them go astray within one pass of the repair.
+#[test]
+fn stray_heartbeats_reach_at_most_one_copy() {
+    for range in [0..CHIP_BYTES, 256..CHIP_BYTES, 368..CHIP_BYTES] {
+        let chip = Chip::blank(0);
+        chip.open(range.clone()).unwrap();
+        let capacity = record(&range, 1).len();
+        let first_copy = range.start as usize + 23_880;
+        let copies = [first_copy, first_copy + 464 + capacity];
+
+        for marker in [128 + 68, 128 + 69] {
+            let frame = chip
+                .bytes()
+                .windows(7)
+                .position(|bytes| bytes == [0, 0, 0, 0, 0, 0, marker])
+                .unwrap();
+            let is_reached = |copy: &usize| {
+                flips(0..1).any(|(_, bit)| (copy - 56..copy + capacity).contains(&(frame ^ 1 << bit)))
+            };
+            assert!(!copies.iter().all(is_reached), "{range:?}");
+        }
+    }
+}

@@ -468,12 +468,14 @@ fn format_writes_only_the_documented_labels_and_markers() {
         for at in [first_label, end - LABEL_BYTES] {
             expected[at..][..LABEL_BYTES].copy_from_slice(&label(2, &range));
         }
-        let moved = [24_088, 24_216, 23_880, 23_984].map(|at| at + capacity);
-        let region = (24..).step_by(368).take(64);
-        let frames = region
-            .chain([23_576, 23_704])
-            .chain(moved)
-            .chain([23_856, end - 48]);
+        let region = (0..64).map(|frame| {
+            if frame == 16 {
+                23_976 + capacity
+            } else {
+                24 + frame * 368
+            }
+        });
+        let frames = region.chain([23_576, 23_704, 5_912, 6_040, 6_168, 6_224, 23_856, end - 48]);
         for (at, marker) in frames.zip(128..) {
             expected[at + 6] = marker;
         }

@@ -228,7 +228,7 @@ fn swapped_chip_stops_both_boards() {
 /// A stray write leaves a valid frame at a wrong address, which a read with the same flipped bit finds later.
 #[test]
 fn one_stale_superblock_is_no_swapped_chip() {
-    const FIRST_FRAMES: [usize; 2] = [23_832, 28_392];
+    const FIRST_FRAMES: [usize; 2] = [23_832, 6_168];
     let chip = Chip::blank(0);
     drop(Node::leader(&chip, 1));
     let old = chip.bytes();

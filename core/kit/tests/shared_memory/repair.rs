@@ -18,8 +18,8 @@ use crate::settings::{COPIES, HEADERS, OLD_COPIES, OLD_HEADERS};
 
 const REGION: usize = 280;
 const SUPERBLOCKS: usize = 23_832;
-const SUPERBLOCK_FRAMES: [usize; 4] = [SUPERBLOCKS, 23_960, 28_392, 28_520];
-const DOORBELLS: Range<usize> = 28_184..28_392;
+const SUPERBLOCK_FRAMES: [usize; 4] = [SUPERBLOCKS, 23_960, 6_168, 6_296];
+const DOORBELLS: Range<usize> = 6_424..6_536;
 const OLD_DOORBELLS: Range<usize> = 24_344..24_600;
 
 fn record() -> Vec<u8> {

@@ -14,9 +14,9 @@ pub(crate) const INVENTORY: [u8; 256] = [0x42; _];
 
 // The layout of the area that follows it, from docs/internals/formats.md.
 pub(crate) const LABELS: [Range<usize>; 2] = [24_088..24_112, 32_744..32_768];
-pub(crate) const SUPERBLOCKS: [Range<usize>; 2] = [23_832..24_088, 28_392..28_648];
+pub(crate) const SUPERBLOCKS: [Range<usize>; 2] = [23_832..24_088, 6_168..6_424];
 /// An idle pair accesses only the superblocks and the doorbells, unless it checks the chip.
-pub(crate) const ROUTINE: [Range<usize>; 2] = [23_832..24_088, 28_184..28_648];
+pub(crate) const ROUTINE: [Range<usize>; 2] = [23_832..24_088, 6_168..6_536];
 /// Each copy of the settings with its header.
 pub(crate) const SETTINGS: [Range<usize>; 2] = [24_112..28_184, 28_648..32_744];
 pub(crate) const COPY_BYTES: usize = 4_048;
