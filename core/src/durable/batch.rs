@@ -7,6 +7,7 @@ use super::fenced::{Entry, RELEASED};
 use super::image::{Image, SessionHead, View};
 use super::slots::{Slot, SlotState};
 use super::storage::Origin;
+use super::wire::PROBE;
 use super::{Application, Buffer, Error, FenceStage, FencedClient, Label, Problem, Request, Spec};
 use crate::format::ids::Rid;
 use crate::platform::time::Instant;
@@ -153,8 +154,20 @@ impl Batch<'_> {
     pub(super) fn execute(&mut self, now: Instant, client: Rid, slot: &mut Slot) -> Result<(), Problem> {
         let view = self.image.view();
         let is_for_table = slot.flags & Slot::FOR_TABLE != 0;
+        let is_confirmation = is_for_table
+            && Entry::ref_from_bytes(slot.message())
+                .is_ok_and(|entry| entry.stage != FenceStage::Registered as u8);
+
         match view.session(client.value()) {
-            Some(last) if last.head.sequence > slot.sequence => slot.state = SlotState::IDLE,
+            // A client's numbers only grow, and no release or confirmation is saved. So an earlier node with this
+            // ID has left the result.
+            Some(last)
+                if last.head.sequence > slot.sequence
+                    || last.head.sequence == slot.sequence && is_confirmation =>
+            {
+                slot.sequence = PROBE.into();
+                slot.set(SlotState::COMMITTING, 0, &[]);
+            }
             Some(last) if last.head.sequence == slot.sequence => {
                 slot.set(
                     SlotState::COMMITTING,

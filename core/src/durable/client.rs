@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::error::decode_result;
 use super::fenced::Entry;
-use super::wire::{self, MARKER, RequestHead, ResponseHead, TABLE_MARKER};
+use super::wire::{self, MARKER, PROBE, RequestHead, ResponseHead, TABLE_MARKER};
 use super::{Error, MESSAGE_BYTES_MAX, Problem, Spec};
 use crate::format::ids::{BootId, HostId, Rid};
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
@@ -20,6 +20,16 @@ enum CallState {
     Done(Result<(), Error>),
 }
 
+/// Whose result the leader may have saved under this node's ID.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum SavedResult {
+    /// No request was sent yet, so any result is an earlier node's.
+    Unknown,
+    Own,
+    /// An earlier node's. It would answer one of this client's requests, so none is sent.
+    Inherited,
+}
+
 /// Sends requests to the leader's [`Server`](super::Server), one at a time. Each mount needs a new client.
 ///
 /// `&RefCell<Client>` is a [`Caller`] too, for a loop that borrows the whole mount while it runs.
@@ -29,6 +39,7 @@ pub struct Client {
     state: CallState,
     sequence: u64,
     has_session: bool,
+    saved_result: SavedResult,
     marker: [u8; 2],
     problem: Option<Problem>,
     /// The request, and later its response.
@@ -43,6 +54,7 @@ impl Client {
             state: CallState::Idle,
             sequence: 0,
             has_session: false,
+            saved_result: SavedResult::Unknown,
             marker: MARKER,
             problem: None,
             message: heapless::Vec::new(),
@@ -122,6 +134,16 @@ impl Client {
         self.problem
     }
 
+    /// The sequence number of the frame that is due, or whose response is.
+    fn current_sequence(&self) -> u64 {
+        // A request to the table needs no probe, and must not wait for one: its arrival can avert a fence.
+        if self.saved_result == SavedResult::Unknown && self.marker == MARKER {
+            PROBE
+        } else {
+            self.sequence
+        }
+    }
+
     fn keep(&mut self, message: &[u8]) {
         self.message.clear();
         // The callers have checked the length.
@@ -138,15 +160,21 @@ impl Caller for Client {
     }
 
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
-        (self.state == CallState::Unsent).then(|| {
+        (self.state == CallState::Unsent && !self.has_reused_rid()).then(|| {
             self.state = CallState::Sent;
+            let sequence = self.current_sequence();
+            let is_probe = sequence == PROBE;
+            if !is_probe {
+                self.saved_result = SavedResult::Own;
+            }
+
             let head = RequestHead {
                 marker: self.marker,
-                has_session: self.has_session.into(),
-                sequence: self.sequence.into(),
+                has_session: (self.has_session || is_probe).into(),
+                sequence: sequence.into(),
                 label: self.spec.label,
             };
-            wire::join(frame, head.as_bytes(), &self.message)
+            wire::join(frame, head.as_bytes(), if is_probe { &[] } else { &self.message })
         })
     }
 
@@ -156,10 +184,19 @@ impl Caller for Client {
             return Err(BadFrame);
         }
         let result = decode_result(head.result.get()).ok_or(BadFrame)?;
-        if self.state != CallState::Sent || head.sequence.get() != self.sequence {
+        let sequence = head.sequence.get();
+        if sequence == PROBE && result.is_ok() {
+            self.saved_result = SavedResult::Inherited;
+        }
+        if self.state != CallState::Sent || sequence != self.current_sequence() || self.has_reused_rid() {
             return Ok(());
         }
+
         match result {
+            Err(Error::Evicted) if sequence == PROBE => {
+                self.saved_result = SavedResult::Own;
+                self.state = CallState::Unsent;
+            }
             Err(Error::Unavailable(problem)) if problem.is_local() => self.problem = Some(problem),
             result => {
                 self.has_session = result.is_ok() || self.has_session && result != Err(Error::Evicted);
@@ -172,6 +209,10 @@ impl Caller for Client {
 
     fn refused(&mut self) {
         self.problem = Some(Problem::OtherApplication);
+    }
+
+    fn has_reused_rid(&self) -> bool {
+        self.saved_result == SavedResult::Inherited
     }
 }
 
@@ -187,5 +228,8 @@ impl Caller for &RefCell<Client> {
     }
     fn refused(&mut self) {
         self.borrow_mut().refused();
+    }
+    fn has_reused_rid(&self) -> bool {
+        self.borrow().has_reused_rid()
     }
 }

@@ -3,6 +3,7 @@
 extern crate std;
 
 mod lifecycle;
+mod reused_ids;
 
 use std::string::String;
 use std::vec::Vec;
@@ -115,17 +116,26 @@ impl Rig {
         }
     }
 
-    /// Runs until nothing is left to do, or returns the block of the write after `writes`, which never lands.
-    fn run(&mut self, mut writes: usize) -> Option<usize> {
+    /// Returns whether any client had a frame to send.
+    fn deliver_requests(&mut self) -> bool {
         let mut frame: FrameBuffer = [0; _];
-        let mut block: [u8; BLOCK_BYTES] = [0; _];
+        let mut has_delivered = false;
         for (index, client) in self.clients.iter_mut().enumerate() {
             if let Some(length) = client.give(&mut frame) {
                 self.server
                     .take(Seat(index as u32), rid(index), &frame[..length])
                     .unwrap();
+                has_delivered = true;
             }
         }
+        has_delivered
+    }
+
+    /// Runs until nothing is left to do, or returns the block of the write after `writes`, which never lands.
+    fn run(&mut self, mut writes: usize) -> Option<usize> {
+        let mut frame: FrameBuffer = [0; _];
+        let mut block: [u8; BLOCK_BYTES] = [0; _];
+        self.deliver_requests();
         loop {
             assert_eq!(
                 self.server.poll(
@@ -138,7 +148,7 @@ impl Rig {
                 let length = self.server.give(&mut frame).unwrap();
                 self.clients[seat.0 as usize].take(&frame[..length]).unwrap();
             }
-            if self.server.next_deadline().is_some_and(|at| at <= self.now) {
+            if self.server.next_deadline().is_some_and(|at| at <= self.now) || self.deliver_requests() {
                 continue;
             }
             let transfer = self.server.poll_disk(self.now, &mut block)?;
@@ -179,6 +189,17 @@ impl Rig {
         }
         self.elect(SPEC);
     }
+}
+
+/// Writes a first request, as a client that does not probe sends it, and returns its length.
+fn first_request(frame: &mut FrameBuffer, body: &[u8]) -> usize {
+    let head = wire::RequestHead {
+        marker: wire::MARKER,
+        has_session: 0,
+        sequence: 1.into(),
+        label: SPEC.label,
+    };
+    wire::join(frame, zerocopy::IntoBytes::as_bytes(&head), body)
 }
 
 #[test]

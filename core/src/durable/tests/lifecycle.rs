@@ -178,8 +178,7 @@ fn new_client_waits_while_absent_ones_have_all_sessions() {
     rig.gone = Some(rid(0));
     rig.lead(SPEC);
     let mut frame: FrameBuffer = [0; _];
-    rig.clients[2].send(b"c").unwrap();
-    let length = rig.clients[2].give(&mut frame).unwrap();
+    let length = first_request(&mut frame, b"c");
     rig.server.take(Seat(0), rid(2), &frame[..length]).unwrap();
     assert_eq!(rig.call(1, "").unwrap(), "2ab");
     rig.pass(RECOVERY);
@@ -210,9 +209,7 @@ fn each_poll_applies_one_request_and_acknowledges_none_before_the_commit() {
         }
     }
     let mut frame: FrameBuffer = [0; _];
-    let mut client = Client::new(SPEC);
-    client.send(b"").unwrap();
-    let length = client.give(&mut frame).unwrap();
+    let length = first_request(&mut frame, b"");
     for seat in 0..5 {
         server
             .take(Seat(seat), rid(seat as usize), &frame[..length])
