@@ -437,8 +437,8 @@ enum ostrakon_error
     OSTRAKON_ERROR_CONFIG_SEED = 23,
     // The id or the key of a new volume is all 0. Both must be random.
     OSTRAKON_ERROR_VOLUME_SECRET = 24,
-    // The platform lacks a function. `guard` and `entrust` may be null. `ostrakon_turn` does not
-    // need `wait`.
+    // The platform lacks a function. `entrust` may be null, and so may `guard` without a lease.
+    // `ostrakon_turn` does not need `wait`.
     OSTRAKON_ERROR_PLATFORM_FUNCTION = 25,
     // `ostrakon_test_disk` and `ostrakon_format`: a request failed.
     OSTRAKON_ERROR_DISK_FAILED = 26,
@@ -1845,7 +1845,7 @@ typedef struct ostrakon_elector_platform {
     void (*wait)(void *context, struct ostrakon_elector *elector, uint64_t deadline_us);
     // Starts or stops acting as leader.
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
-    // Sets a watchdog, as `guard` of `ostrakon_platform` does. May be null.
+    // Sets a watchdog, as `guard` of `ostrakon_platform` does. May be null without a lease.
     void (*guard)(void *context, uint64_t until_us);
     // Receives an event.
     void (*tell)(void *context, const struct ostrakon_event *event);
@@ -1928,8 +1928,9 @@ typedef struct ostrakon_board {
     // all 0 if there is none. May be null.
     void (*hear)(void *context, struct ostrakon_ballot leader);
     // 1 if no fence can act after `fence` has returned, as with a reset line. With 0, the fence may be a slow
-    // power switch, which must act within `fence_time_max_us`. If a candidate dies during a takeover, its
-    // successor then waits that long, so that the two do not power each other off.
+    // power switch, which must act within half of `fence_time_max_us`. If a candidate dies during a takeover,
+    // its successor then waits for the other half too, or for 5 s more if that is longer, so that the two do
+    // not power each other off.
     uint32_t is_fence_immediate;
 } ostrakon_board;
 #endif
@@ -2244,7 +2245,7 @@ typedef struct ostrakon_platform {
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
     // Arms a watchdog that resets a frozen leader. Receives the time until which this mount may write as
     // leader: 0 if it may not, `UINT64_MAX` without a lease. After 0, keep the previous deadline until
-    // all leader work has stopped. May be null.
+    // all leader work has stopped. May be null without a lease.
     void (*guard)(void *context, uint64_t until_us);
     // Receives an event. UNMOUNTED is the last one.
     void (*tell)(void *context, const struct ostrakon_event *event);

@@ -57,8 +57,8 @@ pub enum ostrakon_error {
     ConfigSeed = 23,
     /// The id or the key of a new volume is all 0. Both must be random.
     VolumeSecret = 24,
-    /// The platform lacks a function. `guard` and `entrust` may be null. `ostrakon_turn` does not
-    /// need `wait`.
+    /// The platform lacks a function. `entrust` may be null, and so may `guard` without a lease.
+    /// `ostrakon_turn` does not need `wait`.
     PlatformFunction = 25,
     /// `ostrakon_test_disk` and `ostrakon_format`: a request failed.
     DiskFailed = 26,
@@ -99,8 +99,8 @@ impl ostrakon_error {
             23 => c"seed is all zeros: use 32 random bytes",
             24 => c"the volume id or key is all zeros: use random bytes",
             25 => {
-                c"a platform callback is null: only guard, entrust and, with ostrakon_turn, wait are \
-                optional"
+                c"a platform callback is null: only entrust, guard without a lease, and wait with \
+                ostrakon_turn are optional"
             }
             26 => c"a disk request failed",
             27 => c"a disk request timed out",

@@ -41,7 +41,7 @@ pub struct ostrakon_platform {
     pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
     /// Arms a watchdog that resets a frozen leader. Receives the time until which this mount may write as
     /// leader: 0 if it may not, `UINT64_MAX` without a lease. After 0, keep the previous deadline until
-    /// all leader work has stopped. May be null.
+    /// all leader work has stopped. May be null without a lease.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
     /// Receives an event. UNMOUNTED is the last one.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
@@ -112,6 +112,10 @@ impl ostrakon_platform {
         // SAFETY: the caller guarantees the pointers.
         unsafe {
             enter_body(mount, |body| {
+                if body.mount.has_lease() && self.guard.is_none() {
+                    return Err(ostrakon_error::PlatformFunction);
+                }
+
                 #[cfg(feature = "store")]
                 let user = body.mount.service().caller.application.user;
                 #[cfg(feature = "durable")]
@@ -129,8 +133,8 @@ impl ostrakon_platform {
                     },
                 });
                 *deadline = body.mount.next_deadline().map_or(u64::MAX, |at| at.0);
-                ended
-            })
+                Ok(ended)
+            })?
         }
     }
 }

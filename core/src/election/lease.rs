@@ -35,6 +35,10 @@ impl Election {
         (writes && self.voter.lease_holds(now)).then(|| (ballot, self.right_until()))
     }
 
+    pub(crate) const fn has_lease(&self) -> bool {
+        self.voter.settings.lease.is_some()
+    }
+
     /// When the right to act ends. Without a lease it never ends.
     pub(crate) const fn right_until(&self) -> Instant {
         match self.voter.settings.lease {

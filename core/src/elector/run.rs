@@ -27,7 +27,8 @@ pub trait ElectorPlatform {
     fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
 
     /// Arms a watchdog, which must reset a host that hangs beyond this time. The time is the end of this
-    /// elector's right to write, or `None` without that right. Only a lease needs a watchdog.
+    /// elector's right to write, or `None` without that right. Only a lease needs a watchdog, and the
+    /// default arms none.
     ///
     /// This is called before [`follow`](Self::follow) receives a `Lead` with that time. After `None`,
     /// keep the last deadline for as long as any part of the service still runs.
@@ -112,6 +113,12 @@ impl Elector {
             Lifecycle::Running => self.election.fence_status(victim, start),
             Lifecycle::Leaving { .. } | Lifecycle::Ended(_) => FenceStatus::Leaving,
         }
+    }
+
+    /// Whether the configuration has a lease, which needs a watchdog in [`guard`](ElectorPlatform::guard).
+    #[doc(hidden)]
+    pub const fn has_lease(&self) -> bool {
+        self.election.has_lease()
     }
 
     fn check_platform_contract(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {

@@ -73,6 +73,7 @@ impl Election {
         bell_since(&self) -> Option<Instant>;
         right(&self, Instant) -> Option<Ballot>;
         is_rid_in_use(&self, &SuperStore) -> bool;
+        has_lease(&self) -> bool;
         is_off(&self) -> bool;
         stands_by_alone(&self) -> bool;
         is_alarmed(&self, Instant, Instant) -> bool;

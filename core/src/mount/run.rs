@@ -1,7 +1,7 @@
 //! A node's event loop, and the [`Platform`] trait through which it reaches the clock, disk, network and
 //! fence. [`Mount::turn`] is one iteration. It dispatches leadership and the watchdog before any I/O.
 
-use super::{Leadership, Lifecycle, Mount, Remains};
+use super::{Election, Leadership, Lifecycle, Mount, Remains};
 use crate::bounds::MESSAGES_PER_TURN;
 use crate::format::ids::Ballot;
 use crate::platform::disk::DiskRequest;
@@ -33,7 +33,8 @@ pub trait Platform {
     fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
 
     /// Arms a watchdog, which must reset a host that hangs beyond this time. The time is the end of this
-    /// node's right to write, or `None` without that right. Only a lease needs a watchdog.
+    /// node's right to write, or `None` without that right. Only a lease needs a watchdog, and the
+    /// default arms none.
     ///
     /// This is called before [`follow`](Self::follow) receives a `Lead` with that time. After `None`,
     /// keep the last deadline for as long as any part of the service still runs.
@@ -202,6 +203,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
     #[doc(hidden)]
     pub fn awaited_fence_attempt(&self, now: Instant) -> Option<(Ballot, Instant)> {
         self.election.as_ref()?.awaited_attempt(now)
+    }
+
+    /// Whether the configuration has a lease, which needs a watchdog in [`guard`](Platform::guard).
+    #[doc(hidden)]
+    pub fn has_lease(&self) -> bool {
+        self.election.as_ref().is_some_and(Election::has_lease)
     }
 
     fn await_fence_attempts(&mut self, now: Instant) -> bool {

@@ -34,7 +34,7 @@ pub struct ostrakon_elector_platform {
         Option<unsafe extern "C" fn(context: *mut c_void, elector: *mut ostrakon_elector, deadline_us: u64)>,
     /// Starts or stops acting as leader.
     pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
-    /// Sets a watchdog, as `guard` of `ostrakon_platform` does. May be null.
+    /// Sets a watchdog, as `guard` of `ostrakon_platform` does. May be null without a lease.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
     /// Receives an event.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
@@ -72,13 +72,17 @@ impl ostrakon_elector_platform {
         // SAFETY: the caller guarantees the pointers.
         unsafe {
             enter_body(elector, |body| {
+                if body.elector.has_lease() && self.guard.is_none() {
+                    return Err(ostrakon_error::PlatformFunction);
+                }
+
                 let ended = body.elector.turn(&mut ElectorAdapter {
                     platform: self,
                     transfer_bytes: body.transfer_bytes,
                 });
                 *deadline = body.elector.next_deadline().map_or(u64::MAX, |at| at.0);
-                ended
-            })
+                Ok(ended)
+            })?
         }
     }
 }

@@ -207,3 +207,30 @@ fn duplicate_node_id_or_backward_clock_stops_elector() {
     assert!(has_event(&first, OSTRAKON_FAULT_CLOCK_WENT_BACK));
     assert_eq!((first.board.steps_down, first.status().ended), (1, 1));
 }
+
+#[test]
+fn lease_needs_a_guard() {
+    let mut config = config(1);
+    config.lease_us = 3_000_000;
+    let mut memory = vec![u64::MAX; OSTRAKON_ELECTOR_BYTES / 8];
+    let (error, elector) = start(&mut memory, OSTRAKON_ELECTOR_BYTES, &config);
+    assert_eq!(error, E::None);
+
+    let mut board = Board::for_clients(0);
+    let mut platform = board.elector_platform();
+    let mut deadline = 0;
+    // SAFETY: the elector and the board are alive.
+    unsafe {
+        assert_eq!(
+            ostrakon_elector_turn(elector, &platform, &mut deadline),
+            E::PlatformFunction
+        );
+        assert_eq!(
+            ostrakon_elector_run(elector, &platform, std::ptr::null_mut()),
+            E::PlatformFunction
+        );
+
+        platform.guard = Some(crate::platform::arm_watchdog);
+        assert_eq!(ostrakon_elector_turn(elector, &platform, &mut deadline), E::None);
+    }
+}

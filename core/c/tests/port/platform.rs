@@ -52,6 +52,35 @@ fn rejects_platform_with_missing_function() {
     }
 }
 
+pub(crate) extern "C" fn arm_watchdog(_: *mut c_void, _: u64) {}
+
+#[test]
+fn lease_needs_a_guard() {
+    let mut config = voter();
+    config.lease_us = 3_000_000;
+    let mut memory = Memory::new();
+    let (error, mount) = memory.start(&config);
+    assert_eq!(error, E::None);
+
+    let mut board = Board::new();
+    let mut platform = board.platform();
+    let mut deadline = 0;
+    // SAFETY: the mount and the board are alive.
+    unsafe {
+        assert_eq!(
+            ostrakon_turn(mount, &platform, &mut deadline),
+            E::PlatformFunction
+        );
+        assert_eq!(
+            ostrakon_run(mount, &platform, ptr::null_mut()),
+            E::PlatformFunction
+        );
+
+        platform.guard = Some(arm_watchdog);
+        assert_eq!(ostrakon_turn(mount, &platform, &mut deadline), E::None);
+    }
+}
+
 #[test]
 fn mount_memory_is_wiped_on_release() {
     let mut memory = Memory::new();
