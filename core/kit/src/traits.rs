@@ -37,8 +37,9 @@ pub trait Board {
 
     /// Whether no fence can act after [`fence`](Self::fence) has returned, as with a reset line.
     ///
-    /// By default, the fence may be a slow power switch, which must act within `fence_time_max`. If a candidate
-    /// dies during a takeover, its successor then waits that long, so that the two do not power each other off.
+    /// By default, the fence may be a slow power switch, which must act within half of `fence_time_max`. If a
+    /// candidate dies during a takeover, its successor then waits for the other half too, or for 5 s more if that
+    /// is longer, so that the two do not power each other off.
     fn is_fence_immediate(&self) -> bool {
         false
     }

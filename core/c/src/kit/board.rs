@@ -103,8 +103,9 @@ pub struct ostrakon_board {
     /// all 0 if there is none. May be null.
     pub hear: Option<unsafe extern "C" fn(context: *mut c_void, leader: ostrakon_ballot)>,
     /// 1 if no fence can act after `fence` has returned, as with a reset line. With 0, the fence may be a slow
-    /// power switch, which must act within `fence_time_max_us`. If a candidate dies during a takeover, its
-    /// successor then waits that long, so that the two do not power each other off.
+    /// power switch, which must act within half of `fence_time_max_us`. If a candidate dies during a takeover,
+    /// its successor then waits for the other half too, or for 5 s more if that is longer, so that the two do
+    /// not power each other off.
     pub is_fence_immediate: u32,
 }
 

@@ -13,6 +13,7 @@ mod kv;
 mod line;
 mod link;
 mod mounts;
+mod power_fence;
 mod rules;
 mod sd_card;
 mod sd_model;

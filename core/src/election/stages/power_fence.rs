@@ -13,12 +13,17 @@ use crate::bounds::FENCE_RETRY_PAUSE;
 use crate::election::Election;
 use crate::election::rules::succession;
 use crate::format::ids::Ballot;
+use crate::format::{FenceParam, PackedEntry};
 use crate::platform::fence::FenceStatus;
 use crate::platform::time::{Duration, Instant};
 
 /// An attempt may rely on a cycle that began this much earlier. So the cycle that ends the seal usually
 /// suffices, and a failover needs no further read.
 const CHECK_AGE_MAX: Duration = Duration::from_millis(250);
+
+/// A board's attempt may rely on a collect that began this much earlier, however short `fence_time_max` is.
+/// Otherwise a slow disk would never allow a fence. It is fixed, because a successor must wait as long.
+const BOARD_CHECK_AGE: Duration = Duration::from_secs(5);
 
 impl Election {
     /// Postpones this winner's timeout while an attempt is running, whether its own or a predecessor's.
@@ -43,8 +48,8 @@ impl Election {
         }
         // A board cannot cancel an attempt. After a stall, it first looks for a successor that may have
         // stopped waiting.
-        let is_checked =
-            voter.seen.seal.has_completed() && now.since(voter.seen.collect_began).times(2) <= timeout;
+        let age_max = Duration(timeout.0 / 2).max(BOARD_CHECK_AGE);
+        let is_checked = voter.seen.seal.has_completed() && now.since(voter.seen.collect_began) <= age_max;
         !waits && (is_checked || !voter.inputs.is_board)
     }
 
@@ -54,12 +59,36 @@ impl Election {
             return None;
         };
         let voter = &self.voter;
-        let until = silence.since + voter.settings.fence_time_max + CHECK_AGE_MAX;
+        let mut wait = voter.settings.fence_time_max;
+        if voter.inputs.is_board {
+            if self.succeeds_only_itself() {
+                return None;
+            }
+            // A board's switch acts within half of the timeout, after a check of the greatest age.
+            wait = wait.max(Duration(wait.0 / 2) + BOARD_CHECK_AGE);
+        }
+
+        let until = silence.since + wait + CHECK_AGE_MAX;
         // The named leader had all its answers before its claim. Any other predecessor may have requested a
         // fence until this ballot was sealed, and that request outlives a crash.
         let may_fence = |victim: &&Victim| !victim.is_silent() && voter.seen.server() != Some(victim.ballot);
         let victim = voter.victims.iter().find(may_fence)?;
         (now < until).then_some((victim.ballot, until))
+    }
+
+    /// Whether the named leader and every logged ballot are this board's own. It then switches no board off, and
+    /// its earlier boots cannot have fenced it.
+    ///
+    /// With another board in the log it must wait. Confirming its earlier boot's fence would end that board's
+    /// wait too, while an attempt against that board may still be running.
+    fn succeeds_only_itself(&self) -> bool {
+        let seen = &self.voter.seen;
+        let is_own = |entry: &PackedEntry| {
+            entry.has_fence_param(&self.voter.settings.fence_param)
+                && !entry.has_fence_param(&FenceParam::default())
+        };
+
+        seen.server().is_some_and(|leader| self.is_namesake(leader)) && seen.log.entries().iter().all(is_own)
     }
 
     /// See [`Mount::fence_status`](crate::Mount::fence_status).
