@@ -3,12 +3,11 @@
 //! Core must not block, so `submit` only records a request. `complete` executes it between two iterations
 //! of the event loop.
 
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
-use crate::swap_guard::SwapGuard;
-#[cfg(feature = "client")]
-use crate::swap_guard::{PROBES_MAX, SavedBlock};
+use crate::swap_guard::{PROBES_MAX, SwapGuard};
 use crate::{Clock, Disk, Error};
 
 /// A blocking driver for the shared disk.
@@ -123,6 +122,7 @@ pub struct BlockingDisk<'a, D> {
 impl<'a, D: Driver> BlockingDisk<'a, D> {
     /// Creates the disk. Every transfer starts at the beginning of `buffer`, so align it for your DMA.
     /// One 4096-byte block is enough, and 64 blocks give the fastest elections.
+    /// With 4096-byte sectors, give an elector at least two, to check a delayed write for a swapped disk.
     ///
     /// # Errors
     /// If the sector size is not 512 or 4096, the disk is too small for a volume, or the buffer is
@@ -181,25 +181,42 @@ impl<D: Driver> BlockingDisk<'_, D> {
 
     /// Fails a write unless the disk still holds the bound volume.
     fn confirm_volume(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<(), DiskError> {
-        #[cfg(feature = "client")]
-        for _ in 0..PROBES_MAX {
-            match self.guard.probe_before(|| clock.now(), request) {
-                // A probe without time would fail unread, and skip an anchor that works.
-                Some(probe) => probe.time_left(clock).map(|_| self.probe(clock, &probe))?,
-                None => break,
+        let mut probes = 0;
+        while let Some(probe) = self
+            .guard
+            .probe_before(|| clock.now(), request, self.driver.sector_bytes())
+        {
+            if probes == PROBES_MAX {
+                return Err(DiskError::Failed);
+            }
+            probes += 1;
+            // A probe without time would fail unread, and skip an anchor that works.
+            probe.time_left(clock)?;
+
+            if probe.bytes() == SECTOR_BYTES {
+                self.probe_with_stack::<SECTOR_BYTES>(clock, &probe);
+            } else if self.buffer.len() >= request.bytes() + BLOCK_BYTES {
+                let spare = request.bytes();
+                self.buffer.copy_within(..BLOCK_BYTES, spare);
+                let _ = self.execute_guarded(clock, &probe);
+                self.buffer.copy_within(spare..spare + BLOCK_BYTES, 0);
+            } else if cfg!(feature = "client") {
+                self.probe_with_stack::<BLOCK_BYTES>(clock, &probe);
+            } else {
+                // The stack of firmware with only electors has no room for a block.
+                return Err(DiskError::Failed);
             }
         }
-        self.guard.admit(|| clock.now(), request)
+        Ok(())
     }
 
-    // Not inlined, so that the saved block is on the stack only during a probe.
-    #[cfg(feature = "client")]
+    // Not inlined, so that the saved bytes are on the stack only during a probe of this size.
     #[inline(never)]
-    fn probe(&mut self, clock: &impl Clock, probe: &PendingRequest) {
-        let mut saved: SavedBlock = [0; _];
-        saved.copy_from_slice(&self.buffer[..size_of::<SavedBlock>()]);
+    fn probe_with_stack<const BYTES: usize>(&mut self, clock: &impl Clock, probe: &PendingRequest) {
+        let mut saved = [0; BYTES];
+        saved.copy_from_slice(&self.buffer[..BYTES]);
         let _ = self.execute_guarded(clock, probe);
-        self.buffer[..saved.len()].copy_from_slice(&saved);
+        self.buffer[..BYTES].copy_from_slice(&saved);
     }
 }
 
@@ -224,10 +241,6 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
 
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
         self.guard.bind(volume);
-    }
-
-    fn announce_all_writes(&mut self) {
-        self.guard.are_writes_announced = true;
     }
 
     fn set_read_retry_time(&mut self, time_max: Duration) {

@@ -145,7 +145,6 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
             && let Some(view) = elector.super_view()
         {
             self.bind_volume(view.state.volume);
-            self.disk.announce_all_writes();
         }
     }
 }

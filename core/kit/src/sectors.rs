@@ -18,10 +18,12 @@ const RETRY_TIME_MAX: Duration = Duration::from_millis(250);
 /// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
 pub(crate) const GLITCH_TIME_MAX: Duration = Duration::from_secs(2);
 
+const SECTORS_PER_BLOCK: u16 = (BLOCK_BYTES / SECTOR_BYTES) as u16;
+
 /// log2 of the number of sectors per block.
 pub(crate) const fn sector_shift(sector_bytes: u32) -> u32 {
     match sector_bytes as usize {
-        SECTOR_BYTES => (BLOCK_BYTES / SECTOR_BYTES).ilog2(),
+        SECTOR_BYTES => SECTORS_PER_BLOCK.ilog2(),
         _ => 0,
     }
 }
@@ -57,7 +59,8 @@ pub(crate) enum DiskOp {
 pub(crate) struct PendingRequest {
     pub(crate) id: IoId,
     pub(crate) action: DiskOp,
-    blocks: u16,
+    /// The length, in units of [`SECTOR_BYTES`] on every disk.
+    sectors: u16,
     pub(crate) first_block: u64,
     pub(crate) deadline: Instant,
     retries_until: Instant,
@@ -97,7 +100,9 @@ impl PendingRequest {
         Self {
             id: request.id(),
             action,
-            blocks: u16::try_from(count).unwrap_or(u16::MAX),
+            sectors: count
+                .saturating_mul(SECTORS_PER_BLOCK.into())
+                .min(u16::MAX.into()) as u16,
             first_block,
             deadline: now + limit,
             retries_until: now + Duration(limit.0 / RETRY_TIME_DIVISOR).min(RETRY_TIME_MAX),
@@ -124,11 +129,21 @@ impl PendingRequest {
         )
     }
 
+    /// Makes a probe read only the first sector of its block.
+    pub(crate) const fn shorten_to(&mut self, sector_bytes: u32) {
+        self.sectors = (sector_bytes / SECTOR_BYTES as u32) as u16;
+    }
+
+    /// The length of the transfer.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.sectors as usize * SECTOR_BYTES
+    }
+
     /// The transfer of the current attempt: the request itself, or a control read.
     pub(crate) fn attempt(mut self) -> Self {
         if let Some(control) = self.diagnosis.control() {
             self.first_block = control.0;
-            self.blocks = 1;
+            self.sectors = SECTORS_PER_BLOCK;
         }
         self
     }
@@ -175,9 +190,7 @@ impl PendingRequest {
             error = Some(verdict);
         }
         failures.suspects_bus = error == Some(DiskError::Failed) && !failures.has_probes;
-        let bytes = buffer
-            .get(..usize::from(self.blocks) * BLOCK_BYTES)
-            .unwrap_or_default();
+        let bytes = buffer.get(..self.bytes()).unwrap_or_default();
         on_complete(self.id, self.outcome(error.map_or(Ok(bytes), Err)));
         false
     }
@@ -197,13 +210,13 @@ impl PendingRequest {
         buffer: &'b mut [u8],
         disk_blocks: u64,
     ) -> Result<&'b mut [u8], DiskError> {
-        let end = self.first_block.saturating_add(u64::from(self.blocks));
+        let end = self
+            .first_block
+            .saturating_add(self.sectors.div_ceil(SECTORS_PER_BLOCK).into());
         if end > disk_blocks {
             return Err(DiskError::Failed);
         }
-        buffer
-            .get_mut(..usize::from(self.blocks) * BLOCK_BYTES)
-            .ok_or(DiskError::Failed)
+        buffer.get_mut(..self.bytes()).ok_or(DiskError::Failed)
     }
 
     /// Precedes a read: fills its buffer with the pattern that `check_filled` searches for.

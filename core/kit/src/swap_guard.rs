@@ -4,8 +4,9 @@
 //! read the volume's ID again. Each block's header has that ID, so most writes need no probe.
 //!
 //! An *early* probe runs before core authorizes the write, so the write keeps all of W. Safety rests on
-//! [`SwapGuard::admit`]. A mount's write that was not announced, or that has waited since, gets a *late* probe
-//! first. That needs a copy of its block, for which an elector's stack has no room.
+//! [`SwapGuard::probe_before`]: a write that was not announced, or that has waited since, gets a *late* probe
+//! first. That probe overwrites the start of the write's data, which the adapter must save. So it reads only one
+//! sector, unless the node verifies data.
 //!
 //! On a store node, early probes also hold core back during a glitch. Core rereads an invalid block 16 times without a pause,
 //! and then takes it for corrupt. So some repeated reads are verified here, and after a bad one, nothing else
@@ -27,14 +28,10 @@ const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
 /// An announced write is expected to begin within this time.
 const LEAD_TIME: Duration = Duration::from_millis(10);
 
-/// Without late probes, a write may wait this much longer for the application's main loop. Then it fails.
-const DELAY_MAX: Duration = Duration::from_secs(1);
-
 /// Blocks that every volume has: both superblocks, and a block of the quorum region.
 const ANCHORS: [BlockNo; 3] = [SUPER_COPIES[0], SUPER_COPIES[1], BlockNo(64)];
 
 /// An authorized write fails after this many reads that do not confirm the volume.
-#[cfg(feature = "client")]
 pub(crate) const PROBES_MAX: usize = 4 * ANCHORS.len();
 
 /// The disk counts as swapped after this many anchors in a row without the volume's ID, if they span
@@ -43,10 +40,6 @@ const MISSES_MAX: u8 = 32;
 
 /// One in this many repeated reads is verified. Most repetitions are polls of a valid block.
 const VERIFY_INTERVAL: u8 = 8;
-
-/// The first block of a write, which is saved while a probe uses the disk's only buffer.
-#[cfg(feature = "client")]
-pub(crate) type SavedBlock = [u8; BLOCK_BYTES];
 
 pub(crate) struct SwapGuard {
     /// A write that begins before this time needs no probe. Zero after a request that has failed to confirm.
@@ -70,8 +63,6 @@ pub(crate) struct SwapGuard {
     suspects_data: bool,
     /// Some repeated reads are verified.
     verifies_data: bool,
-    /// Every write is announced, so none gets a late probe.
-    pub(crate) are_writes_announced: bool,
     /// The last request was an early probe, and has confirmed the volume.
     pub(crate) is_write_cleared: bool,
     pub(crate) is_swapped: bool,
@@ -92,7 +83,6 @@ impl SwapGuard {
             repeats: 0,
             suspects_data: false,
             verifies_data: false,
-            are_writes_announced: !cfg!(feature = "client"),
             is_write_cleared: false,
             is_swapped: false,
         }
@@ -136,28 +126,22 @@ impl SwapGuard {
     }
 
     /// The late probe that must confirm the volume before `request` may begin, within the same deadline.
-    #[cfg(feature = "client")]
     pub(crate) fn probe_before(
         &self,
         now: impl Fn() -> Instant,
         request: &PendingRequest,
+        sector_bytes: u32,
     ) -> Option<PendingRequest> {
-        let is_due = !self.are_writes_announced && self.guards(request) && now() >= self.confirmed_until;
-        is_due.then(|| self.probe(request.deadline))
-    }
-
-    /// Fails a write unless the volume was confirmed recently, and no request has failed since.
-    pub(crate) fn admit(&self, now: impl Fn() -> Instant, request: &PendingRequest) -> Result<(), DiskError> {
-        if self.guards(request)
-            && (self.confirmed_until == Instant(0) || now() >= self.confirmed_until + DELAY_MAX)
-        {
-            return Err(DiskError::Failed);
+        let is_write = matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush);
+        if !is_write || self.volume.is_none() || now() < self.confirmed_until {
+            return None;
         }
-        Ok(())
-    }
 
-    const fn guards(&self, request: &PendingRequest) -> bool {
-        matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush) && self.volume.is_some()
+        let mut probe = self.probe(request.deadline);
+        if !(cfg!(feature = "kv") && self.verifies_data) {
+            probe.shorten_to(sector_bytes);
+        }
+        Some(probe)
     }
 
     fn probe(&self, deadline: Instant) -> PendingRequest {

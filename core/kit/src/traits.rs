@@ -212,10 +212,6 @@ pub trait Disk {
     /// removable disk should fail writes to any other medium, and then count as [lost](Self::is_lost).
     fn bind_volume(&mut self, volume: ostrakon_core::VolumeId);
 
-    /// An elector calls this after [`bind_volume`](Self::bind_volume): [`check_medium`](Self::check_medium) will
-    /// precede each write. The kit's adapters then need 4 KiB less stack, so a wrapper should forward this call.
-    fn announce_all_writes(&mut self) {}
-
     /// A store node calls this after [`bind_volume`](Self::bind_volume). It limits how long [`check_medium`](Self::check_medium)
     /// may wait for read errors to pass. A wrapper should forward this call.
     fn set_read_retry_time(&mut self, _time_max: Duration) {}

@@ -5,14 +5,21 @@
 
 use core::convert::Infallible;
 
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
 use super::{RunState, poll_until};
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
-use crate::swap_guard::SwapGuard;
-#[cfg(feature = "client")]
-use crate::swap_guard::{PROBES_MAX, SavedBlock};
+use crate::swap_guard::{PROBES_MAX, SwapGuard};
 use crate::{Clock, Disk, Error};
+
+/// How much of a write's data the future can hold during a late probe. Firmware with only electors saves the RAM
+/// for a block. With 4096-byte sectors and no spare block in its buffer, a write that needs that probe fails.
+const SAVED_BYTES_MAX: usize = if cfg!(feature = "client") {
+    BLOCK_BYTES
+} else {
+    SECTOR_BYTES
+};
 
 /// An async driver for the shared disk.
 ///
@@ -126,6 +133,7 @@ pub struct AsyncDisk<'a, D> {
 impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
     /// Creates the disk. Every transfer starts at the beginning of `buffer`, so align it for your DMA.
     /// One 4096-byte block is enough, and 64 blocks give the fastest elections.
+    /// With 4096-byte sectors, give an elector at least two, to check a delayed write for a swapped disk.
     ///
     /// # Errors
     /// If the sector size is not 512 or 4096, the disk is too small for a volume, or the buffer is
@@ -212,10 +220,6 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         self.guard.bind(volume);
     }
 
-    fn announce_all_writes(&mut self) {
-        self.guard.are_writes_announced = true;
-    }
-
     fn set_read_retry_time(&mut self, time_max: Duration) {
         self.guard.set_retry_time(time_max, &mut self.failures);
     }
@@ -295,12 +299,7 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
 ) -> Infallible {
     loop {
         let (request, buffer, mut needs_flush) = poll_until(|| shared.with(|kit| kit.disk.begin())).await;
-        #[cfg(feature = "client")]
-        let probed = probe_volume(shared, driver, &request, buffer).await;
-        #[cfg(not(feature = "client"))]
-        let probed = Ok(());
-        let admit = |()| shared.with(|kit| kit.disk.guard.admit(|| kit.clock.now(), &request));
-        if let Err(error) = probed.and_then(admit) {
+        if let Err(error) = confirm_volume(shared, driver, &request, buffer).await {
             shared.with(|kit| kit.disk.end(Err(error), buffer, needs_flush));
             shared.has_input.set(true);
             continue;
@@ -319,30 +318,45 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
     }
 }
 
-/// Probes the disk for a write that finds the bound volume unconfirmed.
-#[cfg(feature = "client")]
-async fn probe_volume<C: Clock, D: AsyncDriver, B, N>(
+/// Fails a write unless the disk still holds the bound volume.
+async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
     shared: &RunState<'_, '_, C, D, B, N>,
     driver: &mut D,
     request: &PendingRequest,
     buffer: &mut [u8],
 ) -> Result<(), DiskError> {
-    for _ in 0..PROBES_MAX {
-        let Some(probe) = shared.with(|kit| kit.disk.guard.probe_before(|| kit.clock.now(), request)) else {
-            return Ok(());
+    let sector_bytes = driver.sector_bytes();
+    let mut probes = 0;
+    while let Some(probe) = shared.with(|kit| {
+        kit.disk
+            .guard
+            .probe_before(|| kit.clock.now(), request, sector_bytes)
+    }) {
+        if probes == PROBES_MAX {
+            return Err(DiskError::Failed);
+        }
+        probes += 1;
+
+        let (data, spare) = buffer
+            .split_at_mut_checked(request.bytes())
+            .ok_or(DiskError::Failed)?;
+        let mut own = [0; SAVED_BYTES_MAX];
+        let saved = spare.get_mut(..probe.bytes()).or(own.get_mut(..probe.bytes()));
+        let (Some(bytes), Some(saved)) = (data.get_mut(..probe.bytes()), saved) else {
+            return Err(DiskError::Failed);
         };
-        let block: &mut SavedBlock = buffer.first_chunk_mut().ok_or(DiskError::Failed)?;
-        let saved = *block;
+        saved.copy_from_slice(bytes);
+
         let time_left = || shared.with(|kit| probe.time_left(&kit.clock));
         // A probe without time would fail unread, and skip an anchor that works.
         time_left()?;
-        let result = execute(driver, &probe, block, &mut false, time_left).await;
+        let result = execute(driver, &probe, bytes, &mut false, time_left).await;
         shared.with(|kit| {
             kit.disk
                 .guard
-                .record(|| kit.clock.now(), &probe, result.map(|_| &block[..]));
+                .record(|| kit.clock.now(), &probe, result.map(|_| &bytes[..]));
         });
-        *block = saved;
+        bytes.copy_from_slice(saved);
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use ostrakon_core::*;
-use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock};
+use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock, format_volume};
 use ostrakon_kit::{BlockingDisk, Error, Kit};
 
 use crate::line::line;
@@ -17,6 +17,15 @@ pub(crate) fn swap(medium: &RamDisk) -> Vec<u8> {
     foreign
 }
 
+/// Sector sizes and buffer sizes in blocks, for each place where a late probe saves the write's data.
+const DISKS: [(u32, usize); 3] = [(512, 1), (4_096, 1), (4_096, 2)];
+
+fn formatted(sector_bytes: u32) -> RamDisk {
+    let mut medium = RamDisk::new(&VirtualClock::default(), sector_bytes);
+    format_volume(&mut medium, 0);
+    medium
+}
+
 struct Superloop {
     kit: Kit<VirtualClock, BlockingDisk<'static, RamDisk>, MockBoard>,
     elector: &'static mut Elector,
@@ -25,9 +34,13 @@ struct Superloop {
 
 impl Superloop {
     fn start(medium: &RamDisk) -> Self {
+        Self::with(medium, 64, |_| {})
+    }
+
+    fn with(medium: &RamDisk, buffer_blocks: usize, adjust: impl FnOnce(&mut Config)) -> Self {
         let time = medium.time.clone();
-        let mut kit = Kit::new(time.clone(), medium.disk(64), MockBoard::new(1, 1), ());
-        let elector = kit.start_elector(Box::leak(Box::new_uninit()), |_| {}).unwrap();
+        let mut kit = Kit::new(time.clone(), medium.disk(buffer_blocks), MockBoard::new(1, 1), ());
+        let elector = kit.start_elector(Box::leak(Box::new_uninit()), adjust).unwrap();
         Self { kit, elector, time }
     }
 
@@ -51,7 +64,6 @@ fn elector_writes_nothing_to_another_card() {
         let mut board = Superloop::start(&medium);
         board.run(polls, 2);
         assert!(board.kit.board().leads);
-        while board.kit.poll_elector(board.elector) == ControlFlow::Continue(Duration::ZERO) {}
 
         let foreign = swap(&medium);
         assert_eq!(board.run(5_000, 2), Some(Err(Error::DiskLost)));
@@ -61,27 +73,46 @@ fn elector_writes_nothing_to_another_card() {
 
 #[test]
 fn elector_in_a_slow_superloop_has_no_failed_write() {
-    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
-    let mut board = Superloop::start(&medium);
+    for (sector_bytes, buffer_blocks) in DISKS {
+        let mut board = Superloop::with(&formatted(sector_bytes), buffer_blocks, |_| {});
+        assert!((0..20_000).any(|_| board.run(1, 2).is_none() && board.kit.board().leads));
 
-    assert_eq!(board.run(600, 100), None);
-    let board = board.kit.board();
-    assert!(board.leads && !board.events.iter().any(|event| matches!(event, Event::Fault(_))));
+        assert_eq!(board.run(600, 100), None);
+        let board = board.kit.board();
+        assert!(board.leads && !board.events.iter().any(|event| matches!(event, Event::Fault(_))));
+    }
 }
 
 #[test]
-fn write_that_an_elector_has_delayed_for_seconds_fails() {
-    for polls in 0..8 {
-        let medium = RamDisk::formatted(&VirtualClock::default(), 0);
-        let mut board = Superloop::start(&medium);
-        board.run(1_000, 2);
-        // At this pace, some poll ends with a write that the next one executes.
-        board.run(polls, 100);
+fn elector_leads_in_a_superloop_of_over_a_second() {
+    let mut board = Superloop::with(&formatted(512), 64, |config| {
+        config.silence_max = Duration::from_secs(20);
+        config.write_time_max = Duration::from_secs(10);
+    });
 
-        let foreign = swap(&medium);
-        medium.time.advance(Duration::from_secs(2));
-        assert_eq!(board.run(5_000, 2), Some(Err(Error::DiskLost)));
-        assert!(*medium.bytes.borrow() == foreign);
+    assert_eq!(board.run(1_500, 1_100), None);
+    let board = board.kit.board();
+    assert!(board.leads, "{:?}", board.events);
+    // Core times a read until the poll that completes it.
+    let slow = Fault::DiskTrouble(DiskTrouble::Slow);
+    let is_failure = |event: &Event| matches!(event, Event::Fault(fault) if *fault != slow);
+    assert!(!board.events.iter().any(is_failure), "{:?}", board.events);
+}
+
+#[test]
+fn write_that_an_elector_has_delayed_does_not_reach_another_card() {
+    for (sector_bytes, buffer_blocks) in DISKS {
+        for polls in 0..8 {
+            let medium = formatted(sector_bytes);
+            let mut board = Superloop::with(&medium, buffer_blocks, |_| {});
+            assert!((0..20_000).any(|_| board.run(1, 2).is_none() && board.kit.board().leads));
+            // At this pace, some poll ends with a write that the next one executes.
+            board.run(polls, 100);
+
+            let foreign = swap(&medium);
+            assert_eq!(board.run(5_000, 2), Some(Err(Error::DiskLost)));
+            assert!(*medium.bytes.borrow() == foreign);
+        }
     }
 }
 
