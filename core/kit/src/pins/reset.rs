@@ -24,6 +24,11 @@ pub trait ResetPeer {
         self.reset_peer()
     }
 
+    /// Whether `hold_peer_in_reset` and `is_peer_in_reset` are implemented. A conversion of shared memory needs both.
+    fn can_hold_peer(&self) -> bool {
+        false
+    }
+
     /// Lets a peer that is held in reset boot. Returns `false` on failure.
     fn release_peer(&mut self) -> bool {
         true
@@ -89,6 +94,10 @@ impl<P: OutputPin + InputPin, D: DelayNs> ResetPeer for &ResetLine<P, D> {
         self.is_low.set(true);
         delay_at_least(delay, self.pulse_us);
         pin.is_low().unwrap_or(false) && is_driven
+    }
+
+    fn can_hold_peer(&self) -> bool {
+        true
     }
 
     fn release_peer(&mut self) -> bool {

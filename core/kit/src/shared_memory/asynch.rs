@@ -61,7 +61,8 @@ pub async fn erase_area_async(
     super::erase::erase(Async::new(memory), area, buffer).await
 }
 
-/// [`convert_area`](super::convert_area) for an async driver. If you drop the future, the peer stays in reset.
+/// [`convert_area`](super::convert_area) for an async driver. Dropping the future releases the peer, and
+/// leaves the chip as a power failure would.
 ///
 /// # Errors
 /// As for `convert_area`.

@@ -44,7 +44,8 @@ const _: () = assert!(BUFFER_BYTES >= TRANSFER_BYTES_MAX + SETTINGS_BYTES_MAX);
 ///
 /// # Errors
 /// As for [`open_or_format`](super::MemoryDisk::open_or_format). Also if the settings are corrupt, or `peer`
-/// cannot be held in reset, which a closure never can. Trying again is safe.
+/// cannot be held in reset. Corrupt settings, and a `peer` that [can never hold](ResetPeer::can_hold_peer), such as
+/// a closure, are refused without a reset. Trying again is safe.
 pub fn convert_area(
     memory: impl SharedMemory,
     area: Area,
@@ -58,7 +59,7 @@ pub(super) async fn convert(
     bus: impl Bus,
     area: Area,
     buffer: &mut [u8; BUFFER_BYTES],
-    mut peer: impl ResetPeer,
+    peer: impl ResetPeer,
 ) -> Result<(), Error> {
     let Some((buffer, record)) = buffer.split_first_chunk_mut() else {
         unreachable!()
@@ -68,19 +69,23 @@ pub(super) async fn convert(
         return Ok(());
     }
 
-    let is_held = peer.hold_peer_in_reset();
+    if !peer.can_hold_peer() {
+        return Err(Error::PeerNotHeld);
+    }
+
     let mut conversion = Conversion {
         chip,
         peer,
+        must_release: false,
         has_written: false,
     };
-    let result = if is_held {
-        conversion.run(record).await
-    } else {
-        Err(Error::PeerNotHeld)
-    };
-    conversion.peer.release_peer();
-    result
+    conversion.check_settings(record).await?;
+
+    conversion.must_release = true;
+    if !conversion.peer.hold_peer_in_reset() {
+        return Err(Error::PeerNotHeld);
+    }
+    conversion.run(record).await
 }
 
 /// Opens the area, and returns whether its conversion is complete.
@@ -100,11 +105,21 @@ async fn open(chip: &mut Chip<'_, impl Bus>) -> Result<bool, Error> {
     Ok(true)
 }
 
-struct Conversion<'a, M, R> {
+struct Conversion<'a, M, R: ResetPeer> {
     chip: Chip<'a, M>,
     peer: R,
+    /// The conversion has driven the reset line, if only in a failed attempt.
+    must_release: bool,
     /// In the current pass.
     has_written: bool,
+}
+
+impl<M, R: ResetPeer> Drop for Conversion<'_, M, R> {
+    fn drop(&mut self) {
+        if self.must_release {
+            self.peer.release_peer();
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -114,6 +129,23 @@ enum Step {
 }
 
 impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
+    /// Fails if the settings cannot be loaded, so that a hopeless conversion does not reset the peer.
+    async fn check_settings(&mut self, buffer: &mut [u8]) -> Result<(), Error> {
+        let headers = self.read_headers().await?;
+        let loaded = self.load(buffer).await.map(drop);
+
+        // The peer still runs, and a save makes the copies differ from the header that was read.
+        if loaded == Err(Error::SettingsCorrupt) && self.read_headers().await? != headers {
+            return Ok(());
+        }
+        loaded
+    }
+
+    /// Returns a hash of both headers.
+    async fn read_headers(&mut self) -> Result<u32, DiskError> {
+        self.chip.read_headers(&stopped_clock, &mut new_operation()).await
+    }
+
     async fn run(&mut self, buffer: &mut [u8]) -> Result<(), Error> {
         // The peer may have begun a conversion before its reset.
         open(&mut self.chip).await?;
@@ -131,9 +163,7 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
 
     /// Reads the newest record from either copy, or from their splice.
     async fn load<'b>(&mut self, buffer: &'b mut [u8]) -> Result<(Header, &'b [u8]), Error> {
-        self.chip
-            .read_headers(&stopped_clock, &mut new_operation())
-            .await?;
+        self.read_headers().await?;
         let header = self.chip.commit.header.ok_or(Error::SettingsCorrupt)?;
         let record = &mut buffer[..header.length as usize];
 

@@ -7,7 +7,7 @@ use super::layout::{CHUNK_BYTES, LABEL_BYTES, ZEROS};
 use super::{Area, Error, SharedMemory, TRANSFER_BYTES_MAX};
 
 /// Fills the area with zeros, so that the next open formats it. **Whatever it holds is lost,** including the
-/// settings of a formatted area.
+/// settings of a formatted area. That is the whole given range, even if an open would adopt a narrower one.
 ///
 /// Call this on an operator's command, while the peer is off or in reset, and never in response to an error.
 /// `buffer` is used for the transfers, and needs [`TRANSFER_BYTES_MAX`] bytes.

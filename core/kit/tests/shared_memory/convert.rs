@@ -2,11 +2,13 @@
 
 use std::cell::Cell;
 use std::ops::Range;
+use std::task::{Context, Waker};
 
-use embassy_futures::block_on;
+use embassy_futures::{block_on, yield_now};
+use ostrakon_core::{DiskError, Duration};
 use ostrakon_fakes::fence_param;
 use ostrakon_kit::pins::ResetPeer;
-use ostrakon_kit::shared_memory::{Area, Error, convert_area, convert_area_async};
+use ostrakon_kit::shared_memory::{Area, AsyncSharedMemory, Error, convert_area, convert_area_async};
 use ostrakon_seeds::Scale;
 
 use crate::chip::{AsyncChip, CHIP_BYTES, Chip, Node, RANGE, label};
@@ -28,6 +30,10 @@ impl ResetPeer for &Peer {
     fn hold_peer_in_reset(&mut self) -> bool {
         self.resets.set(self.resets.get() + 1);
         self.is_held.set(true);
+        true
+    }
+
+    fn can_hold_peer(&self) -> bool {
         true
     }
 
@@ -134,7 +140,8 @@ fn converted_chip_is_not_written_and_its_peer_is_not_reset() {
 fn nothing_is_written_unless_the_peer_is_in_reset() {
     let chip = old_chip(&RANGE);
     let before = chip.bytes();
-    assert_eq!(convert_with(&chip, &RANGE, || true), Err(Error::PeerNotHeld));
+    let pulse = || -> bool { panic!("a needless reset") };
+    assert_eq!(convert_with(&chip, &RANGE, pulse), Err(Error::PeerNotHeld));
     assert!(chip.bytes() == before);
 
     // Something else releases the line, as the arbiter may.
@@ -145,14 +152,74 @@ fn nothing_is_written_unless_the_peer_is_in_reset() {
 }
 
 #[test]
-fn corrupt_settings_are_refused() {
-    let chip = old_chip(&RANGE);
-    for at in OLD_COPIES {
-        chip.0.borrow_mut().bytes[at] ^= 1;
+fn corrupt_settings_are_refused_without_a_reset() {
+    for (places, length) in [(OLD_COPIES, 1), (OLD_HEADERS, 24)] {
+        let chip = old_chip(&RANGE);
+        for at in places.into_iter().flat_map(|at| at..at + length) {
+            chip.0.borrow_mut().bytes[at] ^= 0x5a;
+        }
+        let before = chip.bytes();
+
+        let peer = Peer::default();
+        assert_eq!(convert_with(&chip, &RANGE, &peer), Err(Error::SettingsCorrupt));
+        assert!(chip.bytes() == before && peer.resets.get() == 0);
     }
+}
+
+/// Every transfer is pending once.
+struct SlowChip(AsyncChip);
+
+impl AsyncSharedMemory for SlowChip {
+    async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        yield_now().await;
+        self.0.read(offset, bytes, limit).await
+    }
+
+    async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
+        yield_now().await;
+        self.0.write(offset, bytes, limit).await
+    }
+}
+
+#[test]
+fn dropped_conversion_releases_the_peer() {
+    let chip = old_chip(&RANGE);
     let before = chip.bytes();
-    assert_eq!(convert(&chip, &RANGE), Err(Error::SettingsCorrupt));
-    assert!(chip.bytes() == before);
+    let area = Area::new(CHIP_BYTES, RANGE).unwrap();
+    let (peer, buffer) = (Peer::default(), &mut [0; _]);
+    let memory = SlowChip(AsyncChip(chip.clone()));
+    let mut future = Box::pin(convert_area_async(memory, area, buffer, &peer));
+    while chip.bytes() == before {
+        assert!(
+            future
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
+    }
+    assert!(peer.is_held.get());
+
+    drop(future);
+    assert!(!peer.is_held.get());
+    assert_has_record(&chip, &RANGE, "dropped");
+}
+
+#[test]
+fn next_call_finishes_a_conversion_that_left_a_label_of_each_layout() {
+    let range = area(368, 0);
+    let image = old_chip(&range).bytes();
+    let label_counts = |chip: &Chip| [1, 2].map(|version| labels(chip, version, &range));
+    let mut cut_chips = (0..).step_by(8).map_while(|cut| {
+        let chip = Chip::with(image.clone());
+        chip.cut_after(cut, || convert(&chip, &range))
+            .is_err()
+            .then_some(chip)
+    });
+    let chip = cut_chips.find(|chip| label_counts(chip) == [1, 1]).unwrap();
+
+    assert_eq!(convert(&chip, &range), Ok(()));
+    assert_eq!(label_counts(&chip), [0, 2]);
+    assert_has_record(&chip, &range, "finished");
 }
 
 /// Cuts the power after every `stride` bytes of the conversion of `image`.

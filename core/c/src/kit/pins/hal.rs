@@ -49,6 +49,10 @@ impl ResetPeer for Gpio {
             .hold_peer_in_reset()
     }
 
+    fn can_hold_peer(&self) -> bool {
+        true
+    }
+
     fn release_peer(&mut self) -> bool {
         self.pin(ostrakon_pin::Reset).set_high().is_ok()
     }
