@@ -137,7 +137,7 @@ impl fmt::Display for Error {
             }
             Self::NetworkLost => "the network is lost: the interface was down for too long",
             Self::SmallDisk => "the disk is too small, expected at least 520 KiB: check Driver::sectors",
-            Self::Twin => "the peer has this board's fence parameter or slot: give each board its own",
+            Self::Twin => "the peer has this board's fence parameter, slot or address: give each board its own",
             Self::LinkDown => "the link is down: check the cable, the other controller and the baud rate",
             #[cfg(feature = "kv")]
             Self::NoVolume => "cannot open the volume: a store call returns the cause",

@@ -350,10 +350,14 @@ impl Engine {
             self.listens_at = self.polled_at + LISTEN_INTERVAL;
             kit.retry_listen(voter.server_addr);
         }
-        // On a link, the leader's address stands for its slot.
+        // On a link, an address only names a board, and by default its slot.
         if let Some((leader, Some(addr))) = mount.connected_to()
             && kit.network.is_point_to_point()
-            && addr == Options::serial(self.options.slot).server_addr
+            && self
+                .config
+                .voter
+                .as_ref()
+                .is_some_and(|own| own.server_addr == addr)
         {
             mount.mark_twin(leader);
         }

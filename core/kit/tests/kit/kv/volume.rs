@@ -192,6 +192,29 @@ fn spare_with_the_slot_of_its_peer_warns_and_is_never_ready() {
     }
 }
 
+#[test]
+fn custom_address_on_a_link_is_compared_with_the_own_one() {
+    // The leader has the default address of the second slot.
+    let cases = [
+        (Slot::Second, 3, None),
+        (Slot::First, 2, Some(ostrakon_kit::Error::Twin)),
+    ];
+    for (slot, host, warning) in cases {
+        let chassis = Chassis::blank();
+        for (board, slot, host) in [(0, Slot::First, 2), (1, slot, host)] {
+            let options = Options::tcp(slot, ([10, 0, 0, host], 7000).into());
+            chassis.boot_with(board, options).unwrap();
+            let end = chassis.medium.time.now() + Duration::from_secs(20);
+            while chassis.medium.time.now() < end {
+                chassis.step(STEP);
+            }
+        }
+
+        assert_eq!(chassis.node(1).board().warning, warning);
+        assert_eq!(chassis.node(0).pair_state().is_standby_ready, warning.is_none());
+    }
+}
+
 /// The scans of both ends find nothing, and the few pages of the tree lie between the evenly spaced samples.
 #[test]
 fn large_store_that_has_lost_its_start_is_not_formatted() {
