@@ -61,7 +61,8 @@ impl<D: BlockDevice> Sdmmc<D> {
     }
 
     /// Reads 4 KiB per command, through a buffer on the stack. Use this only if the device ends a failed
-    /// transfer. `SdCard` 0.10 does not, so one CRC error makes its card unusable until it is reset.
+    /// transfer. `SdCard` 0.10 does not, so one CRC error costs an initialization, and a card that ignores
+    /// that needs a power cycle.
     #[must_use]
     pub const fn with_multi_block_reads(mut self) -> Self {
         self.has_multi_block_reads = true;
