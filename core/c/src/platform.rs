@@ -172,6 +172,11 @@ impl Platform for PlatformAdapter<'_> {
         self.shared.guard(until);
     }
 
+    /// The run or turn has already refused a lease without `guard`.
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         self.shared.tell(event);
     }

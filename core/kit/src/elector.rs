@@ -166,6 +166,11 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, (
         self.kit.set_watchdog(until);
     }
 
+    /// The start has already refused a lease that the board does not support.
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         self.kit.board.tell(&event);
     }

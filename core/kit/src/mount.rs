@@ -338,6 +338,11 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
         self.kit.set_watchdog(until);
     }
 
+    /// The start has already refused a lease that the board does not support.
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         // The event has an address only if the leader is another node.
         if let Event::Connected {

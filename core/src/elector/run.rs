@@ -35,6 +35,12 @@ pub trait ElectorPlatform {
     #[doc(alias = "watchdog")]
     fn guard(&mut self, _until: Option<Instant>) {}
 
+    /// Whether [`guard`](Self::guard) arms a watchdog. If not, a node with a lease reports
+    /// [`Fault::LeaseWithoutWatchdog`](crate::Fault::LeaseWithoutWatchdog), and ends in its first turn.
+    fn supports_lease(&self) -> bool {
+        false
+    }
+
     /// Reports an event. [`Event::Unmounted`] is the last.
     #[doc(alias = "on_event")]
     fn tell(&mut self, event: Event);
@@ -122,7 +128,10 @@ impl Elector {
     }
 
     fn check_platform_contract(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {
-        let breach = ContractBreach::find(now, self.polled_at, self.election.is_rid_in_use(&self.supers));
+        let is_rid_in_use = self.election.is_rid_in_use(&self.supers);
+        let lacks_watchdog = !platform.supports_lease() && self.has_lease();
+
+        let breach = ContractBreach::find(now, self.polled_at, is_rid_in_use, lacks_watchdog);
         if let Some(breach) = breach
             && !self.has_ended()
         {

@@ -41,6 +41,12 @@ pub trait Platform {
     #[doc(alias = "watchdog")]
     fn guard(&mut self, _until: Option<Instant>) {}
 
+    /// Whether [`guard`](Self::guard) arms a watchdog. If not, a node with a lease reports
+    /// [`Fault::LeaseWithoutWatchdog`](crate::Fault::LeaseWithoutWatchdog), and ends in its first turn.
+    fn supports_lease(&self) -> bool {
+        false
+    }
+
     /// Reports an event. [`Event::Unmounted`] is the last.
     #[doc(alias = "on_event")]
     fn tell(&mut self, event: Event);
@@ -242,8 +248,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .service()
                 .caller()
                 .is_some_and(|caller| caller.has_reused_rid());
+        let lacks_watchdog = !platform.supports_lease() && self.has_lease();
 
-        if let Some(breach) = ContractBreach::find(now, self.polled_at, is_rid_in_use)
+        if let Some(breach) = ContractBreach::find(now, self.polled_at, is_rid_in_use, lacks_watchdog)
             && !self.has_ended()
         {
             let acts_under = self

@@ -342,6 +342,10 @@ pub enum Fault {
         /// The register's bits WPEN (0x80), BP1 (0x08) and BP0 (0x04).
         status: u8,
     },
+    /// The configuration has a lease, but the platform does not declare a watchdog, so a hung leader would
+    /// outlive its lease. The node ends. Arm a watchdog in `guard` and return `true` from `supports_lease`,
+    /// or use a fence.
+    LeaseWithoutWatchdog,
 }
 
 /// A redundant structure of a shared memory chip.

@@ -41,25 +41,38 @@ pub enum Remains {
     Something,
 }
 
-/// The platform's clock went backwards, or its rid is not unique. Every safety rule depends on both, so
-/// the node ends at once. It records no clean stop, so the next leader fences it or waits out its lease.
+/// The platform's clock went backwards, its rid is not unique, or it cannot enforce its lease. Safety depends
+/// on each, so the node ends at once. It records no clean stop, so the next leader fences it or waits out its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ContractBreach {
     Clock,
     Rid,
+    Watchdog,
 }
 
 impl ContractBreach {
-    pub(crate) fn find(now: Instant, polled_at: Instant, is_rid_in_use: bool) -> Option<Self> {
-        (now < polled_at)
-            .then_some(Self::Clock)
-            .or(is_rid_in_use.then_some(Self::Rid))
+    pub(crate) fn find(
+        now: Instant,
+        polled_at: Instant,
+        is_rid_in_use: bool,
+        lacks_watchdog: bool,
+    ) -> Option<Self> {
+        if now < polled_at {
+            Some(Self::Clock)
+        } else if is_rid_in_use {
+            Some(Self::Rid)
+        } else if lacks_watchdog {
+            Some(Self::Watchdog)
+        } else {
+            None
+        }
     }
 
     pub(crate) const fn fault(self) -> Fault {
         match self {
             Self::Clock => Fault::ClockWentBack,
             Self::Rid => Fault::RidInUse,
+            Self::Watchdog => Fault::LeaseWithoutWatchdog,
         }
     }
 

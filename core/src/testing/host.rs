@@ -127,6 +127,10 @@ impl Platform for Host {
         self.guarded = until;
     }
 
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         self.count_call();
         self.events.push(event);

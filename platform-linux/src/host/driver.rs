@@ -334,6 +334,11 @@ impl Platform for Driver<'_> {
         }
     }
 
+    /// The guard and the program's supervisor end all work at the deadline.
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         match event {
             Event::Connected { server, .. } => self.system.tasks.connected(server),

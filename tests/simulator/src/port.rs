@@ -94,6 +94,10 @@ impl Platform for Port<'_> {
         self.guard = until;
     }
 
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         self.check_busy_loop();
         assert!(
@@ -177,6 +181,10 @@ impl ElectorPlatform for Port<'_> {
 
     fn guard(&mut self, until: Option<Instant>) {
         Platform::guard(self, until);
+    }
+
+    fn supports_lease(&self) -> bool {
+        true
     }
 
     fn tell(&mut self, event: Event) {

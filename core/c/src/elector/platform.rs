@@ -116,6 +116,11 @@ impl ElectorPlatform for ElectorAdapter<'_> {
         }
     }
 
+    /// The run or turn has already refused a lease without `guard`.
+    fn supports_lease(&self) -> bool {
+        true
+    }
+
     fn tell(&mut self, event: Event) {
         // SAFETY: see `ElectorAdapter`.
         unsafe { (self.platform.tell)(self.platform.context, &(&event).into()) }

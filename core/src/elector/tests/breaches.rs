@@ -12,6 +12,22 @@ fn restart(world: &mut World, n: usize, slot: u8, seed: u64) {
 }
 
 #[test]
+fn lease_without_watchdog_ends_the_elector() {
+    for lease in [None, Some(SECOND.times(10))] {
+        let mut world = World::electors(1, 1, |config| config.voter.as_mut().unwrap().lease = lease);
+        world.nodes[0].orders.has_watchdog = false;
+        world.pass(SECOND.times(8));
+
+        let is_refused = world.told(0, &Event::Fault(Fault::LeaseWithoutWatchdog));
+        assert_eq!(is_refused, lease.is_some());
+        assert_eq!(
+            world.nodes[0].orders.leadership == Leadership::None,
+            lease.is_some()
+        );
+    }
+}
+
+#[test]
 fn detects_clock_wraparound_without_pending_timer() {
     for wrap in [Instant(1 << 32), Instant(1_000 << 32)] {
         let mut world = World::electors(1, 2, |_| {});

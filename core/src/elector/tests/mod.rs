@@ -32,6 +32,7 @@ struct Board {
 struct Orders {
     leadership: Leadership,
     guard: Option<Instant>,
+    has_watchdog: bool,
     /// A test sets this. The platform then answers each fence request at once.
     fence_outcome: Option<FenceOutcome>,
 }
@@ -55,6 +56,10 @@ impl ElectorPlatform for Port<'_> {
     fn guard(&mut self, until: Option<Instant>) {
         self.1.guard = until;
         self.0.guard(until);
+    }
+
+    fn supports_lease(&self) -> bool {
+        self.1.has_watchdog
     }
 
     fn tell(&mut self, event: Event) {
@@ -120,6 +125,7 @@ impl World {
                 orders: Orders {
                     leadership: Leadership::None,
                     guard: None,
+                    has_watchdog: true,
                     fence_outcome: None,
                 },
             });
