@@ -76,7 +76,7 @@ pub(super) fn demand_admitted(caller: &Caller, registry: Option<&Registry>) -> R
         _ if caller.admission.is_granted() => Ok(()),
         Some(registry) if registry.is_enabled => Ok(()),
         Some(_) => caller.admission.demand(),
-        None => Err(Error::NoLeader),
+        None => Err(caller.gateway.registry.why_unread()),
     }
 }
 

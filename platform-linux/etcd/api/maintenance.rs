@@ -21,6 +21,7 @@ pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StoreProblem {
     NoLeader,
+    UnfinishedImport,
     Alarm(AlarmType),
 }
 
@@ -38,6 +39,7 @@ pub(crate) async fn store_problems(caller: &Caller) -> Vec<StoreProblem> {
     }
     match tokio::time::timeout(HEALTH_TIMEOUT, alarms_now(caller)).await {
         Ok(Ok(alarms)) => alarms.into_iter().map(StoreProblem::Alarm).collect(),
+        Ok(Err(Error::UnfinishedImport)) => vec![StoreProblem::UnfinishedImport],
         Ok(Err(_)) | Err(_) => vec![StoreProblem::NoLeader],
     }
 }
@@ -49,6 +51,8 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
     let member_id = caller.gateway.member.id;
     let leader = if problems.contains(&StoreProblem::NoLeader) {
         0
+    } else if problems.contains(&StoreProblem::UnfinishedImport) {
+        cluster::leader(caller).await.unwrap_or(0)
     } else {
         match registry {
             Some(registry) if registry.stamp.has_values() => cluster::leader(caller).await.unwrap_or(0),
@@ -58,6 +62,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
     };
     let error = |problem| match problem {
         StoreProblem::NoLeader => Error::NoLeader.status().message().to_owned(),
+        StoreProblem::UnfinishedImport => Error::UnfinishedImport.status().message().to_owned(),
         StoreProblem::Alarm(alarm) => {
             format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize])
         }

@@ -4,7 +4,7 @@
 //! Refreshing an unchanged cache only reads that version.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use prost::Message;
 use tokio::sync::watch;
@@ -62,6 +62,10 @@ pub(super) struct RegistryCache {
     account: Arc<Account>,
     last: watch::Sender<Option<Arc<Registry>>>,
     pub(super) is_auth_off: watch::Sender<bool>,
+    /// Whether the last completed read found an unfinished import.
+    has_unfinished_import: AtomicBool,
+    /// Lets all health checks share one request in `refresh`.
+    refreshing: tokio::sync::Mutex<()>,
     /// Lets all watch streams share one request in `current_through`.
     confirming: tokio::sync::Mutex<()>,
     /// After a change, all requests in flight find the cache stale. This lets only one reload it.
@@ -77,6 +81,8 @@ impl RegistryCache {
             account,
             last: watch::Sender::new(None),
             is_auth_off: watch::Sender::new(false),
+            has_unfinished_import: AtomicBool::new(false),
+            refreshing: tokio::sync::Mutex::default(),
             confirming: tokio::sync::Mutex::default(),
             reading: tokio::sync::Mutex::default(),
             first_read: tokio::sync::OnceCell::new(),
@@ -86,6 +92,26 @@ impl RegistryCache {
     /// The cached metadata, however stale.
     pub(super) fn last(&self) -> Option<Arc<Registry>> {
         self.last.borrow().clone()
+    }
+
+    pub(super) fn has_unfinished_import(&self) -> bool {
+        self.has_unfinished_import.load(Ordering::Relaxed)
+    }
+
+    /// The error for a call that needs the metadata while the cache is empty.
+    pub(super) fn why_unread(&self) -> Error {
+        if self.has_unfinished_import() {
+            Error::UnfinishedImport
+        } else {
+            Error::NoLeader
+        }
+    }
+
+    /// Reads the current version, unless another refresh is under way.
+    pub(super) async fn refresh(&self) {
+        if let Ok(_refreshing) = self.refreshing.try_lock() {
+            let _ = self.fresh().await;
+        }
     }
 
     /// Notifies of each new version in the cache.
@@ -153,9 +179,14 @@ impl RegistryCache {
         {
             return Ok(last);
         }
-        let registry = Arc::new(Registry::decode(
-            self.store.private(&self.account, stamp, is_guarded).await?,
-        ));
+
+        let values = self.store.private(&self.account, stamp, is_guarded).await;
+        if matches!(values, Ok(_) | Err(Error::UnfinishedImport)) {
+            self.has_unfinished_import
+                .store(values.is_err(), Ordering::Relaxed);
+        }
+
+        let registry = Arc::new(Registry::decode(values?));
         self.last.send_replace(Some(Arc::clone(&registry)));
         self.is_auth_off
             .send_if_modified(|is_off| std::mem::replace(is_off, !is_guarded) != *is_off);

@@ -71,6 +71,8 @@ pub(crate) enum Error {
     /// The bytes are not gRPC, or not protobuf.
     Malformed(String),
     Unavailable(String),
+    /// The store has the mark of an unfinished import.
+    UnfinishedImport,
     /// The host needs an operator. A client would retry `Unavailable` until it times out.
     Misconfigured(String),
     /// A gRPC status that is passed on unchanged, usually from a transport failure.
@@ -268,6 +270,9 @@ impl Error {
             Self::Malformed(why) => return Status::internal(format!("ostrakon: {why}")),
             Self::Misconfigured(why) => return Status::failed_precondition(format!("ostrakon: {why}")),
             Self::Unavailable(why) => return Status::unavailable(format!("ostrakon: {why}")),
+            Self::UnfinishedImport => {
+                return Status::unavailable(format!("ostrakon: {}", kv::UNFINISHED_IMPORT));
+            }
             Self::Transport(status) => return status.clone(),
         };
         Status::new(code, text)

@@ -10,15 +10,17 @@ use crate::api::maintenance::{self, StoreProblem};
 use crate::api::{CLUSTER_VERSION, Caller, VERSION};
 use crate::proto::AlarmType;
 
-/// The name of an etcd health check, and the problem that fails it.
-type Check = (&'static str, Option<StoreProblem>);
+/// The name of an etcd health check, and the problems that fail it.
+type Check = (&'static str, &'static [StoreProblem]);
+
+const UNREADABLE: &[StoreProblem] = &[StoreProblem::NoLeader, StoreProblem::UnfinishedImport];
 
 /// Liveness does not need a leader, because restarting the gateway would not bring one back.
-const LIVE: &[Check] = &[("serializable_read", None)];
+const LIVE: &[Check] = &[("serializable_read", &[])];
 const READY: &[Check] = &[
-    ("data_corruption", Some(StoreProblem::Alarm(AlarmType::Corrupt))),
-    ("serializable_read", Some(StoreProblem::NoLeader)),
-    ("linearizable_read", Some(StoreProblem::NoLeader)),
+    ("data_corruption", &[StoreProblem::Alarm(AlarmType::Corrupt)]),
+    ("serializable_read", UNREADABLE),
+    ("linearizable_read", UNREADABLE),
 ];
 
 /// `None` for any other path.
@@ -60,6 +62,7 @@ impl Query<'_> {
 fn reason(problem: StoreProblem) -> String {
     match problem {
         StoreProblem::NoLeader => "RAFT NO LEADER".to_owned(),
+        StoreProblem::UnfinishedImport => "UNFINISHED IMPORT".to_owned(),
         StoreProblem::Alarm(alarm) => format!("ALARM {}", AlarmType::NAMES[alarm as usize]),
     }
 }
@@ -75,7 +78,7 @@ const fn status(is_healthy: bool) -> StatusCode {
 async fn health(caller: &Caller, query: Query<'_>) -> Response {
     let is_local = query.has("serializable", Some("true"));
     let counts = |problem: &StoreProblem| match *problem {
-        StoreProblem::NoLeader => !is_local,
+        StoreProblem::NoLeader | StoreProblem::UnfinishedImport => !is_local,
         StoreProblem::Alarm(alarm) => !query.has("exclude", Some(AlarmType::NAMES[alarm as usize])),
     };
     let problem = if is_local && !caller.store().link.has_leader() {
@@ -94,12 +97,12 @@ async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Que
     if only.is_some() && checks.is_empty() {
         return None;
     }
-    let found = if checks.iter().any(|(_, fails_by)| fails_by.is_some()) {
+    let found = if checks.iter().any(|(_, fails_by)| !fails_by.is_empty()) {
         maintenance::store_problems(caller).await
     } else {
         Vec::new()
     };
-    let failure = |&&(_, fails_by): &&Check| fails_by.filter(|problem| found.contains(problem));
+    let failure = |&&(_, fails_by): &&Check| fails_by.iter().copied().find(|problem| found.contains(problem));
     let lines: String = checks
         .iter()
         .map(|check| match failure(check) {

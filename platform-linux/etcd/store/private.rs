@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{Extension, IMPORT_SLOT, LeaseId, TOKENS_SLOT, UNFINISHED_IMPORT, USERS_SLOT};
+use ostrakon_linux::kv::{Extension, IMPORT_SLOT, LeaseId, TOKENS_SLOT, USERS_SLOT};
 
 use super::{Lanes, Requester, Store};
 use crate::error::{Error, Result};
@@ -62,8 +62,8 @@ impl Store {
         Ok((MetadataStamp { mount, version }, status.is_guarded))
     }
 
-    /// Reads all values at `stamp`. Fails with `Outdated` if they have changed, and with `Unavailable` during
-    /// an import.
+    /// Reads all values at `stamp`. Fails with `Outdated` if they have changed, and with
+    /// `UnfinishedImport` during an import.
     pub(crate) async fn private(
         &self,
         account: &Arc<Account>,
@@ -105,7 +105,7 @@ impl Store {
 
     async fn require_finished_import(&self, requester: Requester<'_>) -> Result<()> {
         match self.value(requester, Slot::Import).await? {
-            Some(mark) if !mark.is_empty() => Err(Error::Unavailable(UNFINISHED_IMPORT.to_owned())),
+            Some(mark) if !mark.is_empty() => Err(Error::UnfinishedImport),
             _ => Ok(()),
         }
     }

@@ -236,7 +236,9 @@ impl Group {
     /// Fails only the members whose own scan would have failed.
     pub(super) fn fail(&mut self, error: &Error) -> Resume {
         let spared_from = match *error {
-            Error::ConnectionLost | Error::Unavailable(_) => return Resume::AfterPause,
+            Error::ConnectionLost | Error::Unavailable(_) | Error::UnfinishedImport => {
+                return Resume::AfterPause;
+            }
             Error::Corrupt if self.members.len() > 1 => return Resume::InHalves,
             Error::Compacted(oldest) if oldest > self.revision => oldest,
             _ => u64::MAX,

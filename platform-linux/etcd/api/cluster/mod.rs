@@ -94,7 +94,7 @@ pub(crate) async fn list(caller: &Caller, _: Empty) -> Result<MembersResponse> {
     let records = match registry {
         Some(registry) => with_this_gateway(caller, &registry.members),
         // A client would take a partial list as complete, and forget the other gateways.
-        None if gateway.may_have_members => return Err(Error::NoLeader),
+        None if gateway.may_have_members => return Err(gateway.registry.why_unread()),
         None => with_this_gateway(caller, &Records::default()),
     };
     Ok(response(caller, &records))

@@ -10,7 +10,7 @@ use ostrakon_etcd_tests::messages::{Put, Range, RangeResponse};
 use prost::Message;
 
 use super::client::Client;
-use super::gateway::{Gateway, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 
 fn frame(is_compressed: bool, message: &[u8]) -> Vec<u8> {
     [
@@ -46,6 +46,16 @@ async fn call(
         messages,
         fields,
     )
+}
+
+/// Waits until `Health/Check` reports this state.
+pub(super) async fn await_health(client: &Client, is_serving: bool) {
+    let expected = if is_serving { "\x08\x01" } else { "\x08\x02" };
+    let check = || call(client, request("grpc.health.v1.Health/Check"), frame(false, b""));
+    let poll = async { while check().await.1 != [expected] {} };
+    tokio::time::timeout(TEST_TIMEOUT, poll)
+        .await
+        .expect("the health check follows the store");
 }
 
 #[tokio::test]

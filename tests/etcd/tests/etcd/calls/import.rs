@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::client::{encoded, number};
 use super::gateway::{Gateway, store};
+use super::grpc::await_health;
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait::{find, until};
 
@@ -173,12 +174,27 @@ async fn gateway_is_unavailable_while_an_import_is_unfinished() {
         );
     }
     for path in ["health", "readyz"] {
-        assert_eq!(client.get(path).await.0, 503, "{path}");
+        let (status, body) = client.get(path).await;
+        assert!(
+            status == 503 && body.contains("UNFINISHED IMPORT"),
+            "{path}: {body}"
+        );
     }
+    for path in ["livez", "health?serializable=true"] {
+        assert_eq!(client.get(path).await.0, 200, "{path}");
+    }
+    await_health(&client, false).await;
+    assert_eq!(client.metric("etcd_server_has_leader").await, 1);
+    let status = client.call("maintenance/status", json!({})).await;
+    assert!(
+        status["errors"].to_string().contains("import has not finished"),
+        "{status}"
+    );
 
     fixture.expect(0, &["kv", "accept-import", "IMAGE"]);
     assert_eq!(client.read("0").await["value"], encoded("v"));
     assert_eq!(client.get("health").await.0, 200);
+    await_health(&client, true).await;
 }
 
 #[test]
