@@ -32,6 +32,10 @@ pub(super) fn is_auth_enabled(device: &Path) -> bool {
 }
 
 impl GatewayClients {
+    /// What to do about a URL that refuses the clients of other hosts.
+    pub(crate) const NETWORK_REMEDY: &str =
+        "Enable authentication, or add --trusted-ca-file. --allow-any-client admits everybody";
+
     /// `is_auth_enabled` is called only if a finding depends on it.
     pub(super) fn examine(&self, is_auth_enabled: impl Fn() -> bool, about: &mut TopicFindings<'_>) {
         let mut warn = |text: String, remedy: &str| {
@@ -49,7 +53,7 @@ impl GatewayClients {
         for addr in self.restricted.iter().filter(|addr| !is_loopback(addr)) {
             warn(
                 format!("the gateway refuses the clients of other hosts at {addr}"),
-                "Enable authentication, or add --trusted-ca-file. --allow-any-client admits everybody",
+                Self::NETWORK_REMEDY,
             );
         }
         if self.restricted.is_empty() {

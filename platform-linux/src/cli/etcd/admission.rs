@@ -94,6 +94,9 @@ impl Settings {
         Admitted {
             is_auth_off,
             admits_any: has(Audience::AnyClient),
+            refuses_network: self
+                .client_urls()
+                .any(|url| !url.is_local() && self.audience(url) == Audience::LocalUsers),
             local_users: checks_users.then(|| self.local_users().map(str::to_owned).collect()),
         }
     }

@@ -56,6 +56,9 @@ pub(crate) struct Admitted {
     /// Whether `--allow-any-client` opens a URL.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) admits_any: bool,
+    /// Whether a URL that other hosts can reach serves only local users.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) refuses_network: bool,
     /// The names and UIDs in `--allow-local-users`. `None` if no URL is limited to local users.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) local_users: Option<BTreeSet<String>>,

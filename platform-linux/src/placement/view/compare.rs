@@ -59,6 +59,16 @@ impl<'a> ClusterView<'a> {
         (is_alone && self.standbys().next().is_some()).then_some(host)
     }
 
+    /// The hosts whose gateway listens on the network, but refuses all clients there.
+    pub(crate) fn refusing_gateways(&self) -> impl Iterator<Item = HostView<'a>> {
+        self.hosts.iter().copied().filter(|host| {
+            let admitted = host
+                .voter
+                .and_then(|voter| voter.access.as_ref()?.admitted.as_ref());
+            admitted.is_some_and(|admitted| admitted.is_auth_off && admitted.refuses_network)
+        })
+    }
+
     /// What the verdict cannot cover about the gateways' clients.
     pub(crate) fn unchecked_admission(&self) -> Option<&'static str> {
         let mut gateways = self.hosts.iter().filter_map(|host| host.voter?.access.as_ref());

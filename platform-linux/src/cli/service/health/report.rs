@@ -11,6 +11,7 @@ use crate::gateway_support::format_date;
 use crate::host::{Copies, CopyStanding, Part};
 use crate::offline::store::StoreError;
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
+use crate::setup::GatewayClients;
 use crate::untrusted::{OMISSION, printable, shell_word};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -236,6 +237,13 @@ impl Health<'_> {
                  fails. On another host, run the voter with `etcd` instead of `mount` (the unit \
                  ostrakon-etcd@)",
                 view.name_of(host)
+            )
+        }));
+        advice.extend(view.refusing_gateways().map(|host| {
+            format!(
+                "{}: while authentication is off, the gateway refuses the clients of other hosts. {}",
+                view.name_of(host),
+                GatewayClients::NETWORK_REMEDY
             )
         }));
         for (key, hosts) in view.disagreements() {

@@ -10,7 +10,9 @@ use ostrakon_harness::skipped;
 use super::client::encoded;
 use super::gateway::{Gateway, store};
 use super::users;
-use ostrakon_harness::fixture::Fixture;
+use ostrakon_harness::fixture::namespace::within;
+use ostrakon_harness::fixture::{Fixture, Node};
+use ostrakon_harness::wait::until;
 
 /// Certificates from `openssl`, in the directory of a fixture.
 struct Certificates(PathBuf);
@@ -69,6 +71,51 @@ impl Certificates {
         )
         .unwrap();
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn status_reports_a_network_url_that_refuses_every_client() {
+    if !rustix::process::geteuid().is_root() {
+        return skipped::note("a gateway in a network namespace", "it needs root");
+    }
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    certs.sign("server", "ca", Some("127.0.0.1"));
+    let gateway = |seat: u8| {
+        let line = format!(
+            "etcd IMAGE --json --server-addr 127.0.0.1:479{seat} --listen-client-urls https://0.0.0.0:237{seat} \
+             --cert-file {} --key-file {}",
+            certs.path("server"),
+            certs.path("server.key")
+        );
+        let mut command = fixture.command(&line.split(' ').collect::<Vec<_>>());
+        command.args(["--fence", "agent:ostrakon fence-kill"]);
+        command
+    };
+
+    let isolate = [
+        "unshare",
+        "--net",
+        "sh",
+        "-c",
+        "ip link set lo up && exec \"$@\"",
+        "sh",
+    ];
+    let mut leader = Node::start(within(&isolate, &gateway(1)));
+    leader.wait("store_ready");
+    let enter = ["nsenter", "--net", "--target", &leader.pid().to_string()];
+    let _standby = Node::start(within(&enter, &gateway(2)));
+
+    // The standby can still take over.
+    let status = fixture.command(&["status", "IMAGE", "--require-successor"]);
+    until("the advice for both hosts", || {
+        output(within(&enter, &status).stdout(Stdio::piped())).is_ok_and(|text| {
+            text.contains(": degraded\n") && text.matches("refuses the clients of other hosts").count() == 2
+        })
+    });
 }
 
 #[test]
