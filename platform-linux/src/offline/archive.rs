@@ -67,6 +67,31 @@ impl Users {
     }
 }
 
+/// What an export may lack. Its last line records that.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Gaps {
+    /// The number of corrupt blocks that were skipped.
+    pub(crate) lost_blocks: u64,
+    pub(crate) has_unfinished_import: bool,
+    /// Whether the source was a replica that is not known to be current.
+    pub(crate) may_be_out_of_date: bool,
+}
+
+impl Gaps {
+    /// Reads the last line of an export.
+    pub(crate) fn of(object: &Value) -> Self {
+        Self {
+            lost_blocks: object["lost_blocks"].as_u64().unwrap_or(0),
+            has_unfinished_import: object["unfinished_import"] == true,
+            may_be_out_of_date: object["out_of_date"] == true,
+        }
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+}
+
 pub(crate) fn lease_name(lease: LeaseId) -> String {
     format!("{:x}", lease.0)
 }
@@ -172,8 +197,17 @@ impl<W: Write> Writer<W> {
         self.checksum
     }
 
-    pub(crate) fn finish(mut self, lost_blocks: usize) -> io::Result<W> {
-        self.line(&json!({ "keys": self.keys, "lost_blocks": lost_blocks, "crc32c": self.checksum }))?;
+    pub(crate) fn finish(mut self, gaps: Gaps) -> io::Result<W> {
+        let mut object =
+            json!({ "keys": self.keys, "lost_blocks": gaps.lost_blocks, "crc32c": self.checksum });
+        if gaps.has_unfinished_import {
+            object["unfinished_import"] = true.into();
+        }
+        if gaps.may_be_out_of_date {
+            object["out_of_date"] = true.into();
+        }
+
+        self.line(&object)?;
         Ok(self.out)
     }
 

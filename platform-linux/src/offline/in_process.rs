@@ -86,7 +86,7 @@ pub fn salvage(volume: &Path) -> Result<Vec<u8>, Failure> {
     found
         .write(&mut writer, StoreError::Allocation)
         .map_err(reported)?;
-    writer.finish(found.lost_blocks().count()).map_err(reported)
+    writer.finish(found.gaps().map_err(reported)?).map_err(reported)
 }
 
 /// What a voter does for [`Output::Verify`](ostrakon_mirror::Output::Verify).

@@ -11,9 +11,11 @@ use super::progress;
 use super::session::{CommandError, Volume};
 use super::users::Users;
 use crate::cli::{Exit, advice};
-use crate::kv::{Connection, Error, Failure, Keys, Op, Part, Range, Request, UNFINISHED_IMPORT};
+use crate::kv::{
+    Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, Range, Request, UNFINISHED_IMPORT,
+};
 use crate::offline;
-use crate::offline::archive::{Leases, Writer};
+use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Writer};
 use crate::offline::change::ChangeError;
 use crate::offline::store::{Salvage, Source, StoreError};
 use crate::untrusted::printable;
@@ -41,13 +43,6 @@ pub(in crate::cli) struct Export {
 
 type Out = Writer<BufWriter<Destination>>;
 
-/// What an export lacks.
-#[derive(Clone, Copy)]
-struct Gaps {
-    lost_blocks: usize,
-    has_unfinished_import: bool,
-}
-
 pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     let destination = Destination::open(args.output.as_deref(), args.volume.device()).map_err(|error| {
         let name = args.output.as_deref().unwrap_or("standard output".as_ref());
@@ -63,12 +58,13 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     } else {
         None
     };
-    let gaps = salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?;
-    let written = writer
-        .finish(gaps.lost_blocks)
-        .and_then(|out| Ok(out.into_inner()?));
-    written.and_then(Destination::commit).map_err(failed)?;
     let doubt = salvaged.and(doubt);
+    let gaps = Gaps {
+        may_be_out_of_date: doubt.is_some(),
+        ..salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?
+    };
+    let written = writer.finish(gaps).and_then(|out| Ok(out.into_inner()?));
+    written.and_then(Destination::commit).map_err(failed)?;
     if let Some(doubt) = doubt {
         eprintln!(
             "ostrakon: {doubt}, so the export may lack recent changes. Export the other host's replica too"
@@ -77,13 +73,11 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     if gaps.has_unfinished_import {
         eprintln!("ostrakon: {}", advice::complete(UNFINISHED_IMPORT));
     }
-    Ok(
-        if gaps.lost_blocks == 0 && !gaps.has_unfinished_import && doubt.is_none() {
-            Exit::Done
-        } else {
-            Exit::Salvaged
-        },
-    )
+    Ok(if gaps.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Salvaged
+    })
 }
 
 impl Export {
@@ -124,16 +118,22 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandEr
         }
         read => read?,
     };
+    let past_lease = match args.revision {
+        Some(_) => first_lease(&session, range)?,
+        None => None,
+    };
     for part in session.send(&Request::of(&[Op::Range(range)])) {
         match part? {
             // The revision is fixed now, so a lease that the list lacks has ended since.
-            Part::Outcome { revision, .. } => writer
-                .begin(
-                    args.revision.unwrap_or(revision),
-                    &users,
-                    &leases(args, &session)?,
-                )
-                .map_err(failed)?,
+            Part::Outcome { revision, .. } => {
+                let mut leases = leases(args, &session)?;
+                if let Some(lease) = past_lease {
+                    leases.entry(lease).or_insert(ENDED_LEASE_MS);
+                }
+                writer
+                    .begin(args.revision.unwrap_or(revision), &users, &leases)
+                    .map_err(failed)?;
+            }
             Part::Entry(_, entry) => writer
                 .add(&entry.key, &entry.value, entry.lease, entry.created)
                 .map_err(failed)?,
@@ -149,9 +149,28 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandEr
         }
     }
     Ok(Gaps {
-        lost_blocks: lost.len(),
+        lost_blocks: lost.len() as u64,
         has_unfinished_import,
+        may_be_out_of_date: false,
     })
+}
+
+/// A lease that a key in `range` has, other than a mount's. Even if all leases have ended since the range's
+/// revision, the export then needs a version that has them.
+fn first_lease(store: &Connection, range: Range<'_>) -> Result<Option<LeaseId>, Error> {
+    let keys = Range {
+        detail: Detail::Keys,
+        ..range
+    };
+    for part in store.send(&Request::of(&[Op::Range(keys)])) {
+        if let Part::Entry(_, entry) = part?
+            && entry.lease != LeaseId::NONE
+            && !entry.lease.is_of_mount()
+        {
+            return Ok(Some(entry.lease));
+        }
+    }
+    Ok(None)
 }
 
 fn leases(args: &Export, store: &Connection) -> Result<Leases, CommandError> {
@@ -213,8 +232,5 @@ fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<Gaps>, C
         eprintln!("ostrakon: not exported: {loss}");
     }
     salvage.write(writer, failed)?;
-    Ok(Some(Gaps {
-        lost_blocks: salvage.lost_blocks().count(),
-        has_unfinished_import: salvage.has_unfinished_import()?,
-    }))
+    Ok(Some(salvage.gaps()?))
 }

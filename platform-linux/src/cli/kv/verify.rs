@@ -16,6 +16,7 @@ use crate::cli::seat::Stopped;
 use crate::cli::show::print_line;
 use crate::cli::{Exit, advice};
 use crate::disk::Access;
+use crate::kv::UNFINISHED_IMPORT;
 use crate::offline::Volume;
 use crate::offline::archive::set_bytes;
 use crate::offline::change::ChangeError;
@@ -123,16 +124,28 @@ fn replica_advice(volume: &Volume) -> String {
     )
 }
 
-/// Prints what a repair would lose. Returns whether a leader would run out of pages while it replays the log.
-fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<bool, StoreError> {
-    match Draft::build(source, survey) {
-        Ok(draft) => {
-            args.report(&[], &draft.losses)?;
-            Ok(draft.lacked_pages)
-        }
+/// What a replay of the log shows.
+#[derive(Default)]
+struct Replayed {
+    /// Whether a leader would run out of pages during the replay.
+    lacks_pages: bool,
+    has_unfinished_import: bool,
+}
+
+/// Prints what a repair would lose.
+fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<Replayed, StoreError> {
+    let replayed = Draft::build(source, survey).and_then(|draft| {
+        args.report(&[], &draft.losses)?;
+        Ok(Replayed {
+            lacks_pages: draft.lacked_pages,
+            has_unfinished_import: draft.has_unfinished_import(source)?,
+        })
+    });
+
+    match replayed {
         // A leader wrote a checkpoint meanwhile, which proves that it could replay the log.
-        Err(StoreError::Change(ChangeError::Changed)) => Ok(false),
-        Err(error) => Err(error),
+        Err(StoreError::Change(ChangeError::Changed)) => Ok(Replayed::default()),
+        replayed => replayed,
     }
 }
 
@@ -146,22 +159,22 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     }
     let mut source = Source::open(&volume)?;
     let mut skipped = "";
-    let (pages, flaws, lacks_pages) = match online::verify(&source, &mut progress::of("pages checked"))? {
+    let (pages, flaws, replayed) = match online::verify(&source, &mut progress::of("pages checked"))? {
         Verified::Consistent(survey) => {
             args.report(&survey.flaws, &[])?;
-            let lacks_pages = try_repair(args, &mut source, &survey)?;
-            (survey.pages(), survey.flaws, lacks_pages)
+            let replayed = try_repair(args, &mut source, &survey)?;
+            (survey.pages(), survey.flaws, replayed)
         }
         Verified::Changing { pages, flaws } => {
             args.report(&flaws, &[])?;
             skipped = ", excluding pages written during the scan";
-            (pages, flaws, false)
+            (pages, flaws, Replayed::default())
         }
     };
     let damaged = flaws.len();
     let doubt = volume.currency(advice::witness().as_deref()).doubt();
     let (exit, verdict) = match damaged {
-        0 if lacks_pages => (
+        0 if replayed.lacks_pages => (
             Exit::Failed,
             format!(
                 "no block is corrupt, but a leader cannot free enough pages to replay the write-ahead log. \
@@ -172,6 +185,10 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
                     ""
                 }
             ),
+        ),
+        0 if replayed.has_unfinished_import => (
+            Exit::Done,
+            format!("no block is corrupt, but {UNFINISHED_IMPORT}"),
         ),
         0 => match &doubt {
             Some(doubt) => (

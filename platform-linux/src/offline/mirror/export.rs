@@ -15,7 +15,7 @@ use ostrakon_mirror::{ExportName, Verification};
 use super::{MirrorError, Result};
 use crate::disk::{Access, UndoFile};
 use crate::offline::Volume;
-use crate::offline::archive::{Leases, Users, Writer};
+use crate::offline::archive::{Gaps, Leases, Users, Writer};
 use crate::offline::store::{Salvage, Source, StoreError, online};
 use crate::stderr_log::log_error;
 use crate::sys::durable::sync_with_name;
@@ -113,11 +113,10 @@ impl Exports {
             .map_err(failed)?;
         let volume = Volume::open(&self.replica, Access::Read)?;
         let mut writer = Writer::new(BufWriter::new(file.as_file()));
-        let lost_blocks = match Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {}))
-        {
+        let gaps = match Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {})) {
             Ok(salvage) => {
                 salvage.write(&mut writer, failed)?;
-                salvage.lost_blocks().count()
+                salvage.gaps()?
             }
             // No tool can read a key from it, so waiting would only keep the store degraded.
             Err(StoreError::NoStore | StoreError::NoLabel | StoreError::Unrecoverable(_)) => {
@@ -128,11 +127,17 @@ impl Exports {
                 writer
                     .begin(name.revision, &Users::default(), &Leases::new())
                     .map_err(failed)?;
-                1
+                Gaps {
+                    lost_blocks: 1,
+                    ..Gaps::default()
+                }
             }
             Err(error) => return Err(error.into()),
         };
-        let written = writer.finish(lost_blocks);
+        let written = writer.finish(Gaps {
+            may_be_out_of_date: true,
+            ..gaps
+        });
         // Sync, rename, then sync the name. A file with the final name counts as complete above, so a crash
         // must not leave a partial one. And once this returns, the resync may destroy the original.
         written

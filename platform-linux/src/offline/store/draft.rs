@@ -21,6 +21,7 @@ use super::replay::{Target, replay};
 use super::rewrite::Skip;
 use super::row_repair::{EditedRows, merge_orphans, repair_branches, repair_rows};
 use super::{Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
+use crate::offline::archive::IMPORT_SLOT;
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
 
@@ -266,6 +267,11 @@ impl Draft {
             }
         }
         Ok(values.into_iter().collect())
+    }
+
+    pub(crate) fn has_unfinished_import(&self, source: &Source<'_>) -> Result<bool> {
+        let values = self.private_values(source)?;
+        Ok(values.iter().any(|&(slot, _)| slot == IMPORT_SLOT))
     }
 
     /// Loads each leaf whose page number the new layout lacks, so that the next checkpoint moves it.

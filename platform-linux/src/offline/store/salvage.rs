@@ -9,7 +9,7 @@ use ostrakon_core::store::tools::Row;
 
 use super::survey::Progress;
 use super::{Flaw, Inspection, Loss, Result, Source, StoreError};
-use crate::offline::archive::{IMPORT_SLOT, Leases, USERS_SLOT, Users, Writer};
+use crate::offline::archive::{Gaps, Leases, USERS_SLOT, Users, Writer};
 
 /// A store as a repair would leave it.
 pub(crate) struct Salvage<'a> {
@@ -63,9 +63,13 @@ impl<'a> Salvage<'a> {
         Ok(leases)
     }
 
-    pub(crate) fn has_unfinished_import(&self) -> Result<bool> {
-        let values = self.found.draft.private_values(&self.source)?;
-        Ok(values.iter().any(|&(slot, _)| slot == IMPORT_SLOT))
+    /// The gaps that the store itself shows. It cannot tell whether its replica is current.
+    pub(crate) fn gaps(&self) -> Result<Gaps> {
+        Ok(Gaps {
+            lost_blocks: self.lost_blocks().count() as u64,
+            has_unfinished_import: self.found.draft.has_unfinished_import(&self.source)?,
+            may_be_out_of_date: false,
+        })
     }
 
     /// Writes an export up to its last line. `failed` converts the writer's errors.

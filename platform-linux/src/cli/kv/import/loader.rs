@@ -1,12 +1,15 @@
 //! The last phase of `kv import`: grants the leases, and writes the keys in pipelined transactions.
 //! Leased keys keep their creation order, because it decides who holds an etcd lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{self, Sender};
+use std::thread;
 
 use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
 
 use super::capacity::request_bytes;
 use super::input::Content;
+use super::renewal::{Granted, Renewals};
 use crate::cli::kv::progress;
 use crate::cli::kv::session::CommandError;
 use crate::kv::{
@@ -51,17 +54,47 @@ struct Loader<'a> {
     in_flight: Vec<(Batch, Answer)>,
     /// The leases not yet granted, with their TTLs in milliseconds.
     leases: BTreeMap<LeaseId, u64>,
-    /// The number of keys skipped because their lease had expired.
-    expired_keys: u64,
+    /// Passes each granted lease on to [`Renewals`].
+    granted: Sender<Granted>,
+    leased_keys: LeasedKeys,
 }
 
-/// Puts all keys except the first `done`. Returns the number skipped because their lease had expired.
+#[derive(Default)]
+struct LeasedKeys {
+    counts: BTreeMap<LeaseId, u64>,
+    /// The leases that a put has not found.
+    missing: BTreeSet<LeaseId>,
+}
+
+/// Puts all keys except the first `done`. Returns the number that the store lacks because their lease expired.
 pub(super) fn put_all(
     store: &Connection,
     content: Content,
     done: u64,
     layout: Layout,
 ) -> Result<u64, CommandError> {
+    let (granted, to_renew) = mpsc::channel();
+    thread::scope(|scope| {
+        let renewing = thread::Builder::new()
+            .spawn_scoped(scope, move || Renewals::run(store, &to_renew))
+            .map_err(|error| CommandError::failed("cannot start the thread that renews leases", &error))?;
+        let keys = load(store, content, done, layout, granted)?;
+
+        let expired = renewing.join().expect("renewals do not panic")?.finish()?;
+        Ok(expired
+            .union(&keys.missing)
+            .filter_map(|lease| keys.counts.get(lease))
+            .sum())
+    })
+}
+
+fn load(
+    store: &Connection,
+    content: Content,
+    done: u64,
+    layout: Layout,
+    granted: Sender<Granted>,
+) -> Result<LeasedKeys, CommandError> {
     let Content {
         mut index,
         values,
@@ -80,7 +113,8 @@ pub(super) fn put_all(
         may_use_reserve,
         in_flight: Vec::new(),
         leases,
-        expired_keys: 0,
+        granted,
+        leased_keys: LeasedKeys::default(),
     };
     let mut group = Group::default();
     let mut value_of = values.reader()?;
@@ -117,9 +151,9 @@ pub(super) fn put_all(
     loader.drain()?;
     let leases: Vec<_> = std::mem::take(&mut loader.leases).into_iter().collect();
     for some in leases.chunks(GRANTS_AT_ONCE) {
-        loader.retry_if_full(|| grant(store, some))?;
+        loader.grant(some)?;
     }
-    Ok(loader.expired_keys)
+    Ok(loader.leased_keys)
 }
 
 impl Batch {
@@ -142,19 +176,31 @@ impl Loader<'_> {
     /// Sends a group after the previous one completes. Concurrent requests can be reordered, so a batch
     /// that follows a leased batch is conditional on it.
     fn send(&mut self, Group { batches, .. }: Group) -> Result<(), Error> {
-        // Grant each lease as late as possible, so that it does not expire during the import.
+        // Grant each lease as late as possible, so that it needs few renewals.
         let due: Vec<(LeaseId, u64)> = batches
             .iter()
             .filter_map(|batch| self.leases.remove_entry(&batch.lease))
             .collect();
         let store = self.store;
-        self.retry_if_full(|| grant(store, &due))?;
+        self.grant(&due)?;
         self.drain()?;
         for batch in batches {
+            *self.leased_keys.counts.entry(batch.lease).or_default() += batch.pairs.len() as u64;
             let before: Option<Compare<'_>> =
                 self.in_flight.last().and_then(|(before, _)| before.is_applied());
             let answer = put(store, before.as_slice(), &batch.pairs, batch.lease);
             self.in_flight.push((batch, answer));
+        }
+        Ok(())
+    }
+
+    fn grant(&mut self, leases: &[Granted]) -> Result<(), Error> {
+        let store = self.store;
+        self.retry_if_full(|| grant(store, leases))?;
+
+        for &lease in leases {
+            // If the renewals have failed, `put_all` reports why.
+            let _ = self.granted.send(lease);
         }
         Ok(())
     }
@@ -180,7 +226,7 @@ impl Loader<'_> {
         let store = self.store;
         match (result, pairs.split_at(pairs.len() / 2)) {
             (Err(Error::Store(Failure::NoSuchLease)), _) => {
-                self.expired_keys += pairs.len() as u64;
+                self.leased_keys.missing.insert(lease);
                 Ok(())
             }
             // The store reserves space for the worst case of each put, so half the batch may still fit.

@@ -4,7 +4,7 @@
 //! 2. `spool` sorts the keys in temporary files, and `capacity` checks that they fit.
 //! 3. An empty store gets a *mark*, which makes gateways refuse their clients.
 //! 4. `revision` picks the store's new revision, and the users are restored.
-//! 5. `loader` writes the keys, and the mark is cleared.
+//! 5. `loader` writes the keys while `renewal` keeps their leases alive, and the mark is cleared.
 
 mod capacity;
 mod etcd;
@@ -12,6 +12,7 @@ mod input;
 mod loader;
 mod objects;
 mod reader;
+mod renewal;
 mod repeats;
 mod revision;
 mod spool;
@@ -29,6 +30,7 @@ use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
 use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range};
+use crate::offline::archive::Gaps;
 use crate::stderr_log::log_error;
 use capacity::StoreSize;
 use input::Content;
@@ -38,7 +40,8 @@ use input::Content;
 /// The file can be an export, an etcd snapshot, lines such as {"key":"a","value":"b"}, or the output of
 /// `etcdctl get -w json`. All input is validated before the first write. Revisions, fencing tokens and
 /// lease IDs continue above those of the source. Exports and snapshots restore leases. Other files lack
-/// them, so their leased keys are skipped, and the exit code is 10.
+/// them, so their leased keys are skipped, and the exit code is 10. It is also 10 for a salvaged export that
+/// may lack keys.
 ///
 /// Gateways refuse their clients until an import into an empty store has finished. If it is interrupted,
 /// repeat it.
@@ -80,6 +83,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let keys = content.index.count();
     let skipped = content.index.skipped;
     let has_leases = content.origin.has_leases;
+    let export_gaps = content.origin.gaps;
     let mark = content.fingerprint.clone();
     let source = content.running_etcd.take();
     let expired = loader::put_all(&store, content, done, size.layout).inspect_err(|_| {
@@ -103,13 +107,22 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
         format!("keys imported: {keys}; skipped because they had a lease: {leased}")
     });
 
-    let lacks_keys = (skipped.of_leases + expired > 0).then(|| {
+    let lacks_keys = (skipped.of_leases > 0).then(|| {
         "the store lacks the skipped keys, because the input has no live lease for them. A snapshot or a new \
          export has the leases"
             .to_owned()
     });
+    let lost_keys = (expired > 0).then(|| {
+        "the store lacks the keys whose leases had ended when the import finished. If the input has those \
+         leases, repeat the import with --force"
+            .to_owned()
+    });
     let lacks_changes = source.and_then(etcd::RunningEtcd::later_changes);
-    let gaps: Vec<String> = lacks_keys.into_iter().chain(lacks_changes).collect();
+    let gaps: Vec<String> = describe(export_gaps)
+        .chain(lacks_keys)
+        .chain(lost_keys)
+        .chain(lacks_changes)
+        .collect();
     for gap in &gaps {
         log_error(gap);
     }
@@ -118,6 +131,17 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     } else {
         printed
     })
+}
+
+/// One message for each gap that an export records.
+fn describe(gaps: Gaps) -> impl Iterator<Item = String> {
+    let causes = [
+        (gaps.lost_blocks > 0).then(|| format!("keys; corrupt blocks: {}", gaps.lost_blocks)),
+        (gaps.has_unfinished_import).then(|| "keys, because its store had an unfinished import".to_owned()),
+        (gaps.may_be_out_of_date)
+            .then(|| "recent changes, because its replica was not known to be current".to_owned()),
+    ];
+    (causes.into_iter().flatten()).map(|cause| format!("this export was salvaged, and may lack {cause}"))
 }
 
 /// `kv accept-import`: clears the mark of an unfinished import.
@@ -142,12 +166,6 @@ fn check_origin(args: &Args, content: &Content) -> Result<(), CommandError> {
         let why = "the checksum does not match: the export was edited or is corrupt. If you edited it, \
             add --edited";
         return Err(CommandError::Because(Exit::Failed, why.to_owned()));
-    }
-    if content.origin.lost_blocks > 0 {
-        log_error(format_args!(
-            "this export was salvaged, and may lack keys; corrupt blocks: {}",
-            content.origin.lost_blocks
-        ));
     }
     if content.values.are_all_empty() && content.index.count() > 0 {
         log_error(

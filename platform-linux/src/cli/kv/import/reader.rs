@@ -11,7 +11,7 @@ use super::objects::each_object;
 use crate::cli::kv::lease::parse_lease;
 use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
-use crate::offline::archive::{Version, Writer, bytes_of, users_of};
+use crate::offline::archive::{Gaps, Version, Writer, bytes_of, users_of};
 
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
@@ -42,8 +42,7 @@ pub(super) enum Item {
 pub(super) struct Origin {
     /// The revision of the store that the keys come from.
     pub(super) revision: Option<u64>,
-    /// The number of corrupt blocks that the export skipped.
-    pub(super) lost_blocks: u64,
+    pub(super) gaps: Gaps,
     /// The export is complete, but its checksum does not match.
     pub(super) is_changed: bool,
     pub(super) users: Users,
@@ -133,7 +132,7 @@ fn step(
         Stage::Export(writer) if has("crc32c") => {
             origin.is_changed = object["crc32c"] != writer.checksum();
             *stage = Stage::End;
-            origin.lost_blocks = object["lost_blocks"].as_u64().unwrap_or(0);
+            origin.gaps = Gaps::of(object);
         }
         Stage::Export(writer) if origin.has_leases && has("ttl_ms") => {
             let id = lease_of(object)?;
@@ -281,7 +280,7 @@ mod tests {
         for each in &records {
             writer.add(&each.key, &each.value, each.lease, 5).unwrap();
         }
-        writer.finish(0).unwrap();
+        writer.finish(Gaps::default()).unwrap();
         (String::from_utf8(bytes).unwrap(), records)
     }
 
@@ -356,7 +355,7 @@ mod tests {
         for lease in [live, ended, of_mount] {
             writer.add(b"k", b"v", lease, 5).unwrap();
         }
-        let text = String::from_utf8(writer.finish(0).unwrap()).unwrap();
+        let text = String::from_utf8(writer.finish(Gaps::default()).unwrap()).unwrap();
 
         let mut items = Vec::new();
         let origin = read(text.as_bytes(), |item| {

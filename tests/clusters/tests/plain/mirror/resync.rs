@@ -61,7 +61,9 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
     hosts.delete(1, Device::Copy)?;
     let undo = overwrite_with_undo(&hosts, 0);
     hosts.run(0, "kv verify COPY")?;
-    expect_output(&hosts, 0, 10, "kv export COPY --salvage", "Athens")?;
+    for expected in ["Athens", r#""out_of_date":true"#] {
+        expect_output(&hosts, 0, 10, "kv export COPY --salvage", expected)?;
+    }
 
     let hidden = undo.with_extension("hidden");
     fs::rename(&undo, &hidden).unwrap();

@@ -1,8 +1,11 @@
 //! An import is whole, or says what it lacks.
 
 use std::fs;
+use std::process::Stdio;
 
 use ostrakon_harness::wait::until;
+use ostrakon_linux::kv::{Connection, LeaseId, Op};
+use serde_json::json;
 
 use super::maintenance::lines;
 use super::{Running, Site, words};
@@ -50,6 +53,112 @@ fn killed_import_keeps_the_store_down_until_its_rerun() {
     assert_eq!(site.stdout(0, "kv get IMAGE k --prefix --count"), "20000\n");
     site.stdout(0, "status IMAGE --service");
     site.expect_error(3, &import, "not empty");
+}
+
+#[test]
+fn verify_and_salvage_pass_on_that_an_import_is_unfinished() {
+    let (mut site, _) = interrupted_import();
+    site.leader.expect_clean_stop();
+
+    let verdict = site.stdout(0, "kv verify IMAGE");
+    assert!(verdict.contains("but an import has not finished"), "{verdict}");
+
+    let export = site.stdout(10, "kv export IMAGE --salvage");
+    assert_import_lacks(&export, "an unfinished import");
+}
+
+fn assert_import_lacks(export: &str, cause: &str) {
+    let imported = Site::of_size("8M").feed("kv import IMAGE", export.as_bytes());
+    let names_cause = String::from_utf8_lossy(&imported.stderr).contains(cause);
+    assert!(imported.status.code() == Some(10) && names_cause, "{imported:?}");
+}
+
+#[test]
+fn import_reports_the_export_of_an_out_of_date_replica() {
+    let export = Site::of_size("4M").stdout(0, "kv export IMAGE");
+    let export = export.replace("\"crc32c\"", "\"out_of_date\":true,\"crc32c\"");
+
+    assert_import_lacks(&export, "not known to be current");
+}
+
+#[test]
+fn export_of_a_past_revision_has_a_lease_that_has_ended_since() {
+    let site = Site::of_size("4M");
+    let store = site.connect();
+    let unleased = store.put(b"a", b"").unwrap();
+    let lease = store.grant(3_600_000).unwrap().id;
+    let put = Op::Put {
+        key: b"b",
+        value: b"",
+        lease,
+        previous: false,
+    };
+    let leased = store.txn(&[], &[put], &[]).unwrap().revision;
+    store.revoke(lease).unwrap();
+
+    for (revision, version) in [(unleased, 1), (leased, 3)] {
+        let export = site.stdout(0, &format!("kv export IMAGE --revision {revision}"));
+        assert!(
+            export.starts_with(&format!("{{\"ostrakon_export\":{version},")),
+            "{export}"
+        );
+        assert_eq!(export.contains("\"ttl_ms\":1000}"), version == 3, "{export}");
+    }
+}
+
+/// Imports 8,000 keys of one lease into a slow store, and runs `meanwhile` once the first key is stored.
+fn import_lease(ttl_ms: u64, meanwhile: impl FnOnce(&Connection)) -> (Site, Option<i32>, String) {
+    let mut site = Site::of_size("8M");
+    site.leader.expect_clean_stop();
+    site.leader = site.fixture.voter(&["--io-delay-ms", "50"]);
+
+    let mut export = vec![
+        json!({ "ostrakon_export": 3, "revision": 8_000 }),
+        json!({ "users_hex": "", "authentication": false }),
+        json!({ "lease": "1", "ttl_ms": ttl_ms }),
+    ];
+    for number in 1..=8_000 {
+        export.push(json!({ "key": format!("k{number}"), "value": "v", "lease": "1", "created": number }));
+    }
+    export.push(json!({ "crc32c": 0 }));
+    let file = site.fixture.image().with_file_name("keys");
+    fs::write(&file, json!(export).to_string()).unwrap();
+
+    let store = site.connect();
+    let line = format!("kv import IMAGE {} --edited --json", file.display());
+    let mut import = site.fixture.command(&words(&line));
+    let import = import.stdout(Stdio::piped()).spawn().unwrap();
+    until("the first key", || store.get(b"k1").unwrap().is_some());
+    meanwhile(&store);
+
+    let output = import.wait_with_output().unwrap();
+    (
+        site,
+        output.status.code(),
+        String::from_utf8(output.stdout).unwrap(),
+    )
+}
+
+#[test]
+fn import_counts_the_keys_of_a_lease_that_ends_meanwhile() {
+    let (_, code, printed) = import_lease(3_600_000, |store| store.revoke(LeaseId(1)).unwrap());
+
+    assert_eq!(code, Some(10), "{printed}");
+    assert!(printed.contains("\"keys\":0,\"left_out\":8000}"), "{printed}");
+}
+
+/// A stall that is longer than the lease ends it.
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an idle machine"]
+    fn lease_outlasts_an_import_that_is_longer_than_its_ttl() {
+        let (site, code, printed) = import_lease(3_000, |_| {});
+
+        assert_eq!(code, Some(0), "{printed}");
+        site.stdout(0, "kv get IMAGE k1");
+    }
 }
 
 #[test]

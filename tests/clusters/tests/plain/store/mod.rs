@@ -449,7 +449,7 @@ fn corrupt_value_fails_export_and_other_keys_are_salvaged() {
     let imported = Site::new().feed("kv import IMAGE", export.as_bytes());
     let stderr = String::from_utf8_lossy(&imported.stderr);
     assert!(
-        imported.status.success() && stderr.contains("corrupt blocks: 1"),
+        imported.status.code() == Some(10) && stderr.contains("corrupt blocks: 1"),
         "{stderr}"
     );
 }
