@@ -195,13 +195,13 @@ impl<D: Driver> BlockingDisk<'_, D> {
 
             if probe.bytes() == SECTOR_BYTES {
                 self.probe_with_stack::<SECTOR_BYTES>(clock, &probe);
+            } else if cfg!(feature = "client") {
+                self.probe_with_stack::<BLOCK_BYTES>(clock, &probe);
             } else if self.buffer.len() >= request.bytes() + BLOCK_BYTES {
                 let spare = request.bytes();
                 self.buffer.copy_within(..BLOCK_BYTES, spare);
                 let _ = self.execute_guarded(clock, &probe);
                 self.buffer.copy_within(spare..spare + BLOCK_BYTES, 0);
-            } else if cfg!(feature = "client") {
-                self.probe_with_stack::<BLOCK_BYTES>(clock, &probe);
             } else {
                 // The stack of firmware with only electors has no room for a block.
                 return Err(DiskError::Failed);

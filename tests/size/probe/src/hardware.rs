@@ -66,8 +66,9 @@ impl Board for AnyBoard {
         self.0.fence(now, request)
     }
 
+    /// As on the guides' boards. The benchmarks state what a power switch adds.
     fn is_fence_immediate(&self) -> bool {
-        self.0.is_fence_immediate()
+        true
     }
 
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
