@@ -241,7 +241,9 @@ fn every_error_has_its_own_text() {
         // SAFETY: a NUL-terminated constant.
         unsafe { CStr::from_ptr(ostrakon_error_text(code)) }
     };
-    let known: Vec<_> = (0..=E::DiskStale as i32).map(text).collect();
+    let unused = E::NotEnded as i32 + 1;
+    let codes = (0..=E::DiskStale as i32).filter(|&code| code != unused);
+    let known: Vec<_> = codes.map(text).collect();
     for (code, found) in known.iter().enumerate() {
         assert!(
             !found.is_empty() && !known[..code].contains(found),
