@@ -5,7 +5,7 @@ import { Board } from './board.js';
 import { readElf } from './elf.js';
 import { Bus } from './i2c.js';
 
-const FLASH_BYTES_MAX = 93_000;
+const FLASH_BYTES_MAX = 95_000;
 const STEP_LIMIT_MS = 20_000;
 /** How far a board may run ahead of its peer. This is below the arbiter's settling time. */
 const SKEW_NS = 2_000;

@@ -181,7 +181,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_DURABLE)
 // The fixed part of `OSTRAKON_DURABLE_BYTES`. A plain client needs only this.
-#define OSTRAKON_DURABLE_BASE_BYTES 1536
+#define OSTRAKON_DURABLE_BASE_BYTES 1600
 #endif
 
 #if defined(OSTRAKON_DURABLE)

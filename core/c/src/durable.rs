@@ -16,7 +16,7 @@ use crate::memory::enter;
 use crate::{OSTRAKON_MOUNT_ALIGN, ostrakon_address, ostrakon_error, ostrakon_mount};
 
 /// The fixed part of `OSTRAKON_DURABLE_BYTES`. A plain client needs only this.
-pub const OSTRAKON_DURABLE_BASE_BYTES: usize = 1536;
+pub const OSTRAKON_DURABLE_BASE_BYTES: usize = 1600;
 
 /// The fixed part for each client in `OSTRAKON_DURABLE_BYTES`.
 pub const OSTRAKON_DURABLE_CLIENT_BYTES: usize = 46;

@@ -234,7 +234,7 @@ pub trait Caller {
     /// The leader has no running backend that can serve this stream.
     fn refused(&mut self);
     /// Whether the backend has shown that an earlier node had this rid. The caller itself must then fail its
-    /// writes. The mount reports [`Fault::RidInUse`](crate::Fault::RidInUse), and ends.
+    /// writes. The mount reports [`Fault::RidInUse`], and ends.
     fn has_reused_rid(&self) -> bool {
         false
     }
