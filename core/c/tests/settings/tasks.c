@@ -18,7 +18,7 @@
 enum { ROUNDS = 40, COUNTERS = 4, CALLER_STACK_MAX = 2048, PAINT = 0xa5 };
 
 static uint8_t disk[4 << 20], disk_buffer[OSTRAKON_BLOCK_BYTES];
-static uint64_t now, writes, slept_at, awake_max;
+static uint64_t now, writes, slept_at, slept_us, awake_max;
 static int has_threads;
 static pthread_t node_thread;
 static sem_t task_done;
@@ -58,6 +58,7 @@ static void idle(void *context, uint64_t time_max_us) {
         end.tv_sec += nanoseconds / 1000000000, end.tv_nsec = nanoseconds % 1000000000;
         if (!sem_timedwait(&node_semaphore, &end)) time_max_us = 100;
     }
+    slept_us += time_max_us;
     slept_at = now += time_max_us;
 }
 
@@ -171,8 +172,11 @@ static uint64_t takeover_us(uint64_t work_us, int uses_turn) {
     }
     for (ostrakon_kv_pair pair = {0}; pair.role != OSTRAKON_KV_ROLE_ACTIVE;) {
         uint64_t sleep_us, called_at = now += work_us;
+        slept_us = 0;
         OK(uses_turn ? ostrakon_kit_turn(kit, &sleep_us, NULL) : ostrakon_kv_wait(kit, 1000));
-        assert(now - called_at < 2 * work_us + 3000);
+        /* Beside its two requests, a wait may sleep for the millisecond that it was given. */
+        const uint64_t allowed_sleep_us = slept_us < 1000 ? slept_us : 1000;
+        assert(now - called_at < 2 * work_us + 3000 + allowed_sleep_us);
         OK(ostrakon_kv_pair_state(kit, &pair));
     }
     return now - began;
