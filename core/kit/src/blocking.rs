@@ -203,7 +203,7 @@ impl<D: Driver> BlockingDisk<'_, D> {
                 let _ = self.execute_guarded(clock, &probe);
                 self.buffer.copy_within(spare..spare + BLOCK_BYTES, 0);
             } else {
-                // The stack of firmware with only electors has no room for a block.
+                // The stack of firmware with only electors has no space for a block.
                 return Err(DiskError::Failed);
             }
         }
