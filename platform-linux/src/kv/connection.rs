@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 
 use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::platform::time::Duration;
-use ostrakon_core::store::{Extension, LeaseId, Request, precondition};
+use ostrakon_core::store::{Extension, Lane, LeaseId, Request, precondition};
 
 use super::dispatcher::{Call, Dispatcher, TimeoutScope, caller};
 use super::lock::EVICTION_TIME_MIN;
@@ -149,6 +149,7 @@ impl Connection {
             leaderless_since: None,
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
+            next_lane: Lane(0),
         };
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);

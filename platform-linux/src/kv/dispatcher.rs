@@ -197,6 +197,8 @@ pub(super) struct Dispatcher {
     /// and may hang.
     pub(super) device: Option<PathBuf>,
     pub(super) space_check: Option<JoinHandle<()>>,
+    /// The lane after that of the latest call.
+    pub(super) next_lane: Lane,
 }
 
 impl Dispatcher {
@@ -215,16 +217,9 @@ impl Dispatcher {
     }
 
     /// Starts queued calls on free lanes. Returns whether it started any.
-    fn begin_calls(&self, client: &mut Client<Calls, LANES_MAX>) -> bool {
-        let mut has_begun = false;
-        while let Some(lane) = client.free_lane()
-            && let Some(call) = self.waiting.try_iter().find(|call| !call.mailbox.is_cancelled())
-        {
-            *client.application.on(lane) = Some(call);
-            client.begin(lane);
-            has_begun = true;
-        }
-        has_begun
+    fn begin_calls(&mut self, client: &mut Client<Calls, LANES_MAX>) -> bool {
+        let calls = (self.waiting.try_iter()).filter(|call| !call.mailbox.is_cancelled());
+        begin_in_order(client, calls, &mut self.next_lane)
     }
 
     /// Updates each call's idle time, and returns the earliest among those that are not watches.
@@ -270,6 +265,30 @@ impl Dispatcher {
         }
         Some(until).filter(|&until| now < until)
     }
+}
+
+/// Starts calls on the lowest free lanes. Returns whether it started any.
+///
+/// The client sends its lanes round-robin, so the calls get them in that order, from `next_lane` on. Nothing
+/// guarantees the order, but an import must resend each transaction that overtakes its predecessor.
+fn begin_in_order(
+    client: &mut Client<Calls, LANES_MAX>,
+    calls: impl Iterator<Item = Call>,
+    next_lane: &mut Lane,
+) -> bool {
+    let free = (0..LANES_MAX as u8)
+        .map(Lane)
+        .filter(|&lane| !client.is_busy(lane));
+    let (mut lanes, calls): (Vec<_>, Vec<_>) = free.zip(calls).unzip();
+    let sent_last = lanes.partition_point(|lane| lane < next_lane);
+    lanes.rotate_left(sent_last);
+
+    for (&lane, call) in lanes.iter().zip(calls) {
+        *client.application.on(lane) = Some(call);
+        client.begin(lane);
+        *next_lane = Lane(lane.0 + 1);
+    }
+    !lanes.is_empty()
 }
 
 /// Delivers a call's new parts, and cancels, pauses or resumes it to match its reader. Returns whether it
@@ -326,6 +345,43 @@ impl LoopExtension<Caller> for Dispatcher {
         Steering {
             next_turn: earliest(&[is_due.then_some(now), until, probe_at]),
             ..Steering::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::server::stream::{Caller as _, FrameBuffer};
+    use ostrakon_core::store::Op;
+
+    use super::*;
+
+    #[test]
+    fn calls_are_sent_in_their_order_after_a_burst_of_any_length() {
+        let mut client = caller().caller;
+        let mut next_lane = Lane(0);
+
+        for count in [1, 32, 32, 5, 32, LANES_MAX, 2, LANES_MAX] {
+            let keys: Vec<String> = (0..count).map(|number| format!("key {number:02}")).collect();
+            let calls = keys.iter().map(|key| {
+                let encode = |bytes: &mut [u8]| Request::of(&[Op::get(key.as_bytes())]).encode(bytes);
+                Call::new(encode, false, Arc::default())
+            });
+            assert!(begin_in_order(&mut client, calls, &mut next_lane));
+
+            let mut sent = Vec::new();
+            let mut frame = [0; size_of::<FrameBuffer>()];
+            while let Some(length) = client.give(&mut frame) {
+                let text = String::from_utf8_lossy(&frame[..length]);
+                sent.extend(keys.iter().find(|&key| text.contains(key)).cloned());
+            }
+            assert_eq!(sent, keys);
+
+            // Ends the calls without a further frame.
+            for lane in (0..count as u8).map(Lane) {
+                client.cancel(lane);
+            }
+            client.begin_stream();
         }
     }
 }
