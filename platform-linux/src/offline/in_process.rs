@@ -121,6 +121,7 @@ pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
             |_, _| Ok(()),
             write,
         )
+        .map(|repaired| repaired.was_damaged)
     })
 }
 

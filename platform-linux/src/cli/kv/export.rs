@@ -95,7 +95,7 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandEr
         salvage: args.salvage,
         ..Range::of(Keys::Prefix(b""))
     };
-    let session = args.volume.join()?;
+    let session = args.volume.join_for_recovery()?;
     let has_unfinished_import = match session.import_mark() {
         Err(error) if args.tolerates(&error) => false,
         mark => !mark?.is_empty(),

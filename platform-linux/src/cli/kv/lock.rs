@@ -36,7 +36,7 @@ const EXIT_CODES: &str = "\
 Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
   1  system or device error, or PROGRAM cannot be started
   2  invalid arguments
-  3  refused: the store is full
+  3  refused: the store is full, or an import is unfinished
   4  there is no ostrakon volume, or it has no store
   7  another client holds the lock, with --no-wait
   8  no leader responded in time, and PROGRAM was not started

@@ -33,7 +33,8 @@ Exit codes:
   0  success
   1  system or device error, or the store is corrupt
   2  invalid arguments
-  3  refused: the store is full, the request is too long, or no such revision or lease exists
+  3  refused: the store is full, the request is too long, no such revision or lease exists,
+     or an import is unfinished
   4  there is no ostrakon volume, or it has no store
   7  no key was found, or a condition does not hold
   8  no response from a leader in time; a write may or may not have been applied
@@ -69,8 +70,8 @@ pub(super) enum Command {
     Import(import::Args),
     /// Serve the keys of an unfinished import, although some may be missing.
     ///
-    /// Gateways refuse their clients while an import into an empty store is unfinished. To get all keys,
-    /// repeat the import instead.
+    /// Gateways, `lock` and the commands that use keys or leases refuse a store whose import is unfinished.
+    /// To get all keys, repeat the import instead.
     AcceptImport(session::Volume),
     /// Disable etcd authentication without the root password.
     ///
@@ -111,7 +112,7 @@ pub(super) fn run(command: &Command) -> Exit {
 /// Clears the store's guard flag, which records that etcd authentication is enabled.
 fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
     let is_possible = volume.layout()?.is_none_or(|layout| layout.has_private_values());
-    let session = volume.join()?;
+    let session = volume.join_for_recovery()?;
     if is_possible && session.status()?.is_guarded {
         session.set_guard(false)?;
     }

@@ -19,7 +19,7 @@ use crate::cli::Exit;
 use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
-use crate::kv::{Connection, Error, Failure, Request};
+use crate::kv::{Connection, Control, Error, Failure, Keys, Op, Request, UNFINISHED_IMPORT};
 use crate::node;
 use crate::offline::store::StoreError;
 use crate::offline::{self, StoreHead};
@@ -50,13 +50,34 @@ impl Target {
     /// Sends one request, and prints the response.
     pub(super) fn execute(&self, request: &Request<'_>, style: Style) -> Result<Summary, CommandError> {
         self.volume.check(request)?;
-        let session = self.volume.join()?;
+        let session = if is_recovery(request) {
+            self.volume.join_for_recovery()?
+        } else {
+            self.volume.join()?
+        };
+
         let mut output = Output::new(self.json, style);
         for part in session.send(request) {
             output.print(&part?)?;
         }
         output.finish()
     }
+}
+
+/// Whether an operator may need this request to complete or abandon an unfinished import.
+fn is_recovery(request: &Request<'_>) -> bool {
+    matches!(
+        request,
+        Request::Control(Control::Usage | Control::Compact(_))
+            | Request::Txn {
+                compares: [],
+                then: [Op::Delete {
+                    keys: Keys::Prefix([]),
+                    previous: false
+                }],
+                otherwise: [],
+            }
+    )
 }
 
 impl Volume {
@@ -107,7 +128,8 @@ impl Volume {
         limits::check_request_bytes(bytes, layout).map_err(|why| CommandError::Because(Exit::Refused, why))
     }
 
-    /// Joins the cluster. A signal makes this process leave the cluster, and then ends the process.
+    /// Joins the cluster, and refuses a store with an unfinished import. A signal makes this process leave
+    /// the cluster, and then ends the process.
     pub(super) fn join(&self) -> Result<Session, CommandError> {
         self.join_with(|_| false)
     }
@@ -118,6 +140,23 @@ impl Volume {
         &self,
         intercept: impl Fn(i32) -> bool + Send + 'static,
     ) -> Result<Session, CommandError> {
+        let session = self.connect(intercept)?;
+
+        match session.import_mark() {
+            Ok(mark) if mark.is_empty() => Ok(session),
+            Ok(_) => Err(CommandError::Because(Exit::Refused, UNFINISHED_IMPORT.to_owned())),
+            // A corrupt page of private values must not make the intact keys unreadable.
+            Err(Error::Store(Failure::Damaged(_) | Failure::Stuck { .. })) => Ok(session),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Like [`join`](Self::join), but also accepts a store with an unfinished import.
+    pub(super) fn join_for_recovery(&self) -> Result<Session, CommandError> {
+        self.connect(|_| false)
+    }
+
+    fn connect(&self, intercept: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, CommandError> {
         // Fail early if the volume has no store that can be served: there may be no leader to report that.
         self.layout()?.map(require_served).transpose()?;
         let timeout = Duration::from_millis(self.timeout_ms);

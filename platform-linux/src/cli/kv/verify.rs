@@ -23,7 +23,7 @@ use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::mirror::ERASE_REPLICA;
 use crate::offline::store::online::{self, Verified};
-use crate::offline::store::rewrite::{Reported, Unreadable, Voters};
+use crate::offline::store::rewrite::{Repaired, Reported, Unreadable, Voters};
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
 use crate::untrusted::printable_json;
 
@@ -149,6 +149,13 @@ fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<R
     }
 }
 
+/// Adds the field that a salvaged export also has.
+fn note_import(verdict: &mut serde_json::Value, has_unfinished_import: bool) {
+    if has_unfinished_import {
+        verdict["unfinished_import"] = true.into();
+    }
+}
+
 pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     if let Err(exit) = hung_devices::refuse(&args.device, hung_devices::DIAGNOSIS_TIMEOUT) {
         return Ok(exit);
@@ -221,8 +228,11 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             ),
         ),
     };
+    let mut object =
+        json!({ "type": "verified", "pages": pages, "damaged": damaged, "is_current": doubt.is_none() });
+    note_import(&mut object, replayed.has_unfinished_import);
     let _ = args.print(
-        &json!({ "type": "verified", "pages": pages, "damaged": damaged, "is_current": doubt.is_none() }),
+        &object,
         &advice::complete(&format!("pages checked: {pages}{skipped}; {verdict}")),
     );
     Ok(exit)
@@ -241,7 +251,10 @@ pub(super) fn repair(
         has_lost = !losses.is_empty();
         args.report(flaws, losses)
     };
-    let was_damaged = rewrite::repair(
+    let Repaired {
+        was_damaged,
+        has_unfinished_import,
+    } = rewrite::repair(
         &args.device,
         match stopped.voters() {
             Voters::Stopped => Voters::StoppedOrCrashed(Duration::from_millis(*io_timeout_ms)),
@@ -256,7 +269,9 @@ pub(super) fn repair(
         report,
         &mut write_durably,
     )?;
-    let (exit, message) = match (was_damaged, has_lost) {
+
+    let (exit, verdict) = match (was_damaged, has_lost) {
+        (false, _) if has_unfinished_import => (Exit::Done, "no block needs a repair"),
         (false, _) => (Exit::Done, "the store is whole, and needs no repair"),
         (true, false) => (Exit::Done, "the store was repaired, and no data was lost"),
         (true, true) => (
@@ -264,9 +279,13 @@ pub(super) fn repair(
             "the store was repaired, but the data listed above is lost",
         ),
     };
-    let _ = args.print(
-        &json!({ "type": "repaired", "was_damaged": was_damaged, "has_lost": has_lost }),
-        message,
-    );
+    let message = if has_unfinished_import {
+        advice::complete(&format!("{verdict}. However, {UNFINISHED_IMPORT}"))
+    } else {
+        verdict.to_owned()
+    };
+    let mut object = json!({ "type": "repaired", "was_damaged": was_damaged, "has_lost": has_lost });
+    note_import(&mut object, has_unfinished_import);
+    let _ = args.print(&object, &message);
     Ok(exit)
 }

@@ -91,8 +91,16 @@ pub(crate) enum Unreadable {
     Discard,
 }
 
+/// What a repair has found.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Repaired {
+    /// Whether the store was corrupt, or too full to recover.
+    pub(crate) was_damaged: bool,
+    pub(crate) has_unfinished_import: bool,
+}
+
 /// Repairs a store. `report` gets the corrupt blocks and the losses before the first write, so that a
-/// power failure cannot hide them. Returns whether the store was corrupt, or too full to recover.
+/// power failure cannot hide them.
 pub(crate) fn repair(
     path: &Path,
     voters: Voters,
@@ -100,7 +108,7 @@ pub(crate) fn repair(
     progress: Progress<'_>,
     report: impl FnOnce(&[Flaw], &[Loss]) -> Reported,
     write: &mut Write<'_>,
-) -> Result<bool> {
+) -> Result<Repaired> {
     let locked = LockedVolume::open(path, voters)?;
     let mut source = Source::open(&locked.volume)?;
     let Inspection { survey, draft } = Inspection::of(&mut source, progress)?;
@@ -112,6 +120,7 @@ pub(crate) fn repair(
         return Err(StoreError::Unreadable(block));
     }
 
+    let has_unfinished_import = draft.has_unfinished_import(&source)?;
     let needs_repair = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
     if !survey.loses_data() {
@@ -134,7 +143,10 @@ pub(crate) fn repair(
         draft.garbage.extend(garbage);
         locked.commit_without_garbage(&mut source, (survey, draft), write)?;
     }
-    Ok(needs_repair)
+    Ok(Repaired {
+        was_damaged: needs_repair,
+        has_unfinished_import,
+    })
 }
 
 /// Whether the operator has been shown the losses. If not, nothing may be discarded.

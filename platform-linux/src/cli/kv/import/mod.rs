@@ -2,7 +2,7 @@
 //!
 //! 1. `input` reads JSON (`objects`, `reader`, `repeats`), or an etcd or its snapshot (`etcd`).
 //! 2. `spool` sorts the keys in temporary files, and `capacity` checks that they fit.
-//! 3. An empty store gets a *mark*, which makes gateways refuse their clients.
+//! 3. An empty store gets a *mark*, which makes gateways, `lock` and most `kv` commands refuse it.
 //! 4. `revision` picks the store's new revision, and the users are restored.
 //! 5. `loader` writes the keys while `renewal` keeps their leases alive, and the mark is cleared.
 
@@ -43,8 +43,8 @@ use input::Content;
 /// them, so their leased keys are skipped, and the exit code is 10. It is also 10 for a salvaged export that
 /// may lack keys.
 ///
-/// Gateways refuse their clients until an import into an empty store has finished. If it is interrupted,
-/// repeat it.
+/// Gateways, `lock` and the commands that use keys or leases refuse the store until an import into an
+/// empty store has finished. If it is interrupted, repeat it.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
@@ -78,7 +78,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let mut content = input::read(args, size)?;
     check_origin(args, &content)?;
 
-    let store = volume.join()?;
+    let store = volume.join_for_recovery()?;
     let done = prepare(&store, &mut content, args.force, size)?;
     let keys = content.index.count();
     let skipped = content.index.skipped;
@@ -146,7 +146,7 @@ fn describe(gaps: Gaps) -> impl Iterator<Item = String> {
 
 /// `kv accept-import`: clears the mark of an unfinished import.
 pub(super) fn accept(volume: &Volume) -> Result<Exit, CommandError> {
-    let store = volume.join()?;
+    let store = volume.join_for_recovery()?;
     if store.import_mark()?.is_empty() {
         return Ok(print_line("the store has no unfinished import"));
     }
@@ -220,7 +220,8 @@ fn prepare(
         let has_other_keys = capacity::check_beside_keys(store, &mut content.index, size)?;
         if has_other_keys && !mark.is_empty() && !is_rerun {
             let why = "the store has a part of another input, whose import has not finished. Repeat that \
-                import, keep the part with `ostrakon kv accept-import`, or delete all keys first";
+                import, keep the part with `ostrakon kv accept-import`, or delete all keys first, with \
+                `kv del DEVICE \"\" --prefix`";
             return Err(refused(why.to_owned()));
         }
         content.may_use_reserve = !has_other_keys;

@@ -71,6 +71,7 @@ fn run_repair(path: &Path, write: &mut Write<'_>) -> Result<bool> {
         |_, _| Ok(()),
         write,
     )
+    .map(|repaired| repaired.was_damaged)
 }
 
 pub(super) fn flip(path: &Path, at: usize) {

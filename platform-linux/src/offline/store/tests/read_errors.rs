@@ -52,6 +52,7 @@ fn repair_with_errors(
             report,
             &mut write_durably,
         )
+        .map(|repaired| repaired.was_damaged)
     });
 
     (outcome, losses, fs::read(&file).unwrap() == intact)

@@ -67,6 +67,63 @@ fn verify_and_salvage_pass_on_that_an_import_is_unfinished() {
     assert_import_lacks(&export, "an unfinished import");
 }
 
+#[test]
+fn repair_names_an_unfinished_import() {
+    let (mut site, _) = interrupted_import();
+    site.leader.expect_clean_stop();
+
+    let verdict = site.stdout(0, "kv repair IMAGE");
+    assert!(
+        verdict.contains("an import has not finished") && !verdict.contains("whole"),
+        "{verdict}"
+    );
+
+    for command in ["repair", "verify"] {
+        let verdict = site.stdout(0, &format!("kv {command} IMAGE --json"));
+        assert!(verdict.contains("\"unfinished_import\":true"), "{verdict}");
+    }
+}
+
+#[test]
+fn commands_refuse_the_keys_of_an_unfinished_import() {
+    let (site, _) = interrupted_import();
+    let store = site.connect();
+    let before = store.txn(&[], &[], &[]).unwrap().revision;
+
+    for line in [
+        "kv get IMAGE k000000",
+        "kv get IMAGE k --prefix --count",
+        "kv put IMAGE a b",
+        "kv del IMAGE k --prefix",
+        "kv txn IMAGE --then get k000000",
+        "kv watch IMAGE k --prefix --from 1 --limit 1",
+        "kv lease grant IMAGE 60000",
+        "kv lease list IMAGE",
+        "kv lease keys IMAGE 1",
+        "lock IMAGE job -- true",
+    ] {
+        site.expect_error(3, line, "kv accept-import");
+    }
+
+    assert_eq!(store.txn(&[], &[], &[]).unwrap().revision, before);
+}
+
+#[test]
+fn operator_replaces_an_unfinished_import() {
+    let (site, _) = interrupted_import();
+
+    site.stdout(0, "kv usage IMAGE");
+    site.stdout(0, "kv disable-auth IMAGE");
+    site.fixture.expect(0, &["kv", "del", "IMAGE", "", "--prefix"]);
+    let revision = site.connect().txn(&[], &[], &[]).unwrap().revision;
+    site.stdout(0, &format!("kv compact IMAGE {revision}"));
+    site.expect_error(3, "kv get IMAGE k000000", "kv accept-import");
+
+    let other = site.feed("kv import IMAGE", lines(1, 1).as_bytes());
+    assert!(other.status.success(), "{other:?}");
+    assert_eq!(site.stdout(0, "kv get IMAGE k --prefix --count"), "1\n");
+}
+
 fn assert_import_lacks(export: &str, cause: &str) {
     let imported = Site::of_size("8M").feed("kv import IMAGE", export.as_bytes());
     let names_cause = String::from_utf8_lossy(&imported.stderr).contains(cause);

@@ -151,8 +151,8 @@ async fn gateway_is_unavailable_while_an_import_is_unfinished() {
     let mut import = fixture.command(&["kv", "import", "IMAGE", file.to_str().unwrap()]);
     let mut import = import.spawn().unwrap();
     until("the first key", || {
-        let found = fixture.command(&["kv", "get", "IMAGE", "0"]).output().unwrap();
-        found.status.success()
+        let export = fixture.command(&["kv", "export", "IMAGE", "--salvage"]).output();
+        String::from_utf8_lossy(&export.unwrap().stdout).contains(r#""key":"0""#)
     });
     import.kill().and_then(|()| import.wait()).unwrap();
 
