@@ -97,6 +97,9 @@ pub(super) struct Heartbeat {
     began: Instant,
     /// How long the leader's last read took. The pause before the next one is that much shorter.
     read_took: Duration,
+    /// A write has waited for the platform, which reads a block to check its disk. The pause before the next check is
+    /// shorter too. Evenly spaced beats keep a follower on a shared bus right behind them, so it sees a failure sooner.
+    pub(super) has_awaited_check: bool,
     /// The leader has read a doorbell, and writes it next.
     has_read_bell: bool,
     followers: Followers,
@@ -134,6 +137,7 @@ impl Heartbeat {
             step: Step::Pause(Instant(0)),
             began: Instant(0),
             read_took: Duration::ZERO,
+            has_awaited_check: false,
             has_read_bell: false,
             followers: Followers::default(),
             has_lost_standby: false,
@@ -393,11 +397,15 @@ impl Heartbeat {
                 self.has_read_bell = self.handle_leader_read(now, own, found);
                 self.read_took = took;
             }
-            Role::Beats(_) if !self.is_second_bell => {
-                self.slow_beat_at = now + SLOW_INTERVAL;
-                pause_from = now.back(self.read_took.min(self.interval()));
+            Role::Beats(_) => {
+                if !self.is_second_bell {
+                    self.slow_beat_at = now + SLOW_INTERVAL;
+                }
+                if !self.is_second_bell || core::mem::take(&mut self.has_awaited_check) {
+                    pause_from = now.back(self.read_took.min(self.interval()));
+                }
             }
-            Role::Watches(_) | Role::Beats(_) | Role::Idle => {}
+            Role::Watches(_) | Role::Idle => {}
         }
         let was_failing = core::mem::replace(&mut self.is_failing[usize::from(write)][bell], error.is_some());
         let writes_next = self.watch.rings_due > 0 || self.has_read_bell;
@@ -483,7 +491,7 @@ impl Heartbeat {
                 .farewell
                 .note_read(self.is_second_bell && ring.is_some())
                 .into();
-        } else if new_beat.is_some() || watch.is_slow && ring.is_some() {
+        } else if new_beat.is_some() || (watch.is_slow && ring.is_some()) {
             // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
             let is_known = watch.verdict == Verdict::Confirmed;
             if !self.is_second_bell {

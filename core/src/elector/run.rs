@@ -164,11 +164,13 @@ impl Elector {
         }
         loop {
             let now = platform.now();
-            if self.heartbeat.is_write_due(now) || self.election.is_write_due() {
+            let is_beat_due = self.heartbeat.is_write_due(now);
+            if is_beat_due || self.election.is_write_due() {
                 platform.prepare_write(now);
             }
             let buffer = platform.disk_buffer();
             self.lacks_buffer = buffer.is_none();
+            self.heartbeat.has_awaited_check |= is_beat_due && self.lacks_buffer;
             let Some(request) = buffer.and_then(|buffer| self.poll_disk(now, buffer)) else {
                 return;
             };

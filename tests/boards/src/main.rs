@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+use std::ops::Range;
 use std::process::ExitCode;
 
 use ostrakon_boards::{Failover, Loss, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
@@ -27,7 +28,14 @@ const WEAR_HEAD: &str = "\
 | `volume_bytes` | puts | bytes written per put | writes to the hottest block per 100 puts |
 |--:|---|--:|--:|";
 
-const SEEDS: u64 = 5;
+/// The seeds of a figure's runs. An elector's failover varies by 300 ms with the phases of the loss, the heartbeat
+/// and the standby's reads, so its median needs many runs.
+const fn seeds(role: Role) -> Range<u64> {
+    match role {
+        Role::Electors => 0..51,
+        Role::Voters | Role::VotersWithDeadCable => 0..5,
+    }
+}
 
 fn setups() -> Vec<Setup> {
     let mut all = Vec::new();
@@ -79,7 +87,7 @@ fn setups() -> Vec<Setup> {
 }
 
 fn row(setup: Setup) -> String {
-    let mut runs: Vec<Failover> = (0..SEEDS)
+    let mut runs: Vec<Failover> = seeds(setup.role)
         .map(|seed| Pair::settled(setup, seed).fail_over())
         .collect();
     runs.sort_unstable();
@@ -153,7 +161,7 @@ fn loss_cell(setup: Setup, loss: Loss) -> String {
     if (setup.role, loss) == (Role::Electors, Loss::Link) {
         return "no link".to_owned();
     }
-    let mut times: Vec<u64> = (0..SEEDS)
+    let mut times: Vec<u64> = seeds(setup.role)
         .map(|seed| Pair::settled(setup, seed).lose_leader(loss).as_millis_ceil())
         .collect();
     times.sort_unstable();

@@ -73,6 +73,20 @@ fn standby_waits_briefly_for_last_leader_only_after_boot() {
 }
 
 #[test]
+fn swap_guard_does_not_delay_a_failover_on_a_shared_card() {
+    let setup = Setup {
+        medium: Medium::SdCard,
+        ..Setup::new(Role::Electors, None, 32)
+    };
+
+    // Without any check of the card, the slowest takes 873 ms. Unevenly spaced beats add up to 90 ms.
+    for seed in 0..20 {
+        let time = Pair::settled(setup, seed).fail_over().time;
+        assert!(time < Duration::from_millis(900), "seed {seed}: {time:?}");
+    }
+}
+
+#[test]
 fn after_boot_with_dead_cable_one_board_stays_active_and_both_warn() {
     let mut pair = pair_on(Role::Voters, Medium::Ideal);
     pair.chassis.is_cable_dead.set(true);
