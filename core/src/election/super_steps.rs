@@ -141,6 +141,7 @@ impl Election {
     }
 
     /// Handles the completion of a write.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn handle_update(
         &mut self,
         now: Instant,
