@@ -195,7 +195,7 @@ impl<D: Driver> BlockingDisk<'_, D> {
 
             if probe.bytes() == SECTOR_BYTES {
                 self.probe_with_stack::<SECTOR_BYTES>(clock, &probe);
-            } else if cfg!(feature = "client") {
+            } else if cfg!(feature = "voter") {
                 self.probe_with_stack::<BLOCK_BYTES>(clock, &probe);
             } else if self.buffer.len() >= request.bytes() + BLOCK_BYTES {
                 let spare = request.bytes();
@@ -203,7 +203,7 @@ impl<D: Driver> BlockingDisk<'_, D> {
                 let _ = self.execute_guarded(clock, &probe);
                 self.buffer.copy_within(spare..spare + BLOCK_BYTES, 0);
             } else {
-                // The stack of firmware with only electors has no space for a block.
+                // An elector's stack has no space for a block, and a plain client never writes.
                 return Err(DiskError::Failed);
             }
         }

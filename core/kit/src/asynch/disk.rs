@@ -13,9 +13,9 @@ use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift}
 use crate::swap_guard::{PROBES_MAX, SwapGuard};
 use crate::{Clock, Disk, Error};
 
-/// How much of a write's data the future can hold during a late probe. Firmware with only electors saves the RAM
+/// How much of a write's data the future can hold during a late probe. Firmware without voting mounts saves the RAM
 /// for a block. With 4096-byte sectors and no spare block in its buffer, a write that needs that probe fails.
-const SAVED_BYTES_MAX: usize = if cfg!(feature = "client") {
+const SAVED_BYTES_MAX: usize = if cfg!(feature = "voter") {
     BLOCK_BYTES
 } else {
     SECTOR_BYTES
