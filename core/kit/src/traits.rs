@@ -127,15 +127,27 @@ pub enum Order {
     Reachable(bool),
 }
 
-/// A monotonic clock that keeps running during sleep. Implemented for any `Fn() -> Instant`.
+/// A monotonic clock that keeps running during sleep. Implemented for any `Fn() -> Instant`, which must never wrap.
+///
+/// A wrapper around another clock cannot omit [`span`](Self::span), or the kit would miss a wrap of its counter:
+///
+/// ```compile_fail,E0046
+/// # use ostrakon_kit::*;
+/// struct Traced<C>(C);
+///
+/// impl<C: Clock> Clock for Traced<C> {
+///     fn now(&self) -> Instant {
+///         self.0.now()
+///     }
+/// }
+/// ```
 pub trait Clock {
     /// The time in microseconds.
     fn now(&self) -> Instant;
 
-    /// The longest time that the clock can measure between two readings. Zero after it has failed.
-    fn span(&self) -> Duration {
-        Duration(u64::MAX)
-    }
+    /// The longest time that the clock can measure between two readings: `Duration(u64::MAX)` if it never wraps,
+    /// and zero after it has failed.
+    fn span(&self) -> Duration;
 
     /// Whether any reading has failed. All deadlines then count as expired.
     fn has_failed(&self) -> bool {
@@ -146,6 +158,10 @@ pub trait Clock {
 impl<F: Fn() -> Instant> Clock for F {
     fn now(&self) -> Instant {
         self()
+    }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
     }
 }
 

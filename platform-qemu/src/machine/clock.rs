@@ -84,6 +84,10 @@ impl ostrakon_kit::Clock for Clock {
     fn now(&self) -> Instant {
         Self::now(self)
     }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
+    }
 }
 
 /// Measures the TSC frequency. `None` if the APIC timer expires before the result is precise enough.

@@ -117,6 +117,10 @@ impl Clock for Hardware {
     fn now(&self) -> Instant {
         self.own().now.get()
     }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
+    }
 }
 
 impl Driver for Hardware {

@@ -21,4 +21,8 @@ impl Clock for VirtualClock {
     fn now(&self) -> Instant {
         self.0.get()
     }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
+    }
 }

@@ -146,6 +146,10 @@ impl Clock for Hardware<'_> {
     fn now(&self) -> Instant {
         self.chassis.borrow().now
     }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
+    }
 }
 
 impl Board for Hardware<'_> {

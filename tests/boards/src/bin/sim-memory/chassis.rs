@@ -7,8 +7,8 @@ use std::task::Poll;
 
 use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{
-    Ballot, DiskError, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal,
-    Remains,
+    Ballot, DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
+    PeerSignal, Remains,
 };
 use ostrakon_kit::{Board, Clock};
 
@@ -304,6 +304,10 @@ impl Clock for Hardware {
     fn now(&self) -> Instant {
         let chassis = self.chassis();
         Instant(chassis.now + chassis.boards[self.board].busy_us)
+    }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
     }
 }
 
