@@ -129,7 +129,7 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> SpiCard<S, D,
         if self.is_initialized.get() {
             result = command();
             // A card that reports its size has kept its state, so a bad sector or a CRC error costs no reset.
-            if result.is_ok() || self.finish_command().is_ok() && self.card.num_blocks().is_ok() {
+            if result.is_ok() || (self.finish_command().is_ok() && self.card.num_blocks().is_ok()) {
                 return result;
             }
         }

@@ -250,7 +250,7 @@ impl<M: Bus> Chip<'_, M> {
                 // Noise can corrupt a read, so two reads must agree. For bytes that are blank again, the
                 // earlier scan counts as the other read.
                 let proof: Proof<'_> = &|bytes: &[u8], reads: u8| {
-                    reads > 1 || !is_first && bytes.iter().all(|&byte| Some(byte) == scan.blank)
+                    reads > 1 || (!is_first && bytes.iter().all(|&byte| Some(byte) == scan.blank))
                 };
                 self.read(&stopped_clock, &mut new_operation(), (offset, length), proof)
                     .await?;

@@ -123,8 +123,10 @@ impl Area {
 
     /// The area of this range, if it lies within this one.
     pub(super) fn narrowed_to(&self, range: Range<u32>) -> Option<Self> {
-        let is_within = self.start <= range.start && range.end <= self.end;
-        Self::new(self.chip_bytes, range).ok().filter(|_| is_within)
+        if range.start < self.start || range.end > self.end {
+            return None;
+        }
+        Self::new(self.chip_bytes, range).ok()
     }
 
     /// The longest settings record that fits.

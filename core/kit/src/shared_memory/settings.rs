@@ -226,7 +226,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     // No turn runs between the retries, so the peer cannot take over without a fence.
                     let operation = &mut self.new_operation();
                     let chip = &mut self.disk.chip;
-                    let is_known_to_differ = is_first_write || is_new && is_header;
+                    let is_known_to_differ = is_first_write || (is_new && is_header);
                     if is_known_to_differ || chip.differs(&self.clock, operation, (offset, bytes)).await? {
                         chip.write(&self.clock, operation, (offset, bytes), Effect::Harmless)
                             .await

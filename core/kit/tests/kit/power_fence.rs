@@ -1,39 +1,15 @@
 //! Boards whose fence may be a slow power switch.
 
-use ostrakon_core::{
-    Duration, Elector, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains,
-};
+use std::borrow::Borrow;
+
+use ostrakon_core::{Duration, Elector, Event};
 use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock};
 use ostrakon_kit::{Board, Clock, Kit};
 
+use crate::board_defaults::GuideBoard;
+
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Does not declare that its fence is immediate.
-struct SwitchBoard(MockBoard);
-
-impl Board for SwitchBoard {
-    fn random(&mut self, bytes: &mut [u8]) -> bool {
-        self.0.random(bytes)
-    }
-
-    fn fence_param(&self) -> FenceParam {
-        self.0.param
-    }
-
-    fn fence(&mut self, _: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.0.fenced.push(request.victim.fence_param);
-        Some(FenceOutcome::Done)
-    }
-
-    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
-        self.0.follow(now, leadership)
-    }
-
-    fn tell(&mut self, event: &Event) {
-        self.0.tell(event);
-    }
-}
 
 fn leads(board: &MockBoard) -> bool {
     board.leads
@@ -47,12 +23,21 @@ fn has_fenced(board: &MockBoard) -> bool {
     !board.fenced.is_empty()
 }
 
-/// Boots a board with a buffer of one block, and cuts its power once it `is_done`. Returns how long it ran
-/// after its seal.
+/// Boots a board that does not declare its fence immediate. See [`run_until`].
 fn boot_until(disk: &RamDisk, number: u8, timeout: Duration, is_done: fn(&MockBoard) -> bool) -> Duration {
-    let booted = disk.time.now();
-    let board = SwitchBoard(MockBoard::new(number, booted.0));
+    let board = GuideBoard(MockBoard::new(number, disk.time.now().0));
+    run_until(disk, board, timeout, is_done)
+}
 
+/// Runs an elector with a buffer of one block, and cuts its power once it `is_done`. Returns how long it ran
+/// after its seal.
+fn run_until(
+    disk: &RamDisk,
+    board: impl Board + Borrow<MockBoard>,
+    timeout: Duration,
+    is_done: fn(&MockBoard) -> bool,
+) -> Duration {
+    let booted = disk.time.now();
     let mut kit = Kit::new(disk.time.clone(), disk.disk(1), board, ());
     let mut place = Box::new_uninit();
     let elector: &mut Elector = kit
@@ -65,7 +50,7 @@ fn boot_until(disk: &RamDisk, number: u8, timeout: Duration, is_done: fn(&MockBo
     loop {
         assert!(kit.poll_elector(elector).is_continue());
         let now = disk.time.now();
-        let board = &kit.board().0;
+        let board: &MockBoard = (*kit.board()).borrow();
         sealed = sealed.or(has_sealed(board).then_some(now));
         if is_done(board) {
             return now.since(sealed.unwrap());
@@ -86,6 +71,23 @@ fn disk_of_dead_leader(number: u8, timeout: Duration) -> RamDisk {
 }
 
 #[test]
+fn successor_of_a_dead_leader_does_not_wait() {
+    let disk = disk_of_dead_leader(1, DEFAULT_TIMEOUT);
+
+    let waited = boot_until(&disk, 2, DEFAULT_TIMEOUT, has_fenced);
+    assert!(waited < Duration::from_secs(1), "{waited:?}");
+}
+
+#[test]
+fn immediate_fence_does_not_wait_for_a_dead_candidate() {
+    let disk = disk_of_dead_leader(1, DEFAULT_TIMEOUT);
+    boot_until(&disk, 2, DEFAULT_TIMEOUT, has_fenced);
+
+    let waited = run_until(&disk, MockBoard::new(3, 3), DEFAULT_TIMEOUT, has_fenced);
+    assert!(waited < Duration::from_secs(1), "{waited:?}");
+}
+
+#[test]
 fn last_leader_does_not_wait_for_its_own_earlier_boots() {
     let disk = disk_of_dead_leader(1, DEFAULT_TIMEOUT);
     for _ in 0..3 {
@@ -99,7 +101,7 @@ fn last_leader_does_not_wait_for_its_own_earlier_boots() {
 #[test]
 fn board_waits_if_another_board_may_be_involved() {
     // The last leader, the candidate that dies, and its successor.
-    for (leader, candidate, successor) in [(1, 2, 1), (1, 2, 2)] {
+    for (leader, candidate, successor) in [(1, 2, 1), (1, 2, 2), (1, 2, 3)] {
         let disk = disk_of_dead_leader(leader, DEFAULT_TIMEOUT);
         boot_until(&disk, candidate, DEFAULT_TIMEOUT, has_sealed);
 

@@ -290,7 +290,7 @@ impl Engine {
         // A write must not wait for the application, or it would need another swap probe. No request with a
         // short deadline may wait for a pause.
         let is_urgent = take(&mut kit.has_new_write)
-            || self.config.write_time_max < AMPLE_WRITE_TIME && self.pacer.is_pause_due(now);
+            || (self.config.write_time_max < AMPLE_WRITE_TIME && self.pacer.is_pause_due(now));
         if is_urgent && sleep == Duration::ZERO && self.check_alive().is_ok() {
             self.complete_disk(kit);
             now = kit.now();
