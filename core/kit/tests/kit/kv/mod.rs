@@ -162,11 +162,14 @@ impl Chassis {
     fn changes_until(&self, slot: usize, watch: &Watch, last: &str) -> Vec<String> {
         let mut node = self.node(slot);
         let mut changes = Vec::new();
-        while changes.last().is_none_or(|change| change != last) {
+        for _ in 0..100_000 {
             changes.extend(node.next_change(watch).unwrap().map(text));
             node.wait(STEP).unwrap();
+            if changes.last().is_some_and(|change| change == last) {
+                return changes;
+            }
         }
-        changes
+        panic!("the watch has reported {changes:?}, but not {last}");
     }
 }
 
