@@ -13,7 +13,7 @@ use crate::export::{Export, Verifier};
 use crate::history::{Peer, Relation};
 use crate::io::{ExportName, Io};
 use crate::link::Link;
-use crate::message::Reply;
+use crate::message::{Reply, UndoPolicy};
 use crate::rank;
 use crate::replica::Replica;
 use crate::report::{
@@ -145,6 +145,12 @@ impl Node {
             && source.discards(&header, own)
             && source.may_overwrite(self.io.rules(), &header, own);
         is_needed.then(|| self.replica.export_name(&header))
+    }
+
+    /// C21: whether either host forbids a resync without its undo file.
+    pub(crate) fn requires_undo(&self) -> bool {
+        self.io.settings.undo_policy == UndoPolicy::Required
+            || self.link.peer_undo_policy() == Some(UndoPolicy::Required)
     }
 
     /// C21: records that this host leaves a resync because of its undo file, and returns the reply that says so.

@@ -145,7 +145,7 @@ impl World {
         let exports = self.stats.exports;
         let is_source_intact = self.verify_replica(host, 0) == Verification::Intact;
         let undo_fault = Fault::Path(1 - host, Device::Undo, PathState::Fails);
-        let requires_undo = self.hosts[1 - host].undo_policy == UndoPolicy::Required;
+        let requires_undo = (self.hosts.iter()).any(|host| host.undo_policy == UndoPolicy::Required);
         let before = self.hosts[1 - host].replica.clone();
         let epoch = self.header(host).epoch;
         self.enable(host);

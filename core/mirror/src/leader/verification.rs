@@ -5,7 +5,7 @@
 //! in its history and starts over, so that the peer exports its keys first.
 //!
 //! A peer whose undo file fails would lose that version during the resync. It leaves the session instead, and
-//! gets one without an undo file only after a verification.
+//! gets one without an undo file only if both hosts allow that, and only after a verification.
 
 use ostrakon_core::Instant;
 
@@ -85,7 +85,7 @@ fn require_export(node: &mut Node, header: Head, branch: BranchId) {
 impl PeerUndo {
     /// The state after the peer has left a session because of its undo file.
     pub(super) fn after_failure(now: Instant, node: &mut Node, theirs: &BitmapSummary) -> Self {
-        if node.link.peer_undo_policy() == Some(UndoPolicy::Required) {
+        if node.requires_undo() {
             return Self::retry(now, node);
         }
         Self::Unreliable(Scope {
@@ -103,6 +103,9 @@ impl PeerUndo {
     pub(super) fn policy(&mut self, now: Instant, node: &mut Node) -> Option<UndoPolicy> {
         if matches!(*self, Self::RetryAt(at) if now < at) {
             return None;
+        }
+        if node.io.settings.undo_policy == UndoPolicy::Required {
+            return Some(UndoPolicy::Required);
         }
         if unsaved_branch(node).is_none() {
             return Some(UndoPolicy::Optional);

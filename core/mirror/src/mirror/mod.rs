@@ -567,6 +567,11 @@ impl Mirror {
         self.node.io.outputs.pop_front()
     }
 
+    /// Whether a resync would wait for a failed undo file, because either host requires that file (C21).
+    pub fn requires_undo(&self) -> bool {
+        self.node.requires_undo()
+    }
+
     /// The mirror's health.
     pub fn report(&self, now: Instant) -> Report {
         self.node.report(now, self.resync_percent())

@@ -252,9 +252,18 @@ fn resync_without_undo_file_needs_an_intact_source() {
 
 #[test]
 fn replica_that_requires_its_undo_file_waits_for_it() {
+    resync_waits_if_undo_file_is_required_by(1);
+}
+
+#[test]
+fn leader_that_requires_undo_files_waits_for_that_of_its_peer() {
+    resync_waits_if_undo_file_is_required_by(0);
+}
+
+fn resync_waits_if_undo_file_is_required_by(host: usize) {
     let stalled = Redundancy::One(Degraded::Stalled(Stall::Undo));
     let mut rig = standalone(paired(Rules::ALL), 0);
-    rig.hosts[1].mirror.node.io.settings.undo_policy = UndoPolicy::Required;
+    rig.hosts[host].mirror.node.io.settings.undo_policy = UndoPolicy::Required;
     let mut rig = with_full_undo_file(rig, Some(Verification::Intact));
     assert!(rig.label(1).undo.is_some() && rig.hosts[1].replica.block(test_block()) == version(2));
     assert_eq!(rig.report(0).replicas, stalled);
