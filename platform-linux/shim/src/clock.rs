@@ -6,6 +6,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::time::ClockId;
 
+/// How wrong the rate of [`now`] can be, in parts per million.
+///
+/// A time daemon can slew the clock by a tenth, and chrony uses a twelfth by default. A lease on a slow clock
+/// then lasts 1.1 / 0.9 times as long as on a fast one. Core adds this figure twice, which covers that.
+pub const ERROR_PPM: u32 = 112_000;
+
 /// The monotonic time, from `CLOCK_BOOTTIME`. Unlike `CLOCK_MONOTONIC` it counts time spent in suspend,
 /// so a resumed host sees that its lease has expired.
 pub fn now() -> Instant {

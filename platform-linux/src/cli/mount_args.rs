@@ -14,7 +14,7 @@ use crate::cli::help;
 use crate::cli::seat::parse_seat;
 use crate::cli::size::parse_size;
 use crate::fence::{FenceAgent, Volatile, fence_param};
-use crate::setup::{Fence, Options, TestDeviceOptions};
+use crate::setup::{Fence, Hazard, IO_TIMEOUT_DEFAULT, Options, TestDeviceOptions};
 use crate::sys::root::Root;
 
 /// Run a node: join a volume's cluster until stopped.
@@ -70,7 +70,7 @@ use crate::sys::root::Root;
 /// docs/storage.md#how-long-a-write-may-hang. It does NOT cover a process or host that freezes just
 /// before a write and resumes after the lease. It does NOT cover a virtual machine that is paused,
 /// migrated or restored from a snapshot, because its clock stops too. Use an agent where these can
-/// happen. A voter with only a lease cannot take over from a leader without one.
+/// happen: a virtual machine refuses a lease. A voter with only a lease cannot take over from a leader without one.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// A configuration name in /etc/ostrakon, a *.toml file, a block device or an image file
@@ -145,11 +145,18 @@ pub(super) struct Args {
     /// Use a file instead of the watchdog, with this timeout
     #[arg(long, value_name = "MS", hide = true, requires = "watchdog")]
     watchdog_pretend_ms: Option<u64>,
-    /// Maximum write latency, the same on all hosts.
+    /// Start despite this known hazard, which can lose data or cause split brain.
     ///
-    /// An I/O that takes longer counts as failed.
-    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
-    io_timeout_ms: u64,
+    /// `ostrakon check` names each hazard that it refuses, and docs/hazards.md explains them. `status` keeps
+    /// showing an accepted one. May be repeated.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', hide_possible_values = true)]
+    accept_hazard: Vec<Hazard>,
+    /// Maximum write latency, the same on all hosts [default: 4000, or what the storage needs]
+    ///
+    /// An I/O that takes longer counts as failed. With --fence, the default covers the time for which an
+    /// iSCSI or NVMe over Fabrics target can still apply a fenced host's write, and a lower value is refused.
+    #[arg(long, help_heading = help::TIMES, value_name = "MS", value_parser = milliseconds(50))]
+    io_timeout_ms: Option<u64>,
     /// Failure-detection time. With --seat the default is 1500.
     ///
     /// A leader may be fenced if it stalls for 1.2 s plus an eighth of this time. If both it and the
@@ -308,7 +315,9 @@ impl Args {
             fence_timeout: self.fence_timeout_ms.map(ms),
             lease_time: ms(self.lease_ms),
             watchdog: self.watchdog.clone(),
-            io_timeout: ms(self.io_timeout_ms),
+            io_timeout: self.io_timeout_ms.map_or(IO_TIMEOUT_DEFAULT, ms),
+            has_explicit_io_timeout: self.io_timeout_ms.is_some(),
+            accepted_hazards: self.accept_hazard.clone(),
             silence: ms(self.silence_ms),
             recovery: ms(self.recovery_ms),
             unmount_timeout: ms(self.unmount_timeout_ms),
@@ -323,6 +332,7 @@ impl Args {
             service: None,
             root: Root::default(),
             managed_directories: Vec::new(),
+            hidden_directories: Vec::new(),
             gateway_settings: None,
             client_addr: None,
             test_device: TestDeviceOptions {

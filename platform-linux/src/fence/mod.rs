@@ -38,7 +38,7 @@ pub(crate) use clients::{ClientHosts, client_as_victim, is_address_of_this_host}
 pub(crate) use fencer::{FenceConfig, FenceReport, Fencer, How};
 pub(crate) use map::FenceMap;
 pub(crate) use params::{fence_param, published};
-pub(crate) use reservation::stall::check as check_stall;
+pub(crate) use reservation::stall::{check as check_stall, lacks_keep_alive, longest_stall};
 pub(crate) use reservation::{Covered, Reservation, Victims, Volatile};
 pub(crate) use trial::Fenceability;
 pub(crate) use trial::Trial;

@@ -99,7 +99,7 @@ impl fmt::Display for WatchdogError {
             Self::Harmless(path) => write!(
                 f,
                 "watchdog {}: it cannot reset the host, because it stops when its process exits, or only \
-                 warns; use another watchdog, such as the softdog kernel module",
+                 warns; use another hardware watchdog",
                 path.display()
             ),
             Self::StopsOnReboot(path, found) => write!(

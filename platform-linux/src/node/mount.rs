@@ -50,6 +50,7 @@ impl Node {
         let options = &self.setup.options;
         self.setup.protect_images()?;
         let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
+        self.setup.examine_paths().accept()?;
         notices.append(&mut self.warnings);
         let application = self
             .application

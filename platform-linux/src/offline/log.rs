@@ -15,10 +15,7 @@ use ostrakon_core::format::ids::{Ballot, Mark};
 
 use super::change::{self, ChangeError};
 use super::{OfflineError, Region, Volume};
-use crate::entropy;
-
-/// The assumed maximum clock drift, several times a voter's default.
-const CLOCK_ERROR_PPM: u32 = 50_000;
+use crate::{clock, entropy};
 
 /// Why clearing the log has failed.
 #[derive(Debug)]
@@ -90,7 +87,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     }
     // While the quorum region is unchanged, a lower ballot sees the highest one and cannot renew its lease.
     let quiet_ms = entries.values().map(|entry| entry.quiet_ms).max().unwrap_or(0);
-    wait(Duration::from_micros(quiet_time(quiet_ms, CLOCK_ERROR_PPM).0));
+    wait(Duration::from_micros(quiet_time(quiet_ms, clock::ERROR_PPM).0));
     // Any write during the wait may mean that a lease was renewed, so the wait would prove nothing.
     let is_same = Region::read(&volume).blocks == region.blocks;
     volume.reread()?;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Cause, Findings, Options, Topic};
+use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::sys::boot_mounts::{self, Origin};
 use crate::sys::device_tag;
 use crate::sys::root::Root;
@@ -57,7 +57,8 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
         } else if is_taken {
             let source = mount.source;
             let directory = mount.directory.display();
-            about.risk(
+            about.hazard(
+                Hazard::BootMount,
                 format!("{origin} mounts {source} at {directory}, the mount point of a shared filesystem"),
                 remedy,
             );

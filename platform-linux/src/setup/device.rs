@@ -9,7 +9,8 @@ use std::time::Instant;
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::time::Duration;
 
-use super::{Cause, Failure, Findings, Options, Setup, TestDeviceOptions, Topic, advice};
+use super::rules::WATCHDOG_OR_AGENT;
+use super::{Cause, Failure, Findings, Hazard, Options, Setup, TestDeviceOptions, Topic, advice};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
@@ -95,10 +96,11 @@ impl Setup {
             sysfs(options, &mut findings);
             layers(&options.device, stack, &mut findings);
             write_time(options, stack, &mut findings);
-            data_disks_under_lease(options, &mut findings);
+            unbounded_writes(options, stack, &mut findings);
             advice::write_caches(options, stack, &mut findings);
             advice::scheduler(options, volume, &mut findings);
         }
+        findings.judge(options);
         findings
     }
 }
@@ -268,23 +270,7 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     let mut about = findings.about(Topic::WriteTime);
     let limit = options.io_timeout;
     let Some(disk) = stack.slower_than(limit) else {
-        if let Some(disk) = stack.unknown_driver()
-            && options.is_lease_alone()
-        {
-            about.warn(
-                format!(
-                    "--fence lease may be unsafe on {}: {}",
-                    disk.name,
-                    disk.patience()
-                ),
-                "Limit the write timeout on the machine that provides the disk, or add --watchdog",
-            );
-            return about.log_as(Notice::SlowDisk {
-                disk: disk.clone(),
-                limit,
-            });
-        }
-        if stack.disks.is_empty() {
+        if stack.disks.is_empty() || options.is_lease_alone() && stack.unknown_driver().is_some() {
             return;
         }
         return about.good("the kernel reports no timeout above --io-timeout-ms for the volume");
@@ -317,12 +303,31 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     });
 }
 
-/// A write to a data disk can outlive a lease too, and that disk may have another driver.
-fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
+/// Finds the writes that can outlive a lease alone: to a volume with an unknown driver, or to a data disk.
+pub(super) fn unbounded_writes(options: &Options, volume: &Stack, findings: &mut Findings) {
     if !options.is_lease_alone() {
         return;
     }
     let mut about = findings.about(Topic::WriteTime);
+    let limit = options.io_timeout;
+
+    // `write_time` refuses a volume that is known to be slow.
+    if let (Some(disk), None) = (volume.unknown_driver(), volume.slower_than(limit)) {
+        about.hazard(
+            Hazard::UnboundedWrite,
+            format!(
+                "--fence lease may be unsafe on {}: {}",
+                disk.name,
+                disk.patience()
+            ),
+            WATCHDOG_OR_AGENT,
+        );
+        about.log_as(Notice::SlowDisk {
+            disk: disk.clone(),
+            limit,
+        });
+    }
+
     for device in options
         .named_disks
         .iter()
@@ -337,10 +342,15 @@ fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
                 format!("--fence lease is unsafe on {}", on(disk)),
                 NO_SETTING,
             );
-        } else if let Some(disk) = stack.slower_than(options.io_timeout).or(stack.unknown_driver()) {
-            about.warn(
+        } else if let Some(disk) = stack.unknown_driver().or(stack.slower_than(limit)) {
+            let remedy = match stack.unknown_driver() {
+                Some(_) => WATCHDOG_OR_AGENT.to_owned(),
+                None => shorter_writes(&stack, disk, limit),
+            };
+            about.hazard(
+                Hazard::UnboundedWrite,
                 format!("--fence lease may be unsafe on {}", on(disk)),
-                "Limit the disk's write timeout to --io-timeout-ms, or add --watchdog",
+                remedy,
             );
         }
     }

@@ -67,7 +67,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             Err(error) => about.refuse_error(
                 Cause::Host,
                 error,
-                "Choose an unused watchdog from /sys/class/watchdog, or run `modprobe softdog`",
+                "Choose an unused hardware watchdog from /sys/class/watchdog",
             ),
         }
     }

@@ -6,16 +6,18 @@
 //! | port, watchdog, files | acquires them | dry run | already held |
 //! | power status from fence agents | this host, repeatedly | all hosts | the leader, which queries each standby |
 //! | advice | from settings only | all | missing tools |
+//! | hazards | all, and those of the storage at each mount | all | none |
 //!
 //! Every running voter also repeats the checks in `risks`.
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
+use super::hazard::Deployment;
 use super::{Finding, Findings, Level, Options, Setup, Topic};
 use super::{
-    advice, boot_mounts, device, disk_probe, dry_run, fence, mirror, network, power, rules, seat, service,
-    store_cache,
+    advice, boot_mounts, device, disk_probe, dry_run, fence, io_timeout, mirror, network, power, rules, seat,
+    service, store_cache,
 };
 use crate::disk::Access;
 use crate::entropy;
@@ -29,6 +31,7 @@ impl Setup {
     pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
         let mut findings = Findings::default();
         options.lacks_fence = seat::runs_without_fence(&options);
+        options.io_timeout = io_timeout::choose(&options);
         rules::apply(&options, &mut findings);
         let service = options.service.as_ref();
         let mut program = service.map(|service| service::examine(&options, service, &mut findings));
@@ -43,6 +46,7 @@ impl Setup {
         boot_mounts::examine(&options, &mut findings);
         store_cache::examine(&options, &mut findings);
         network::may_ping(&options, &mut findings);
+        findings.judge(&options);
         let setup = Self {
             hooks: options.hooks(),
             options,
@@ -57,10 +61,27 @@ impl Setup {
     /// device later.
     pub(crate) fn examine_for_start(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
-        if !setup.options.is_on_image() {
-            advice::from_settings(&setup.options, &mut findings);
+        let options = &setup.options;
+        if !options.is_on_image() {
+            advice::from_settings(options, &mut findings);
+            findings.judge(options);
+        }
+
+        if options.is_voter() && Deployment::of(options) != Deployment::Trial {
+            let mut probed = Findings::default();
+            advice::hazards(options, &mut probed);
+            findings.append(probed.into_refused_hazards(options));
         }
         (setup, findings)
+    }
+
+    /// Refuses storage paths that have appeared, or come back, with a hazardous setting.
+    pub(crate) fn examine_paths(&self) -> Findings {
+        let mut findings = Findings::default();
+        if self.options.is_voter() && self.options.replica.is_none() {
+            advice::storage_paths(&self.options, &mut findings);
+        }
+        findings.into_refused_hazards(&self.options)
     }
 
     /// For `ostrakon check`: finds all that startup would reject, in the same order, and runs every other
@@ -119,6 +140,7 @@ impl Setup {
         }
         advice::from_settings(options, &mut findings);
         advice::from_probes(&setup, &mut findings);
+        findings.judge(options);
         (setup, findings)
     }
 

@@ -3,9 +3,9 @@
 
 use ostrakon_core::platform::time::Duration;
 
-use super::{Cause, Findings, Options, Topic};
+use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::clock;
-use crate::fence::{Chain, Covered, FenceMap, Volatile};
+use crate::fence::{Chain, Covered, FenceEffect, FenceMap, Volatile};
 use crate::offline::witness;
 use crate::sys::bounded;
 
@@ -19,6 +19,19 @@ pub(super) fn examine_agents(options: &Options, findings: &mut Findings) {
                 why,
                 "Install the package fence-agents, which provides the common agents",
             ),
+        }
+    }
+    examine_dummies(options, findings);
+}
+
+pub(super) fn examine_dummies(options: &Options, findings: &mut Findings) {
+    for agent in options.agents() {
+        if agent.effect() == FenceEffect::Nothing {
+            findings.about(Topic::FenceAgent).hazard(
+                Hazard::DummyFence,
+                format!("{agent} does not power anything off"),
+                "Use an agent that powers the host off, such as `fence = [\"agent:fence_ipmilan\"]`",
+            );
         }
     }
 }

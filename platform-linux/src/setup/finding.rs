@@ -1,8 +1,11 @@
 //! The results of the preflight checks. A [`Finding`] has a topic, a severity, a message and a remedy.
 //! `ostrakon check` prints all findings. Startup logs the warnings, and fails on the first *refusal*.
 
+use std::cell::LazyCell;
 use std::fmt::{self, Display};
 
+use super::Options;
+use super::hazard::{Deployment, Hazard};
 use crate::host::Notice;
 
 /// What a finding is about. The names appear in `check --json`.
@@ -36,7 +39,6 @@ pub(crate) enum Topic {
     Activation,
     Machine,
     VirtualMachine,
-    Clock,
     Rights,
     Shares,
     StopTime,
@@ -83,7 +85,8 @@ pub(crate) enum Level {
     Good,
     /// Advice, which the operator may have a reason to ignore.
     Warning,
-    /// A warning that data or a later failover is at risk. It degrades the cluster's verdict.
+    /// A warning that a later failover is at risk, or a hazard that is not refused. It degrades the
+    /// cluster's verdict.
     Risk,
     /// A warning that failover would not work. The node still starts, because its vote counts and the
     /// fault may clear.
@@ -108,13 +111,40 @@ pub(crate) struct Finding {
     pub(crate) remedy: Option<String>,
     /// The event to log for this warning, instead of the generic `set_up_warning`.
     pub(crate) notice: Option<Notice>,
+    /// The known hazard of which this is evidence.
+    pub(crate) hazard: Option<Hazard>,
+    /// Whether `--accept-hazard` names that hazard.
+    pub(crate) is_accepted: bool,
+}
+
+impl Finding {
+    /// The text, after the name of its hazard. That comes first, because `status` cuts a long text short.
+    pub(crate) fn message(&self) -> String {
+        match self.hazard {
+            Some(hazard) if self.is_accepted => format!("accepted hazard {hazard}: {}", self.text),
+            Some(hazard) => format!("hazard {hazard}: {}", self.text),
+            None => self.text.clone(),
+        }
+    }
+
+    /// The remedy, and for a refused hazard also the way to accept it.
+    pub(crate) fn advice(&self) -> Option<String> {
+        let remedy = self.remedy.as_ref()?;
+        Some(match (self.hazard, self.level) {
+            (Some(hazard), Level::Refusal(_)) => format!(
+                "{remedy}. To start despite this risk to your data, set accept-hazard = [\"{hazard}\"] \
+                 (--accept-hazard {hazard})"
+            ),
+            _ => remedy.clone(),
+        })
+    }
 }
 
 impl Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.remedy {
-            Some(remedy) => write!(f, "{}. {remedy}", self.text),
-            None => f.write_str(&self.text),
+        match self.advice() {
+            Some(advice) => write!(f, "{}. {advice}", self.message()),
+            None => f.write_str(&self.message()),
         }
     }
 }
@@ -139,6 +169,43 @@ impl Findings {
             Level::Refusal(cause) => Some(Err(cause.because(finding))),
         });
         notices.collect()
+    }
+
+    /// Decides what each hazard means for a start: a refusal, an accepted risk, or a warning in a trial.
+    pub(super) fn judge(&mut self, options: &Options) {
+        self.judge_as(Level::Refusal(Cause::Host), options);
+    }
+
+    /// The same for a running voter, which reports a hazard, but is never stopped by it.
+    pub(super) fn judge_while_running(&mut self, options: &Options) {
+        self.judge_as(Level::Risk, options);
+    }
+
+    fn judge_as(&mut self, refused: Level, options: &Options) {
+        // Only a hazard is worth a look at the device, which may be a hung witness.
+        let deployment = LazyCell::new(|| Deployment::of(options));
+
+        for finding in &mut self.0 {
+            let Some(hazard) = finding.hazard else { continue };
+            if !deployment.refuses(hazard, options) {
+                finding.hazard = None;
+                if hazard.is_of_host() {
+                    finding.level = Level::Warning;
+                }
+            } else if options.accepted_hazards.contains(&hazard) {
+                finding.is_accepted = true;
+            } else {
+                finding.level = refused;
+            }
+        }
+    }
+
+    /// Keeps the hazards that prevent a start. A running voter reports the others by itself.
+    pub(super) fn into_refused_hazards(mut self, options: &Options) -> Self {
+        self.judge(options);
+        self.0
+            .retain(|finding| finding.hazard.is_some() && !finding.is_accepted);
+        self
     }
 
     pub(super) fn append(&mut self, more: Self) {
@@ -186,7 +253,35 @@ impl TopicFindings<'_> {
         self.add(Level::Risk, text, Some(remedy.to_string()));
     }
 
-    /// A risk if the hazard is established, and otherwise advice.
+    /// Adds positive evidence of a hazardous setting. A passing state or a failed read is never one.
+    pub(super) fn hazard(&mut self, hazard: Hazard, text: impl Display, remedy: impl Display) {
+        self.risk(text, remedy);
+        self.tag(hazard);
+    }
+
+    /// A hazard if it is established, and otherwise advice.
+    pub(super) fn hazard_if(
+        &mut self,
+        is_established: bool,
+        hazard: Hazard,
+        text: impl Display,
+        remedy: impl Display,
+    ) {
+        if is_established {
+            self.hazard(hazard, text, remedy);
+        } else {
+            self.warn(text, remedy);
+        }
+    }
+
+    /// Marks the last finding as a hazard.
+    pub(super) fn tag(&mut self, hazard: Hazard) {
+        if let Some(last) = self.findings.0.last_mut() {
+            last.hazard = Some(hazard);
+        }
+    }
+
+    /// A risk if it is established, and otherwise advice.
     pub(super) fn risk_if(&mut self, is_established: bool, text: impl Display, remedy: impl Display) {
         let level = if is_established {
             Level::Risk
@@ -239,6 +334,8 @@ impl TopicFindings<'_> {
             text: text.to_string(),
             remedy,
             notice: None,
+            hazard: None,
+            is_accepted: false,
         });
     }
 }

@@ -15,9 +15,9 @@ use ostrakon_mirror::blocks::other;
 use super::dry_run::may_write;
 use super::finding::TopicFindings;
 use super::replica::{self, Expected};
-use super::{Cause, Failure, Findings, Options, Topic, disk_probe, hold_port_of};
+use super::{Cause, Failure, Findings, Options, Topic, advice, disk_probe, hold_port_of};
 use crate::clock;
-use crate::disk::{Access, DeviceFile};
+use crate::disk::{Access, DeviceFile, Stack};
 use crate::host::Part;
 use crate::offline::StoreHead;
 use crate::offline::Volume;
@@ -128,6 +128,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 findings,
             );
             examine_witness(options, volume, seat, findings);
+            examine_witness_cache(options, findings);
         }
         _ => findings.about(Topic::Volume).refuse(
             Cause::Options,
@@ -228,6 +229,14 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
             ),
         ),
         None => about.otherwise(format!("{path} is a witness")),
+    }
+}
+
+/// Unlike a replica, the witness must keep every completed write.
+pub(super) fn examine_witness_cache(options: &Options, findings: &mut Findings) {
+    let root = options.root.clone();
+    if let Some(disk) = options.inspect_device(move |device| root.disk(device)).flatten() {
+        advice::write_caches(options, &Stack::read(disk.sysfs_dir()), findings);
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! `cli` turns flags and files into [`Options`]. The checks validate them against this host, and return
 //! [`Findings`]. Startup fails on the first *refusal*, a fatal finding. Begin with `examine`, which
-//! selects and orders the checks. Most other modules check one topic each.
+//! selects and orders the checks. `hazard` decides which risky settings are refusals. Most other modules
+//! check one topic each.
 
 mod advice;
 mod boot_mounts;
@@ -15,7 +16,9 @@ mod fence;
 mod finding;
 mod gateway;
 mod gateway_clients;
+mod hazard;
 mod image_mode;
+mod io_timeout;
 mod mirror;
 pub(crate) mod network;
 mod options;
@@ -38,7 +41,9 @@ pub(crate) use device::leader;
 pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
 pub(crate) use gateway::GatewaySetup;
 pub(crate) use gateway_clients::GatewayClients;
+pub(crate) use hazard::Hazard;
 pub(crate) use image_mode::protect_images;
+pub(crate) use io_timeout::IO_TIMEOUT_DEFAULT;
 pub(crate) use mirror::COPY_ADDR;
 pub(crate) use options::{Fence, Options, ServiceOptions, TestDeviceOptions};
 pub(crate) use own_unit::{FileUsage, NeededFile, OwnUnit, UnitProblem};

@@ -13,7 +13,7 @@ use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 use ostrakon_mirror::UndoPolicy;
 
-use super::unit;
+use super::{Hazard, unit};
 use crate::fence::coverage::Silencing;
 use crate::fence::{self, FenceAgent, Volatile};
 use crate::host::HookCommands;
@@ -23,7 +23,7 @@ use crate::program::service::{Filesystem, Launch, Service};
 use crate::program::{OnExit, ProcessSettings};
 use crate::runtime::RuntimeDir;
 use crate::sys::root::Root;
-use crate::{machine, offline};
+use crate::{clock, machine, offline};
 
 /// The options of a mount. `ostrakon mount --help` explains them.
 #[derive(Clone, Debug)]
@@ -45,7 +45,10 @@ pub(crate) struct Options {
     pub(crate) fence_timeout: Option<Duration>,
     pub(crate) lease_time: Duration,
     pub(crate) watchdog: Option<PathBuf>,
+    /// Unless it is explicit, the preflight checks raise it to what the storage needs.
     pub(crate) io_timeout: Duration,
+    pub(crate) has_explicit_io_timeout: bool,
+    pub(crate) accepted_hazards: Vec<Hazard>,
     /// The failure-detection time.
     pub(crate) silence: Duration,
     /// How long a leader waits before it evicts absent clients.
@@ -69,6 +72,8 @@ pub(crate) struct Options {
     pub(crate) root: Root,
     /// For `check`: systemd creates these directories before it starts the unit.
     pub(crate) managed_directories: Vec<PathBuf>,
+    /// For `check`: the unit cannot see what is mounted at or below these directories.
+    pub(crate) hidden_directories: Vec<PathBuf>,
     pub(crate) test_device: TestDeviceOptions,
 }
 
@@ -268,6 +273,7 @@ impl Options {
         let voter = self.server_addr.map(|addr| VoterConfig {
             can_fence: !self.agents().is_empty() || self.is_scsi(),
             lease: self.lease(),
+            clock_error_ppm: clock::ERROR_PPM,
             fence_time_max: self.fence_time().max(local_wait),
             ..VoterConfig::fencing(addr, self.fence_param.unwrap_or_default())
         });

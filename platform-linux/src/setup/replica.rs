@@ -10,7 +10,7 @@ use ostrakon_mirror::blocks::{Identity, other};
 
 use super::dry_run::may_write;
 use super::finding::TopicFindings;
-use super::{Cause, Findings, Topic};
+use super::{Cause, Findings, Hazard, Topic};
 use crate::disk::{Access, UndoFile};
 use crate::offline::Volume;
 use crate::offline::allocation::is_copy_on_write;
@@ -128,6 +128,7 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
             format!("the replica {path} is in memory ({medium}), so a reboot or power failure erases it"),
             "Stop this voter, move the replica to a persistent disk, and update --copy",
         );
+        about.tag(Hazard::VolatileReplica);
     }
     if is_copy_on_write(replica) {
         about.risk(

@@ -5,7 +5,10 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::Identity;
 
 use super::replica::{self, Expected};
-use super::{Finding, Findings, Level, Options, Setup, Topic, advice, boot_mounts, image_mode, mirror, unit};
+use super::{
+    Finding, Findings, Level, Options, Setup, Topic, advice, boot_mounts, device, fence, image_mode, mirror,
+    unit,
+};
 use crate::disk::Stack;
 use crate::fence::Chain;
 use crate::offline::Volume;
@@ -40,6 +43,7 @@ impl ReplicatedVolume {
         };
         replica::examine_storage(path, expected, &mut findings.about(Topic::Copy));
         mirror::examine_witness_medium(options, &mut findings.about(Topic::Witness));
+        mirror::examine_witness_cache(options, findings);
         mirror::examine_separation(options, path, findings);
         Some(())
     }
@@ -64,17 +68,20 @@ impl Setup {
             let stack = options
                 .root
                 .disk(&options.device)
-                .map(|disk| Stack::read(disk.sysfs_dir()));
-            advice::write_caches(options, &stack.unwrap_or_default(), &mut findings);
+                .map(|disk| Stack::read(disk.sysfs_dir()))
+                .unwrap_or_default();
+            advice::write_caches(options, &stack, &mut findings);
+            device::unbounded_writes(options, &stack, &mut findings);
         }
         advice::risks(options, &mut findings);
         let time_max = options
             .fence_timeout
             .map_or(std::time::Duration::MAX, crate::clock::std_duration);
-        for hazard in Chain::new(&options.agents(), self.map.as_ref()).hazards(time_max) {
-            findings.about(Topic::FenceAgent).risk(hazard.text, hazard.remedy);
+        for risk in Chain::new(&options.agents(), self.map.as_ref()).risks(time_max) {
+            findings.about(Topic::FenceAgent).risk(risk.text, risk.remedy);
         }
-        beyond_advice(&findings)
+        fence::examine_dummies(options, &mut findings);
+        self.beyond_advice(findings)
     }
 
     /// Why this host would be fenced if its service stopped now. Reads only sysfs.
@@ -89,25 +96,27 @@ impl Setup {
             unit::examine(&self.options, name, true, &mut findings);
         }
         advice::tool_risks(&self.options, &mut findings);
-        beyond_advice(&findings)
+        self.beyond_advice(findings)
     }
 
     /// Reads the data disks, so it must not run on the leader. [`Self::obstacles`] has the graver findings.
     pub(crate) fn disk_risks(&self) -> Vec<Finding> {
         let mut findings = Findings::default();
         advice::disk_contents(&self.options, &mut findings);
+        findings.judge_while_running(&self.options);
         findings
             .iter()
             .filter(|finding| finding.level == Level::Risk)
             .cloned()
             .collect()
     }
-}
 
-fn beyond_advice(findings: &Findings) -> Vec<Finding> {
-    findings
-        .iter()
-        .filter(|finding| !matches!(finding.level, Level::Good | Level::Warning))
-        .cloned()
-        .collect()
+    fn beyond_advice(&self, mut findings: Findings) -> Vec<Finding> {
+        findings.judge_while_running(&self.options);
+        findings
+            .iter()
+            .filter(|finding| !matches!(finding.level, Level::Good | Level::Warning))
+            .cloned()
+            .collect()
+    }
 }

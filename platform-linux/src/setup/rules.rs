@@ -16,7 +16,7 @@ use crate::program::service::{Address, Launch, Ready, Service};
 /// The shortest share of --fence-timeout-ms that an agent may have.
 const AGENT_TIME_MIN: Duration = Duration::from_millis(100);
 
-const WATCHDOG_OR_AGENT: &str = "Add --watchdog, or use a fence agent without a lease";
+pub(super) const WATCHDOG_OR_AGENT: &str = "Add --watchdog, or use a fence agent without a lease";
 
 pub(super) fn apply(options: &Options, findings: &mut Findings) {
     let mut rules = Rules {

@@ -1,13 +1,18 @@
 //! Support for `--unit`, where the service is a systemd unit: its preflight checks, and the hook commands
 //! that mount its filesystems and stop it. `own_unit` checks the unit that runs ostrakon itself.
 
-use super::{Cause, Findings, Options, Topic};
+use std::collections::BTreeSet;
+
+use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::program::service::{Filesystem, STOP_UNIT, Service};
 use crate::sys::root::{CommandOutput, Root};
 use crate::untrusted::shell_line;
 
 const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
                           Type,ExecStop,ExecStopPost,ActiveState,TriggeredBy,WantedBy,RequiredBy,UpheldBy";
+
+/// The properties that list the units which can start a unit.
+const STARTERS: [&str; 4] = ["TriggeredBy", "WantedBy", "RequiredBy", "UpheldBy"];
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
 /// `has_leftovers` means that another mount on this host may have started it.
@@ -49,16 +54,38 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
             &format!("Unless ostrakon has started it, run `systemctl stop {quoted}`"),
         );
     }
-    let starters = units(&shown, &["TriggeredBy", "WantedBy", "RequiredBy", "UpheldBy"]);
-    if !is_enabled && !starters.is_empty() {
-        about.risk(
-            format!("--unit {unit}: {starters} can start it on a host that is not the leader"),
-            "Disable that socket, timer or unit, or remove its dependency",
-        );
+    let all_starters = units(&shown, &STARTERS);
+    for starter in all_starters.split_whitespace().collect::<BTreeSet<_>>() {
+        if !is_enabled && may_run(&options.root, starter) {
+            about.hazard(
+                Hazard::UnitTrigger,
+                format!("--unit {unit}: {starter} can start it on a host that is not the leader"),
+                format!(
+                    "Run `{}`, or remove that dependency",
+                    shell_line(&["systemctl", "mask", "--now", starter])
+                ),
+            );
+        }
     }
     about.otherwise(format!(
         "{unit} is disabled, and stopping it ends all its processes"
     ));
+}
+
+/// Whether `starter` is active, or can become so without an operator. systemd also lists a disabled socket
+/// or timer, as long as it is loaded.
+fn may_run(root: &Root, starter: &str) -> bool {
+    let Ok(shown) = root.query("systemctl", &["show", PROPERTIES, "--", starter]) else {
+        return false;
+    };
+
+    let is_stopped = ["inactive", "failed"].contains(&shown.value("ActiveState"));
+    let stays_stopped = match shown.value("UnitFileState") {
+        "masked" => true,
+        "disabled" | "static" => units(&shown, &STARTERS).is_empty(),
+        _ => false,
+    };
+    !(is_stopped && stays_stopped)
 }
 
 fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {

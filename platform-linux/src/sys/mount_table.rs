@@ -62,6 +62,12 @@ impl Mount {
 pub(crate) struct MountTable(Vec<Mount>);
 
 impl MountTable {
+    /// The innermost mount above this canonical path.
+    pub(crate) fn holding(&self, path: &Path) -> Option<&Mount> {
+        let above = self.iter().filter(|mount| path.starts_with(&mount.path));
+        above.max_by_key(|mount| mount.path.components().count())
+    }
+
     pub(crate) fn of_this_process() -> io::Result<Self> {
         Self::of(Path::new(THIS_PROCESS))
     }

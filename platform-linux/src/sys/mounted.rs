@@ -41,8 +41,13 @@ pub(crate) fn shares() -> BTreeSet<PathBuf> {
     shares_in(&MountTable::of_this_process().unwrap_or_default())
 }
 
+/// Whether several hosts can mount a filesystem of this type at once.
+pub(crate) fn is_shared_type(kind: &str) -> bool {
+    SHARED.contains(&kind)
+}
+
 pub(crate) fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
-    let counts = |mount: &&Mount| SHARED.contains(&&*mount.kind) && mount.filesystem_has("rw");
+    let counts = |mount: &&Mount| is_shared_type(&mount.kind) && mount.filesystem_has("rw");
     table
         .iter()
         .filter(counts)

@@ -1,6 +1,7 @@
 //! Read-only access to the host's configuration files, devices and system tools, for the preflight
 //! checks. Paths resolve under a `Root`, so that tests can substitute a directory for `/`.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -59,9 +60,8 @@ impl Root {
         all
     }
 
-    /// The values of all `key value` lines in these configuration files. A directory stands for its
-    /// `*.conf` files.
-    pub(crate) fn settings(&self, paths: &[&str], key: &str) -> Vec<String> {
+    /// These configuration files, where a directory is preceded by its `*.conf` files.
+    pub(crate) fn configuration_files(&self, paths: &[&str]) -> Vec<PathBuf> {
         let is_read = |file: &PathBuf| file.extension().is_some_and(|end| end == "conf");
         let files = |path: &&str| {
             self.entries(path)
@@ -69,13 +69,31 @@ impl Root {
                 .filter(is_read)
                 .chain([path.into()])
         };
+        paths.iter().flat_map(files).collect()
+    }
+
+    /// Whether one of these configuration files exists but cannot be read, so that its settings are unknown.
+    pub(crate) fn has_unreadable(&self, paths: &[&str]) -> bool {
+        let is_unreadable = |file: &PathBuf| {
+            inspect::read(self.path(file))
+                .is_err_and(|error| !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory))
+        };
+        self.configuration_files(paths).iter().any(is_unreadable)
+    }
+
+    /// The values of all `key value` lines in these configuration files. A directory stands for its
+    /// `*.conf` files.
+    pub(crate) fn settings(&self, paths: &[&str], key: &str) -> Vec<String> {
         let value = |line: &str| {
             let (name, value) = line.split('#').next()?.trim().split_once(char::is_whitespace)?;
             name.eq_ignore_ascii_case(key)
                 .then(|| value.trim().trim_matches('"').to_owned())
         };
         let values = |file| self.text(file).lines().filter_map(value).collect::<Vec<_>>();
-        paths.iter().flat_map(files).flat_map(values).collect()
+        self.configuration_files(paths)
+            .into_iter()
+            .flat_map(values)
+            .collect()
     }
 
     /// The block device with this node. It has no attributes if sysfs is hidden.

@@ -82,18 +82,6 @@ impl Stack {
         Self::read_with(sysfs_dir, &dm_table)
     }
 
-    /// The name of a disk with a volatile write cache, at or below the device with this major and minor
-    /// number.
-    pub fn volatile_below(device: (u32, u32)) -> Option<String> {
-        Self::read_with(BlockDevice::of(device).sysfs_dir(), &|_| None).volatile()
-    }
-
-    /// The name of a disk with a volatile cache.
-    pub fn volatile(&self) -> Option<String> {
-        let disk = self.disks.iter().find(|disk| disk.volatile_cache)?;
-        Some(disk.name.clone())
-    }
-
     fn read_with(sysfs_dir: &Path, table: DmTableReader<'_>) -> Self {
         let mut stack = Self {
             read_only: number(&sysfs_dir.join("ro")) == Some(1),

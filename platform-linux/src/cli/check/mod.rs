@@ -39,6 +39,11 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
         .iter()
         .flat_map(OwnUnit::managed_directories)
         .collect();
+    options.hidden_directories = subject
+        .unit
+        .iter()
+        .flat_map(OwnUnit::hidden_directories)
+        .collect();
     let (setup, mut findings) = Setup::examine_all(options);
     if let Some(gateway) = gateway {
         gateway.examine(&setup.options, &mut findings);
@@ -105,6 +110,7 @@ pub(super) fn refuse(Failure { cause, why }: &Failure) -> Exit {
             "topic": Topic::Options,
             "message": why,
             "remedy": "Correct the error, and check again",
+            "hazard": null,
             "blocks_fail_over": true,
         });
         let document =
@@ -163,12 +169,13 @@ impl Report<'_> {
 
     /// A finding's message, with the location of the offending option in the configuration file.
     fn message(&self, finding: &Finding) -> String {
+        let message = finding.message();
         advice::complete(&match finding.level {
-            Level::Refusal(_) => self.file.locate(&finding.text),
+            Level::Refusal(_) => self.file.locate(&message),
             Level::Warning | Level::Risk | Level::NoFailover if finding.text.starts_with("--") => {
-                self.file.locate(&finding.text)
+                self.file.locate(&message)
             }
-            _ => finding.text.clone(),
+            _ => message,
         })
     }
 
@@ -189,7 +196,7 @@ impl Report<'_> {
                 };
                 text += &format!("{wanted:<9}{mark}{}", printable(self.message(finding)));
                 text.extend(
-                    finding.remedy.iter().map(|remedy| {
+                    finding.advice().iter().map(|remedy| {
                         format!("{NEXT_LINE}-> {}", lines(&advice::complete(remedy), NEXT_LINE))
                     }),
                 );
@@ -211,7 +218,8 @@ impl Report<'_> {
                 "level": level_name(finding.level),
                 "topic": finding.topic,
                 "message": self.message(finding),
-                "remedy": finding.remedy.as_deref().map(advice::complete),
+                "remedy": finding.advice().as_deref().map(advice::complete),
+                "hazard": finding.hazard.map(|hazard| hazard.to_string()),
                 "blocks_fail_over": finding.level.blocks_failover(),
             })
         });

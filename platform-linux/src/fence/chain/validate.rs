@@ -144,23 +144,20 @@ impl Chain<'_> {
                     .filter_map(|section| self.shared_device(&sections, section)),
             );
         }
-        warnings.extend(self.hazards(time_max));
+        warnings.extend(self.risks(time_max));
         warnings
     }
 
-    /// Those warnings by which a fence would fail, or be confirmed falsely.
-    pub(crate) fn hazards(&self, time_max: Duration) -> Vec<FenceWarning> {
-        let mut warnings: Vec<FenceWarning> = Vec::new();
-        for agent in self.agents {
-            let (problem, remedy) = match agent.effect() {
-                FenceEffect::Nothing => ("does not power anything off", "Use another agent in production"),
-                FenceEffect::Crashed if self.agents.len() == 1 => {
-                    ("succeeds only after a kernel crash", "Add a power fencing agent")
-                }
-                FenceEffect::Storage | FenceEffect::Crashed | FenceEffect::Power => continue,
-            };
-            let text = format!("{agent} {problem}");
-            warnings.push(FenceWarning { text, remedy });
+    /// Those warnings by which a fence would fail.
+    pub(crate) fn risks(&self, time_max: Duration) -> Vec<FenceWarning> {
+        let mut warnings = Vec::new();
+        if let [agent] = self.agents
+            && agent.effect() == FenceEffect::Crashed
+        {
+            warnings.push(FenceWarning {
+                text: format!("{agent} succeeds only after a kernel crash"),
+                remedy: "Add a power fencing agent",
+            });
         }
         if let Ok(sections) = self.sections() {
             warnings.extend(

@@ -15,21 +15,16 @@ const WRITE_TIME: Duration = Duration::from_secs(2);
 
 /// Refuses a disk on which a write may stall for longer than `limit`.
 pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
-    let mut longest = Duration::ZERO;
-    for path in disk.nvme_paths().into_iter().chain([disk.to_owned()]) {
-        // The transport is read last, because the path may just be vanishing.
-        let time = stall_time(&path);
-        if !path.is_on_fabric() {
-            continue;
-        }
-        longest = longest.max(time.ok_or_else(|| {
-            format!(
-                "{} shows no keep-alive timeout, so a fenced host's write may land at any time. Connect with \
-                 --keep-alive-tmo, on Linux 5.13 or later",
-                path.name()
-            )
-        })?);
+    // The transport is read again, because the path may just be vanishing.
+    if let Some(path) = fabric_paths(disk).find(|path| stall_time(path).is_none() && path.is_on_fabric()) {
+        return Err(format!(
+            "{} shows no keep-alive timeout, so a fenced host's write may land at any time. Connect with \
+             --keep-alive-tmo, on Linux 5.13 or later",
+            path.name()
+        ));
     }
+
+    let longest = longest_stall(disk);
     if longest.as_millis() <= limit.as_millis() {
         return Ok(());
     }
@@ -40,6 +35,22 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
         "{disk} may apply a write {found} ms after its host was fenced; expected at most {limit} ms. Set \
          --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"
     ))
+}
+
+/// The longest stall of all paths that show their timeouts. Zero unless the disk is on a fabric.
+pub(crate) fn longest_stall(disk: &BlockDevice) -> Duration {
+    let times = fabric_paths(disk).filter_map(|path| stall_time(&path));
+    times.max().unwrap_or_default()
+}
+
+/// Whether a path has its keep-alive turned off, so that nothing bounds a stall.
+pub(crate) fn lacks_keep_alive(disk: &BlockDevice) -> bool {
+    fabric_paths(disk).any(|path| path.attribute_is("device/kato", "0"))
+}
+
+fn fabric_paths(disk: &BlockDevice) -> impl Iterator<Item = BlockDevice> {
+    let paths = disk.nvme_paths().into_iter().chain([disk.to_owned()]);
+    paths.filter(BlockDevice::is_on_fabric)
 }
 
 /// The longest stall: the host drops the connection when a command times out, and the target needs up to

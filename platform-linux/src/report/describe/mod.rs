@@ -403,8 +403,8 @@ fn describe_notice(notice: &Notice) -> Description {
                 "settings": disk.advice(*limit).0,
             }),
             format!(
-                "{}: {}, which is longer than --io-timeout-ms ({}); with a lease alone, a delayed write \
-                 could corrupt data after a failover",
+                "{}: {}, which is longer than --io-timeout-ms ({}); only a fence or a reset of this host \
+                 stops such a write",
                 disk.name,
                 disk.patience(),
                 limit.as_millis_ceil()

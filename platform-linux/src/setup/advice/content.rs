@@ -1,11 +1,11 @@
-//! Warnings from `ostrakon check` about the contents of the data disks: risky ext4 setups, a wrong
+//! Preflight checks of the contents of the data disks: risky ext4 setups, a wrong
 //! filesystem type, and LVM or RAID autoactivation. docs/filesystems.md has the reasons.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::setup::finding::TopicFindings;
-use crate::setup::{Findings, Level, Options, Topic, disk_probe};
+use crate::setup::{Findings, Hazard, Level, Options, Topic, disk_probe};
 use crate::sys::root::Root;
 use crate::sys::signature::{Ext4, Signature};
 use crate::untrusted::shell_line;
@@ -47,7 +47,8 @@ pub(in crate::setup) fn examine(options: &Options, findings: &mut Findings) {
         // Before the first start, a blank disk is expected.
         mountable(options, &node, &signature, Level::Warning, &mut about);
         if signature.devices() > disks.len() as u64 {
-            about.risk(
+            about.hazard(
+                Hazard::UnlistedDevice,
                 format!(
                     "the filesystem on {node} spans {} devices, but only {} are configured",
                     signature.devices(),
@@ -121,8 +122,9 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
     };
     let queues = is_set("no_path_retry", "queue") && is_set("queue_without_daemon", "yes");
     if options.is_scsi() || options.lease().is_some() || !queues {
-        about.risk_if(
+        about.hazard_if(
             options.is_scsi() || options.lease().is_some(),
+            Hazard::Ext4Fsync,
             format!(
                 "{node} holds an ext4 filesystem, whose fsync can succeed after the disk has \
                 rejected the write"
@@ -144,7 +146,8 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
     let is_rescued =
         options.filesystems().iter().any(|each| each.device == node) || calls(options, "rescue-journal");
     if calls(options, "mount") && !is_rescued {
-        about.warn(
+        about.hazard(
+            Hazard::Ext4Journal,
             format!("one of the service's commands mounts {node}, which can discard its journal"),
             format!(
                 "Use --filesystem, or run `{}` before the mount",
@@ -156,7 +159,8 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         .into_iter()
         .find(|tool| calls(options, tool))
     {
-        about.warn(
+        about.hazard(
+            Hazard::Ext4Journal,
             format!("the service runs {tool}, which discards the journal of {node} even if its replay fails"),
             "Remove that command, and let the kernel replay the journal",
         );
@@ -183,7 +187,7 @@ fn calls(options: &Options, command: &str) -> bool {
     words.any(|word| word.rsplit('/').next() == Some(command))
 }
 
-/// Warns if the volume group autoactivates. `report` is `lvs` or `pvs`, depending on the kind of device.
+/// Checks that the volume group does not autoactivate. `report` is `lvs` or `pvs`, depending on the kind of device.
 fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings<'_>) {
     let arguments = [
         report,
@@ -200,7 +204,9 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings
         format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")
     };
     match answer.0.split_whitespace().collect::<Vec<_>>()[..] {
-        [group, "1"] if is_allowed(root, group) => about.risk(
+        [group, "1"] if activation(root, group) != Activation::Forbidden => about.hazard_if(
+            activation(root, group) == Activation::Allowed,
+            Hazard::Autoactivation,
             format!(
                 "the volume group {group} has autoactivation enabled, so a standby misses metadata \
                 changes, and could mount stale data"
@@ -217,16 +223,29 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings
     }
 }
 
-/// Whether lvm.conf lets this group activate itself. A tag may stand for any group.
-fn is_allowed(root: &Root, group: &str) -> bool {
-    let list = root
-        .query("lvm", &["config", "activation/auto_activation_volume_list"])
-        .ok();
-    list.is_none_or(|list| {
-        list.0
-            .split(['"', '/'])
-            .any(|word| word == group || word.starts_with('@'))
-    })
+/// Whether lvm.conf lets a volume group activate itself.
+#[derive(PartialEq, Eq)]
+enum Activation {
+    Allowed,
+    /// The list has a tag, which may stand for any group.
+    Possible,
+    Forbidden,
+}
+
+fn activation(root: &Root, group: &str) -> Activation {
+    // The query fails if there is no such list.
+    let Ok(list) = root.query("lvm", &["config", "activation/auto_activation_volume_list"]) else {
+        return Activation::Allowed;
+    };
+
+    let mut words = list.0.split(['"', '/']);
+    if words.clone().any(|word| word == group) {
+        Activation::Allowed
+    } else if words.any(|word| word.starts_with('@')) {
+        Activation::Possible
+    } else {
+        Activation::Forbidden
+    }
 }
 
 fn raid(root: &Root, node: &str, about: &mut TopicFindings<'_>) {
@@ -235,7 +254,9 @@ fn raid(root: &Root, node: &str, about: &mut TopicFindings<'_>) {
         Some(line) if line.starts_with("-all") => {
             about.good("mdadm assembles only the arrays that mdadm.conf lists");
         }
-        _ => about.risk(
+        _ => about.hazard_if(
+            !root.has_unreadable(&MDADM_SETTINGS),
+            Hazard::Autoactivation,
             format!("{node} belongs to a RAID array that each host may assemble at boot"),
             "Put `AUTO -all` in mdadm.conf, with an ARRAY line for each local array only, and rebuild the \
              initramfs",

@@ -1,4 +1,4 @@
-//! Preflight warnings about the service's environment on this host: privileges, tools, health checks,
+//! Preflight checks of the service's environment on this host: privileges, tools, health checks,
 //! address conflicts, network shares and systemd's stop timeout.
 
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use crate::clock::std_duration;
 use crate::fence::FenceEffect;
 use crate::program::service::Launch;
-use crate::setup::{Findings, Level, Options, Setup, Topic, rules};
+use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, rules};
 use crate::sys::mounted;
 use crate::untrusted::shell_line;
 
 /// Extra time for a stop, beyond its timeouts, in which the kernel flushes its caches.
 const STOP_MARGIN: Duration = Duration::from_secs(20);
 
-/// Warns if the service could keep running after this host is fenced.
+/// Checks that the service cannot keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     const POWER: &str = "Use a fence agent that powers the host off";
     let service = options.service.as_ref();
@@ -28,14 +28,16 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
                 .any(|disk| !disk.name().starts_with("loop"));
             about.risk_if(is_shared, "ostrakon fence-kill cannot fence another host", POWER);
         } else if outlives && agent.effect() == FenceEffect::Storage {
-            about.risk(
+            about.hazard(
+                Hazard::StorageFence,
                 format!("the unit or OCF resource keeps running after {agent} cuts off its disk access"),
                 POWER,
             );
         }
     }
     if let Some(client) = service.and_then(|service| rules::daemon_client(&service.command)) {
-        findings.about(Topic::Program).risk(
+        findings.about(Topic::Program).hazard(
+            Hazard::DaemonClient,
             format!("{client} starts the service through a daemon, so ostrakon cannot stop it"),
             "Start the service in a systemd unit, and use --unit. See docs/services.md#containers",
         );
@@ -179,14 +181,20 @@ pub(in crate::setup) fn address_conflicts(options: &Options, findings: &mut Find
     }
 }
 
-/// Warns about mounted network filesystems, whose writes can delay or outlast a stop.
+/// Checks the mounted network filesystems, whose writes can delay or outlast a stop.
 pub(super) fn shares(options: &Options, findings: &mut Findings) {
     if !options.has_workload() {
         return;
     }
     let table = options.root.mounts();
     let mut about = findings.about(Topic::Shares);
-    let shares = mounted::shares_in(&table);
+    let mut shares = mounted::shares_in(&table);
+    shares.retain(|share| {
+        !options
+            .hidden_directories
+            .iter()
+            .any(|hidden| share.starts_with(hidden))
+    });
     for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
         let path = share.path.display();
         let hide = format!(
@@ -194,12 +202,14 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
              to ostrakon's unit"
         );
         if options.is_lease_alone() {
-            about.risk(
+            about.hazard(
+                Hazard::NetworkShare,
                 format!("the kernel could write to the share {path} after the lease expires"),
                 format!("{hide}. Otherwise add --watchdog"),
             );
         } else if share.filesystem_has("soft") || share.filesystem_has("softerr") {
-            about.risk(
+            about.hazard(
+                Hazard::NetworkShare,
                 format!("the share {path} is soft-mounted, so writes may outlive the service"),
                 format!("{hide}. Otherwise mount it with `hard`"),
             );

@@ -1,4 +1,4 @@
-//! Preflight warnings about the host as a whole: its address, machine ID, clock and watchdog, whether it
+//! Preflight checks of the host as a whole: its address, machine ID and watchdog, whether it
 //! can be paused or suspended, and whether its fence agents depend on DNS or expose passwords.
 
 use std::net::Ipv4Addr;
@@ -6,18 +6,21 @@ use std::path::Path;
 
 use ostrakon_core::format::ids::HostId;
 
-use crate::fence::{Chain, FenceAgent};
+use crate::fence::{Chain, FenceAgent, longest_stall};
 use crate::machine::host_id_from;
 use crate::runtime::RuntimeDir;
-use crate::setup::{Findings, Options, Setup, Topic};
+use crate::setup::{Findings, Hazard, Options, Setup, Topic};
+use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect::name;
-use crate::sys::root::Root;
+use crate::sys::root::{CommandOutput, Root};
 
 /// The kernel's NFS client takes no port below this one.
 const SAFE_PORTS_END: u16 = 512;
 
-/// How much the speeds of two clocks may differ under a lease, in parts per million.
-const SLEW_RATE_MAX: f64 = 500.0;
+/// What gVisor's /proc/version contains: in older releases, only a fixed build date tells it apart.
+const GVISOR_VERSIONS: [&str; 2] = ["gvisor", "#1 SMP Sun Jan 10 15:06:54 PST 2016"];
+
+const SLEEP_SETTINGS: [&str; 2] = ["/etc/systemd/sleep.conf", "/etc/systemd/sleep.conf.d"];
 
 /// Agents that give ipmitool the password as an argument.
 const IPMI_AGENTS: [&str; 7] = [
@@ -70,24 +73,29 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
             "Run `systemd-machine-id-setup`",
         );
     }
-    // An OpenVZ host has both directories, and its containers only the first.
-    if root.has("/proc/vz") && !root.has("/proc/bc") {
-        about.risk(
-            "OpenVZ generates artificial boot IDs, so a restart of this container looks like a reboot",
+    if let Some(sandbox) = boot_id_faker(root) {
+        about.hazard(
+            Hazard::FakeBootId,
+            format!(
+                "{sandbox} generates artificial boot IDs, so a restart of this container looks like a reboot"
+            ),
             "Run the voter outside the container",
         );
     }
+
     let is_container = ["/run/.containerenv", "/.dockerenv", "/run/systemd/container"]
         .iter()
         .any(|sign| root.has(sign));
     let locks = RuntimeDir::default_dir().path().join("ostrakon");
-    if is_container
-        && !root
-            .mounts()
-            .iter()
-            .any(|mount| mount.path == locks && mount.kind == "tmpfs")
-    {
-        about.warn(
+    let mounts = root.mounts();
+    let mount = mounts.holding(&locks);
+    if is_container && !mount.is_some_and(|mount| mount.path == locks && mount.kind == "tmpfs") {
+        // Any other mount may come from the host. With a fence, private locks only cause a needless one,
+        // and a replica has a lock of its own.
+        let is_private = mount.is_some_and(|mount| ["/", "/run"].map(Path::new).contains(&&*mount.path));
+        about.hazard_if(
+            is_private && options.seat.is_some() && options.replica.is_none(),
+            Hazard::PrivateLocks,
             if options.lacks_fence {
                 "this container has a private lock directory, so after a restart the node cannot \
                     wait for its earlier hung writes"
@@ -103,24 +111,16 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// With lease fencing, warns if chrony may slew the clock faster than a lease tolerates.
-pub(super) fn clock(options: &Options, findings: &mut Findings) {
-    let root = &options.root;
-    let file = ["/etc/chrony/chrony.conf", "/etc/chrony.conf"]
-        .into_iter()
-        .find(|file| root.has(file));
-    let Some(file) = file else { return };
-    if options.lease().is_none() || root.program("chronyd").is_none() {
-        return;
-    }
-    let rates = root.settings(&["/etc/chrony/conf.d", "/etc/chrony.d", file], "maxslewrate");
-    let mut about = findings.about(Topic::Clock);
-    match rates.last().and_then(|rate| rate.parse::<f64>().ok()) {
-        Some(rate) if rate <= SLEW_RATE_MAX => about.good("chrony's slew rate is low enough for leases"),
-        _ => about.risk(
-            "chrony may slow the clock down so much that a lease lasts too long",
-            format!("Add `maxslewrate {SLEW_RATE_MAX}` to {file}, and restart chrony"),
-        ),
+/// The name of this container's runtime, if its /proc has a new boot ID at each start.
+fn boot_id_faker(root: &Root) -> Option<&'static str> {
+    let version = root.text("/proc/version");
+    // An OpenVZ host has both directories, and its containers only the first.
+    if root.has("/proc/vz") && !root.has("/proc/bc") {
+        Some("OpenVZ")
+    } else if GVISOR_VERSIONS.iter().any(|sign| version.contains(sign)) {
+        Some("gVisor")
+    } else {
+        None
     }
 }
 
@@ -155,10 +155,22 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     let this = format!("this host is a virtual machine ({kind})");
     let agent = format!("the hypervisor's fence agent{examples}");
     if options.lease().is_some() {
-        about.warn(format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"), format!("Replace \
-            the lease with {agent}"));
+        about.hazard(
+            Hazard::VirtualMachine,
+            format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"),
+            format!("Replace the lease with {agent}"),
+        );
     }
-    if options.is_scsi() && !super::has_iscsi(options) {
+    let is_on_fabric = |disk: &BlockDevice| !longest_stall(disk).is_zero();
+    if options.is_scsi() && super::bottom_disks(options).iter().any(is_on_fabric) {
+        about.hazard(
+            Hazard::VirtualMachine,
+            format!(
+                "--fence scsi: {this}, and a pause can delay an NVMe over Fabrics write until after a fence"
+            ),
+            format!("Use {agent}"),
+        );
+    } else if options.is_scsi() && !super::has_iscsi(options) {
         about.warn(
             format!(
                 "--fence scsi: {this}, and may share its initiator with other guests, or be paused \
@@ -189,20 +201,42 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     });
 }
 
-/// Warns if this host can be suspended, and could resume as a second leader.
+/// Checks that this host cannot be suspended, and then resume as a second leader.
 pub(super) fn sleep(options: &Options, findings: &mut Findings) {
     let root = &options.root;
-    let is_masked = root
-        .path("/etc/systemd/system/sleep.target")
-        .read_link()
-        .is_ok_and(|to| to == Path::new("/dev/null"));
     let can_sleep = root.has("/run/systemd/system") && !root.text("/sys/power/state").is_empty();
-    if can_sleep && !is_masked && !options.is_scsi() && !options.lacks_fence {
-        findings.about(Topic::Machine).warn(
+    if can_sleep && !options.is_scsi() && !options.lacks_fence && !forbids_sleep(root) {
+        // A container cannot see the settings of its host.
+        findings.about(Topic::Machine).hazard_if(
+            !root.has("/run/systemd/container") && !root.has_unreadable(&SLEEP_SETTINGS),
+            Hazard::Suspend,
             "this host may be suspended, and would resume as a second leader",
             "Run `systemctl mask sleep.target`",
         );
     }
+}
+
+fn forbids_sleep(root: &Root) -> bool {
+    let is_masked = ["/etc", "/run"].iter().any(|top| {
+        let unit = root.path(format!("{top}/systemd/system/sleep.target"));
+        unit.read_link().is_ok_and(|to| to == Path::new("/dev/null"))
+    });
+
+    let files = root.configuration_files(&SLEEP_SETTINGS);
+    let settings = CommandOutput(files.iter().map(|file| root.text(file) + "\n").collect());
+    let last = |key| settings.values(key).last();
+    let is_off = |value: &str| ["no", "false", "off", "0"].contains(&value);
+    // The combined modes are off with the two basic ones, unless they are set.
+    let is_disallowed = ["AllowSuspend", "AllowHibernation"]
+        .map(last)
+        .iter()
+        .all(|value| value.is_some_and(is_off))
+        && ["AllowHybridSleep", "AllowSuspendThenHibernate"]
+            .map(last)
+            .iter()
+            .all(|value| value.is_none_or(is_off));
+
+    is_masked || is_disallowed
 }
 
 pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
@@ -226,7 +260,8 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
     if device(shown.value("WatchdogDevice").as_ref()) == device(path)
         && (is_on("RuntimeWatchdogUSec") || is_on("RebootWatchdogUSec"))
     {
-        about.risk(
+        about.hazard(
+            Hazard::SharedWatchdog,
             format!(
                 "systemd may keep feeding the watchdog {}, which would prevent a reset",
                 path.display()
@@ -236,7 +271,10 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
         );
     }
     if name(path) == "watchdog" && root.has("/sys/module/ipmi_watchdog") {
-        about.warn(
+        // Every other driver registers a numbered device too.
+        about.hazard_if(
+            !root.has("/sys/class/watchdog/watchdog0"),
+            Hazard::WeakWatchdog,
             format!(
                 "{} may belong to ipmi_watchdog, which is disarmed during a reboot",
                 path.display()
@@ -245,7 +283,8 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
         );
     }
     if root.text(format!("/sys/class/watchdog/{}/identity", device(path))) == "Software Watchdog" {
-        about.risk(
+        about.hazard(
+            Hazard::WeakWatchdog,
             "softdog does not reset a host whose kernel is frozen",
             "Use a hardware watchdog, or a fence agent without a lease",
         );

@@ -1,9 +1,9 @@
-//! Preflight warnings about this host's settings. None prevents startup, because each setting is harmless
-//! in some setups, and the host cannot tell which one it is in.
+//! Preflight checks of this host's settings. A setting that can lose data is a [hazard](super::Hazard), and
+//! prevents startup. The others are warnings: they threaten only availability, or the host cannot confirm them.
 //!
 //! - `paths`, `storage`, `content`: storage paths, write caches and schedulers, and the data disks' contents.
 //! - `boot_order`: mounts and iSCSI logins that are not retried.
-//! - `machine`: identity, clock, suspend and virtualization.
+//! - `machine`: identity, watchdog, suspend and virtualization.
 //! - `environment`: the privileges, tools and network shares that affect the service.
 
 mod boot_order;
@@ -15,7 +15,7 @@ mod storage;
 
 pub(super) use content::{examine as disk_contents, mountable};
 pub(super) use environment::{address_conflicts, tools};
-pub(super) use paths::{has_iscsi, stop_obstacle};
+pub(super) use paths::{bottom_disks, has_iscsi, stop_obstacle};
 pub(super) use storage::{scheduler, write_caches};
 
 use super::{Findings, Options, Setup};
@@ -28,7 +28,6 @@ pub(super) fn from_settings(options: &Options, findings: &mut Findings) {
         paths::foreign_keys(options, findings);
         machine::network(options, findings);
         machine::identity(options, findings);
-        machine::clock(options, findings);
         environment::reach_of_fence(options, findings);
     }
 }
@@ -38,7 +37,7 @@ pub(super) fn risks(options: &Options, findings: &mut Findings) {
     paths::names(options, findings);
     paths::connections(options, findings);
     paths::foreign_keys(options, findings);
-    machine::clock(options, findings);
+    machine::sleep(options, findings);
     environment::tools(options, findings);
     environment::commands(options, findings);
     machine::identity(options, findings);
@@ -48,13 +47,33 @@ pub(super) fn risks(options: &Options, findings: &mut Findings) {
 
 /// The checks that need a system tool to find a risk.
 pub(super) fn tool_risks(options: &Options, findings: &mut Findings) {
-    if !options.lacks_fence {
+    if options.replica.is_none() {
         paths::logins(options, findings);
     }
+    machine::virtualization(options, findings);
     machine::watchdog(options, findings);
 }
 
-/// The checks that startup leaves out: they read disks, run other programs, or would be noise at every
+/// The checks that can find a hazard in the paths to the storage.
+pub(super) fn storage_paths(options: &Options, findings: &mut Findings) {
+    paths::names(options, findings);
+    paths::connections(options, findings);
+    paths::foreign_keys(options, findings);
+    paths::logins(options, findings);
+}
+
+/// The checks that can find any other hazard, for startup. Each mount checks the storage paths and caches.
+pub(super) fn hazards(options: &Options, findings: &mut Findings) {
+    machine::identity(options, findings);
+    machine::virtualization(options, findings);
+    machine::sleep(options, findings);
+    machine::watchdog(options, findings);
+    environment::reach_of_fence(options, findings);
+    environment::shares(options, findings);
+    content::examine(options, findings);
+}
+
+/// The checks of which startup reports only the hazards: they read disks, run other programs, or would be noise at every
 /// startup.
 pub(super) fn from_probes(setup: &Setup, findings: &mut Findings) {
     let options = &setup.options;

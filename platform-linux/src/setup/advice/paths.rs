@@ -1,4 +1,4 @@
-//! Preflight warnings about the storage paths to the volume and the data disks: unstable device names,
+//! Preflight checks of the storage paths to the volume and the data disks: unstable device names,
 //! and iSCSI or multipath settings that let a write land late. docs/storage.md has the reasons.
 
 use std::collections::BTreeSet;
@@ -6,20 +6,15 @@ use std::path::{Path, PathBuf};
 
 use crate::clock;
 use crate::disk::Stack;
-use crate::fence::check_stall;
+use crate::fence::{check_stall, lacks_keep_alive};
 use crate::leftovers::{self, Disks};
 use crate::setup::finding::TopicFindings;
-use crate::setup::{Findings, Options, Topic};
+use crate::setup::{Findings, Hazard, Options, Topic, io_timeout};
 use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect;
 use crate::untrusted::shell_line;
 
-/// The shortest time, in seconds, in which the tgt iSCSI target drops a dead connection. No known target
-/// is faster.
-const DROP_TIME_OF_TGT: u64 = 4;
-
-/// The same for LIO and SCST.
-const DROP_TIME_OF_LIO: u64 = 7;
+const MULTIPATH_SETTINGS: [&str; 2] = ["/etc/multipath.conf", "/etc/multipath/conf.d"];
 
 const TIME_TO_WAIT: &str = "node.session.iscsi.DefaultTime2Wait";
 
@@ -32,7 +27,7 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
 }
 
 /// The physical disks below the volume and the data disks.
-fn bottom_disks(options: &Options) -> BTreeSet<BlockDevice> {
+pub(in crate::setup) fn bottom_disks(options: &Options) -> BTreeSet<BlockDevice> {
     below(options, devices(options))
 }
 
@@ -68,7 +63,7 @@ fn timeout_secs(options: &Options) -> u64 {
     options.io_timeout.as_millis_ceil().div_ceil(1000)
 }
 
-/// Warns about a device name that may change at a reboot, or that bypasses multipath.
+/// Finds a device name that may change at a reboot, or that bypasses multipath.
 pub(super) fn names(options: &Options, findings: &mut Findings) {
     let root = &options.root;
     let mut about = findings.about(Topic::DiskName);
@@ -76,7 +71,8 @@ pub(super) fn names(options: &Options, findings: &mut Findings) {
         let Some(disk) = root.disk(&node) else { continue };
         let shown = node.display();
         if disk.multipath_above().is_some() {
-            about.risk(
+            about.hazard(
+                Hazard::SinglePath,
                 format!("{shown} is only one path of a multipath device"),
                 "Use the device in /dev/mapper that `multipath -l` shows for it",
             );
@@ -122,7 +118,15 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
         if !options.is_scsi()
             && let Err(why) = check_stall(disk, clock::std_duration(options.io_timeout))
         {
-            about.warn_error(why, "See docs/storage.md");
+            // A timeout that sysfs does not show is no evidence.
+            let is_unsafe = options.io_timeout < io_timeout::least(disk) || lacks_keep_alive(disk);
+            let (text, remedy) = why.split_once(". ").unwrap_or((&why, "See docs/storage.md"));
+            about.hazard_if(
+                is_unsafe && !options.lacks_fence,
+                Hazard::ShortIoTimeout,
+                text,
+                remedy,
+            );
         }
         if let Some(session) = disk.iscsi_session() {
             iscsi(options, disk, &session, &mut about);
@@ -137,25 +141,22 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     let root = &options.root;
     let name = disk.name();
     let limit = timeout_secs(options);
-    let vendor = disk.text("device/vendor").unwrap_or_default();
-    let is_scst = vendor.starts_with("SCST");
-    let drop_time = if is_scst || vendor == "LIO-ORG" {
-        DROP_TIME_OF_LIO
-    } else {
-        DROP_TIME_OF_TGT
-    };
-    if limit <= drop_time {
-        about.risk_if(
+    let drop_time = io_timeout::drop_time(disk);
+    if options.io_timeout < io_timeout::least(disk) {
+        about.hazard_if(
             !options.lacks_fence,
+            Hazard::ShortIoTimeout,
             format!(
                 "--io-timeout-ms: the target of {name} may accept writes from an unresponsive \
                 connection for {drop_time} s or more"
             ),
-            format!("Set io-timeout to at least {} s on all hosts", drop_time + 1),
+            format!("Set `io-timeout = \"{}s\"` or more on all hosts", drop_time + 1),
         );
     }
-    if is_scst {
-        about.warn(
+    if (disk.text("device/vendor")).is_some_and(|vendor| vendor.starts_with("SCST")) {
+        about.hazard_if(
+            options.replica.is_none(),
+            Hazard::EarlyLogin,
             format!("{name} is on SCST, which may accept a new login while an old write is in flight"),
             "Use another target: see docs/storage.md#lost-paths",
         );
@@ -171,7 +172,8 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     };
     let recovery = root.text(session.join("recovery_tmo")).parse::<u64>().ok();
     if let Some(time) = recovery.filter(|&time| time < least) {
-        about.risk(
+        about.hazard(
+            Hazard::EarlyRetry,
             format!(
                 "multipath retries a write to {name} after {time} s, while the original write may still \
                  arrive"
@@ -193,7 +195,8 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
         .into_iter()
         .map(|each| each.join("max_retries"));
     for file in retries.filter(|file| root.text(file) == "0") {
-        about.risk(
+        about.hazard(
+            Hazard::EarlyRetry,
             format!("{name} has retries disabled, so multipath resends a failed write immediately"),
             format!(
                 "Run `echo 5 >{}`, and remove the udev rule that sets it",
@@ -226,8 +229,9 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
             Some(time) if time >= limit => {
                 about.good(format!("an iSCSI reconnect to {target} waits for {time} s"));
             }
-            Some(time) => about.risk_if(
-                !options.lacks_fence,
+            Some(time) => about.hazard_if(
+                options.replica.is_none(),
+                Hazard::EarlyLogin,
                 format!(
                     "a reconnect to {target} waits only {time} s, but an earlier write may take {limit} s"
                 ),
@@ -241,23 +245,54 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Warns if multipathd has its own reservation key, with which it could undo a SCSI fence.
+/// Checks that multipathd has no reservation key of its own, with which it could undo a SCSI fence.
 pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
-    let keys = || {
-        options.root.settings(
-            &["/etc/multipath.conf", "/etc/multipath/conf.d"],
-            "reservation_key",
-        )
-    };
-    if options.is_scsi()
-        && !keys().is_empty()
-        && bottom_disks(options)
-            .iter()
-            .any(|disk| disk.multipath_above().is_some())
-    {
-        findings.about(Topic::Reservations).risk(
-            "multipathd has a reservation_key, so it could register a fenced host again",
-            "Remove that line for these disks from /etc/multipath.conf or /etc/multipath/conf.d",
-        );
+    if !options.is_scsi() {
+        return;
     }
+    let root = &options.root;
+    let uuids: Vec<_> = bottom_disks(options)
+        .iter()
+        .filter_map(|disk| disk.multipath_above()?.text("dm/uuid"))
+        .collect();
+
+    for file in root.configuration_files(&MULTIPATH_SETTINGS) {
+        if uuids
+            .iter()
+            .any(|uuid| has_reservation_key(&root.text(&file), uuid))
+        {
+            findings.about(Topic::Reservations).hazard(
+                Hazard::ReservationKey,
+                "multipathd has a reservation_key, so it could register a fenced host again",
+                format!(
+                    "Remove that line for these disks from {}, and run `multipathd reconfigure`",
+                    file.display()
+                ),
+            );
+        }
+    }
+}
+
+/// Whether a multipath.conf sets a key for the device with this UUID: in its own section, or in one for all.
+fn has_reservation_key(configuration: &str, uuid: &str) -> bool {
+    configuration_sections(configuration).iter().any(|words| {
+        let wwid = words.iter().skip_while(|word| **word != "wwid").nth(1);
+        words.contains(&"reservation_key")
+            && wwid.is_none_or(|wwid| uuid.strip_prefix("mpath-") == Some(wwid.trim_matches('"')))
+    })
+}
+
+/// The words between each brace and the next, without comments.
+fn configuration_sections(configuration: &str) -> Vec<Vec<&str>> {
+    let mut sections = vec![Vec::new()];
+    let lines = configuration
+        .lines()
+        .filter_map(|line| line.split(['#', '!']).next());
+    for word in lines.flat_map(str::split_whitespace) {
+        match sections.last_mut() {
+            Some(section) if !word.contains(['{', '}']) => section.push(word),
+            _ => sections.push(Vec::new()),
+        }
+    }
+    sections
 }

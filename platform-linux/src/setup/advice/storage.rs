@@ -1,4 +1,4 @@
-//! Preflight warnings about volatile write caches and the I/O scheduler.
+//! Preflight checks of volatile write caches and the I/O scheduler.
 //! They are part of the device checks that a voter runs before each mount.
 
 use std::collections::BTreeSet;
@@ -8,20 +8,24 @@ use super::paths::below;
 use crate::disk::Stack;
 use crate::host::Notice;
 use crate::offline::{StoreHead, Volume};
-use crate::setup::{Findings, Level, Options, Topic};
+use crate::setup::{Findings, Hazard, Options, Topic};
 
 /// Vendor name prefixes of virtual disks.
 const VIRTUAL_VENDORS: [&str; 5] = ["QEMU", "VMware", "Msft", "VBOX", "Google"];
 
-const AT_THE_HYPERVISOR: &str = "Turn the cache off in the hypervisor (under QEMU: cache mode directsync): see docs/storage.md#shared-disks";
+const AT_THE_HYPERVISOR: &str =
+    "Turn the cache off in the hypervisor (under QEMU: `cache=directsync`): see docs/storage.md#shared-disks";
 
 pub(in crate::setup) fn write_caches(options: &Options, stack: &Stack, findings: &mut Findings) {
-    let data = options
-        .disks()
-        .resolve()
-        .into_iter()
-        .filter_map(Stack::volatile_below);
-    let volatile: BTreeSet<_> = data.chain(stack.volatile()).collect();
+    let data = (options.data_disks().into_iter())
+        .filter_map(|node| options.root.disk(node))
+        .flat_map(|disk| Stack::read(disk.sysfs_dir()).disks);
+    let volatile: BTreeSet<_> = data
+        .chain(stack.disks.iter().cloned())
+        .filter(|disk| disk.volatile_cache)
+        .map(|disk| disk.name)
+        .collect();
+
     let mut about = findings.about(Topic::WriteCache);
     // Nothing here shows what lies below an image file. That is left to the operator.
     if volatile.is_empty() && !stack.disks.is_empty() && !is_on_file(stack) {
@@ -29,14 +33,11 @@ pub(in crate::setup) fn write_caches(options: &Options, stack: &Stack, findings:
     }
     for disk in volatile {
         // A loop device always reports one, whatever holds its file.
-        about.add(
-            if disk.starts_with("loop") {
-                Level::Warning
-            } else {
-                Level::Risk
-            },
+        about.hazard_if(
+            !disk.starts_with("loop"),
+            Hazard::VolatileCache,
             format!("{disk} has a volatile write cache, so a storage power failure can lose writes"),
-            Some(turn_cache_off(options, &disk)),
+            turn_cache_off(options, &disk),
         );
         about.log_as(Notice::VolatileCache(disk));
     }
@@ -64,7 +65,11 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
     } else if name.starts_with("loop") {
         "Use the image file directly, or a shared disk".to_owned()
     } else if disk.as_ref().is_some_and(|disk| disk.iscsi_session().is_some()) {
-        "Turn the cache off at the target, and log in again: see docs/storage.md#shared-disks".to_owned()
+        "Turn the cache off at the target (tgt: `write-cache off`; LIO: `emulate_write_cache=0`), and log in \
+         again: see docs/storage.md#write-caches"
+            .to_owned()
+    } else if name.starts_with("nvme") && hypervisor(&options.root).is_none() {
+        format!("Turn the cache off at the storage, or run `nvme set-feature /dev/{name} -f 6 -v 0 --save`")
     } else if name.starts_with("sd") && hypervisor(&options.root).is_none() {
         format!("Turn the cache off at the storage, or run `sdparm --clear=WCE --save /dev/{name}`")
     } else {

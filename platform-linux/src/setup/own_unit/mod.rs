@@ -98,6 +98,15 @@ impl OwnUnit {
         mounts::managed_directories(&self.properties)
     }
 
+    /// The directories whose mounts the unit cannot see.
+    pub(crate) fn hidden_directories(&self) -> Vec<PathBuf> {
+        let entries =
+            (self.properties.list("TemporaryFileSystem")).chain(self.properties.list("InaccessiblePaths"));
+        entries
+            .filter_map(|entry| Some(entry.trim_start_matches(['-', '+']).split(':').next()?.into()))
+            .collect()
+    }
+
     /// `needs` has the files that `options` does not name. `variables` are the unit's environment.
     pub(crate) fn examine(
         &self,

@@ -119,11 +119,11 @@ fn reports_unsuitable_fence_agents() {
         "--fence ['agent:ostrakon fence-kill'|script:true]",
     );
     host.differs(
-        "warning fence_agent: does not power anything off",
+        "hazard dummy-fence: does not power anything off",
         "--fence agent:@/sbin/fence_[dummy|ipmilan]",
     );
     host.differs(
-        "warning fence_agent: keeps running after",
+        "hazard storage-fence: keeps running after",
         "--fence agent:@/sbin/fence_brocade [--unit a|-- true]",
     );
     host.changes(
@@ -155,7 +155,7 @@ fn watchdog_is_examined_without_opening_it() {
         ),
         ("refusal watchdog: --lease-ms 30000", "watchdog min_timeout 30"),
         (
-            "warning watchdog: softdog",
+            "hazard weak-watchdog: softdog",
             "watchdog identity 'Software Watchdog'",
         ),
     ] {
@@ -188,14 +188,14 @@ fn watchdog_is_examined_without_opening_it() {
     let systemd =
         |time| format!(r"says systemctl 'WatchdogDevice=/dev/watchdog3\nRebootWatchdogUSec={time}'");
     host.changes(
-        "warning watchdog: systemd may keep feeding",
+        "hazard shared-watchdog: systemd may keep feeding",
         WATCHED,
         &systemd("10min"),
         &systemd("0"),
     );
     host.sh("mkdir sys/module/ipmi_watchdog");
     host.differs(
-        "warning watchdog: ipmi_watchdog",
+        "hazard weak-watchdog: ipmi_watchdog",
         "--fence lease --watchdog @/dev/watchdog[|3]",
     );
 }

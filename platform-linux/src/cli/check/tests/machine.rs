@@ -18,29 +18,29 @@ fn checks_host_settings() {
             "put etc/machine-id uninitialized",
             "printf %032d 1 >etc/machine-id",
         ),
-        ("warning machine: OpenVZ", "mkdir -p proc/vz", "mkdir proc/bc"),
+        ("hazard fake-boot-id: OpenVZ", "mkdir -p proc/vz", "mkdir proc/bc"),
+        (
+            "hazard fake-boot-id: gVisor",
+            "put proc/version 'Linux version 4.4.0 #1 SMP Sun Jan 10 15:06:54 PST 2016'",
+            "put proc/version 'Linux version 6.1.0'",
+        ),
         (
             "warning machine: private lock directory",
             "touch .dockerenv",
             &shared,
         ),
         (
-            "warning machine: sleep.target",
+            "hazard suspend: sleep.target",
             "mkdir -p run/systemd/system etc/systemd/system; put sys/power/state mem",
             "ln -s /dev/null etc/systemd/system/sleep.target",
         ),
         (
-            "warning clock: maxslewrate 500",
-            "program chronyd :; put etc/chrony/chrony.conf '# maxslewrate 500'",
-            r"put etc/chrony/conf.d/a.conf 'MaxSlewRate\t500'",
+            "hazard suspend: sleep.target",
+            "rm etc/systemd/system/sleep.target; put etc/systemd/sleep.conf AllowSuspend=no",
+            "put etc/systemd/sleep.conf.d/a.conf AllowHibernation=no",
         ),
         (
-            "warning clock: maxslewrate 500",
-            "put etc/chrony/chrony.conf 'maxslewrate 501'",
-            "rm sbin/chronyd",
-        ),
-        (
-            "warning virtual_machine: a pause",
+            "hazard virtual-machine: a pause",
             "put proc/cpuinfo 'flags : hypervisor'",
             "rm proc/cpuinfo",
         ),
@@ -54,7 +54,11 @@ fn checks_host_settings() {
 fn virtual_machine_warns_without_hypervisor_fence_agent() {
     let host = Host::new();
     host.sh("says systemd-detect-virt vmware; agent fence_redfish");
-    for fence in ["lease", "scsi", "agent:@/sbin/fence_redfish"] {
+    host.differs(
+        "hazard virtual-machine: fence_vmware_rest",
+        "--fence [lease|script:true]",
+    );
+    for fence in ["scsi", "agent:@/sbin/fence_redfish"] {
         host.differs(
             "warning virtual_machine: fence_vmware_rest",
             &format!("--fence [{fence}|script:true]"),

@@ -1,6 +1,7 @@
 //! Makes each finding appear and disappear, with a directory in place of `/`.
 
 mod fences;
+mod hazards;
 mod machine;
 mod service;
 mod storage;
@@ -22,26 +23,11 @@ use crate::sys::root::Root;
 /// A voter with a service and a data disk. `@` stands for the directory.
 const SERVICE: &str = "--fence script:true --disk @/dev/sdb -- true";
 
-/// The findings that must also come and go in a running voter's report.
+/// The findings besides hazards that must also come and go in a running voter's report.
 const RISKS: &[&str] = &[
-    "warning watchdog: systemd may keep feeding",
-    "warning machine: OpenVZ",
-    "warning clock:",
     "warning content: ^",
-    "warning activation: autoactivation enabled, so",
-    "warning activation: AUTO -all",
-    "warning unit:",
-    "warning shares: after the lease",
-    "warning shares: is soft",
     "warning fence_agent: cannot fence another",
-    "warning fence_agent: does not power anything off",
-    "warning fence_agent: keeps running after",
-    "warning watchdog: softdog",
-    "warning program: through a daemon",
-    "warning paths: unresponsive connection",
     "warning content: e2fsprogs",
-    "warning content: 3 devices",
-    "warning boot_mount:",
 ];
 
 #[derive(Parser)]
@@ -122,10 +108,14 @@ impl Host {
             .unwrap()
     }
 
-    /// `finding` is a level, a topic, and words of the text or remedy.
+    /// `finding` is a level and a topic, or `hazard` and its name, and then words of the text or remedy.
     #[track_caller]
     fn expect(&self, is_there: bool, finding: &str, line: &str) {
         let (head, words) = finding.split_once(": ").unwrap();
+        if let Some(name) = head.strip_prefix("hazard ") {
+            return self.expect_hazard(is_there, name, words, line);
+        }
+
         let (setup, findings) = Setup::examine_all(self.options(line));
         if setup.options.is_voter() && RISKS.iter().any(|start| finding.starts_with(start)) {
             let risks = [setup.risks(None), setup.tool_risks(), setup.disk_risks()].concat();

@@ -36,7 +36,7 @@ fn checks_resources_named_by_options() {
         ("refusal disk: no such block", "--disk @/dev/[none|sdb]"),
         ("refusal disk: no disks configured", "[|--disk none] -- true"),
         ("warning program: is empty", "--check '[ |true]' -- true"),
-        ("warning program: through a daemon", "-- [virsh|true]"),
+        ("hazard daemon-client: through a daemon", "-- [virsh|true]"),
         (
             "warning program: --check",
             "--check '[@/none|/bin/sh] -q' -- true",
@@ -70,7 +70,7 @@ fn checks_systemd_units() {
         ("refusal unit: ExecStopPost", r"Type=oneshot\nExecStop=b"),
         ("refusal unit: CollectMode", "CollectMode=inactive-or-failed"),
         ("refusal unit: systemctl stop a", "ActiveState=active"),
-        ("warning unit: a.socket", "TriggeredBy=a.socket"),
+        ("hazard unit-trigger: a.socket", "TriggeredBy=a.socket"),
     ] {
         host.changes(finding, "--unit a", &format!("unit '{shown}'"), "unit ''");
     }
@@ -88,15 +88,19 @@ fn checks_systemd_units() {
 }
 
 #[test]
-fn warns_about_network_shares() {
+fn checks_network_shares() {
     let host = Host::new();
-    for (words, line, options) in [
-        ("after the lease", "--fence lease -- true", "hard"),
-        ("is soft", SERVICE, "soft"),
-        ("server is down", SERVICE, "hard"),
+    for (finding, line, options) in [
+        (
+            "hazard network-share: after the lease",
+            "--fence lease -- true",
+            "hard",
+        ),
+        ("hazard network-share: is soft", SERVICE, "soft"),
+        ("warning shares: server is down", SERVICE, "hard"),
     ] {
         host.changes(
-            &format!("warning shares: {words}"),
+            finding,
             line,
             &format!("mounted /home nfs4 rw,{options}"),
             "mounted /home nfs4 ro",
@@ -126,7 +130,7 @@ fn rejects_data_disk_mounted_at_boot() {
         host.changes("refusal boot_mount: /etc/fstab:2", SERVICE, &bad, &good);
     }
     host.differs(
-        "warning boot_mount: at /srv",
+        "hazard boot-mount: at /srv",
         "--filesystem @/dev/sdb=[/srv|/data] -- true",
     );
     let enable = "put srv.mount What=/dev/sdb; link etc/systemd/system/a.target.wants/srv.mount srv.mount";

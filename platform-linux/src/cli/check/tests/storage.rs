@@ -15,11 +15,11 @@ fn checks_volume_and_device() {
         ("refusal volume: a RAID", "fact sda/md/level raid1"),
         ("refusal volume: DRBD", "fact sda/dev 147:0"),
         (
-            "warning write_cache: --clear=WCE",
+            "hazard volatile-cache: --clear=WCE",
             "fact sda/queue/write_cache 'write back'",
         ),
         (
-            "warning write_cache: in the hypervisor",
+            "hazard volatile-cache: in the hypervisor",
             "fact sda/queue/write_cache 'write back'; fact sda/device/vendor QEMU",
         ),
         ("warning write_time: wait for only", "fact sda/device/timeout 30"),
@@ -32,7 +32,7 @@ fn checks_volume_and_device() {
         );
     }
     host.differs(
-        "warning write_time: may be unsafe",
+        "hazard unbounded-write: may be unsafe",
         "--fence lease [|--watchdog @/w]",
     );
     host.sh("fact sda/device/timeout 30");
@@ -57,7 +57,7 @@ fn image_file_gets_no_cache_or_write_time_finding() {
 }
 
 #[test]
-fn warns_about_io_scheduler_and_suspend() {
+fn checks_io_scheduler_and_suspend() {
     let host = Host::new();
     let options = FormatOptions {
         size: Some(8 << 20),
@@ -74,7 +74,7 @@ fn warns_about_io_scheduler_and_suspend() {
         "fact sda/queue/scheduler '[mq-deadline] none'",
         "fact sda/queue/scheduler 'mq-deadline [none]'",
     );
-    host.differs("warning machine: second leader", "[--fence script:true|--seat 1]");
+    host.differs("hazard suspend: second leader", "[--fence script:true|--seat 1]");
 }
 
 #[test]
@@ -101,58 +101,66 @@ fn checks_storage_paths_and_timeouts() {
     let host = Host::new();
     host.sh("session targetname iqn.a; multipath");
     let wait = |time| format!("says iscsiadm 'node.session.iscsi.DefaultTime2Wait = {time}'");
-    for (words, spoil, mend) in [
-        ("cannot determine", ":", &*wait(2)),
-        ("DefaultTime2Wait --value 8", &*wait(7), &wait(8)),
+    for (finding, spoil, mend) in [
+        ("warning paths: cannot determine", ":", &*wait(2)),
         (
-            "fast_io_fail_tmo 8",
+            "hazard early-login: DefaultTime2Wait --value 8",
+            &*wait(7),
+            &wait(8),
+        ),
+        (
+            "hazard early-retry: fast_io_fail_tmo 8",
             "session recovery_tmo 5",
             "session recovery_tmo 8",
         ),
         (
-            "retries disabled",
+            "hazard early-retry: retries disabled",
             "fact sdb/device/scsi_disk/0/max_retries 0",
             "fact sdb/device/scsi_disk/0/max_retries 5",
         ),
         (
-            "is blocked",
+            "warning paths: is blocked",
             "fact sdb/device/state blocked",
             "fact sdb/device/state running",
         ),
-        ("iostats", "fact sdb/queue/iostats 0", "fact sdb/queue/iostats 1"),
         (
-            "SCST",
+            "warning paths: iostats",
+            "fact sdb/queue/iostats 0",
+            "fact sdb/queue/iostats 1",
+        ),
+        (
+            "hazard early-login: SCST",
             "fact sdb/device/vendor SCST_BIO",
             "fact sdb/device/vendor 'LIO-ORG '",
         ),
     ] {
         host.changes(
-            &format!("warning paths: {words}"),
+            finding,
             "--io-timeout-ms 8000 --disk @/dev/dm-0 -- true",
             spoil,
             mend,
         );
     }
     host.differs(
-        "warning paths: unresponsive connection",
-        "--disk @/dev/dm-0 --io-timeout-ms [7000|8000]",
+        "hazard short-io-timeout: unresponsive connection",
+        "--disk @/dev/dm-0 --io-timeout-ms [7999|8000]",
     );
     host.differs(
         "warning paths: can reset",
         "--disk @/dev/dm-0 --watchdog @/w --io-timeout-ms [8000|20000]",
     );
     host.changes(
-        "warning reservations: reservation_key",
+        "hazard reservation-key: reservation_key",
         "--fence scsi --disk @/dev/dm-0",
         r"put etc/multipath.conf 'defaults {\n\treservation_key file\n}'",
         "sed -i 's/res/#res/' etc/multipath.conf",
     );
     host.sh("disk nvme0n1; cd sys/devices/nvme0n1; put device/transport tcp; put device/kato 5; put queue/io_timeout 30000");
     host.differs(
-        "warning paths: 47000",
-        "--disk @/dev/nvme0n1 [|--io-timeout-ms 47000]",
+        "hazard short-io-timeout: 47000",
+        "--disk @/dev/nvme0n1 --io-timeout-ms [46999|47000]",
     );
-    host.differs("warning disk_name: only one path", "--disk @/dev/[sdb|dm-0]");
+    host.differs("hazard single-path: only one path", "--disk @/dev/[sdb|dm-0]");
     host.sh("link dev/disk/by-id/eui dev/nvme0n1");
     host.differs(
         "warning disk_name: by-id/eui",
@@ -179,21 +187,21 @@ fn checks_ext4_features() {
     }
     host.changes("warning content: e2fsprogs", SERVICE, ":", "program debugfs :");
     host.differs(
-        "warning content: discard its journal",
+        "hazard ext4-journal: discard its journal",
         "--disk @/dev/sdb --on-elected '[|ostrakon rescue-journal a &&] mount a b'",
     );
     host.differs(
-        "warning content: runs e2fsck",
+        "hazard ext4-journal: runs e2fsck",
         "--disk @/dev/sdb -- sh -c '[/sbin/e2fsck -p a;|] b'",
     );
     let queue = r#"put etc/multipath.conf 'no_path_retry "queue"\nqueue_without_daemon yes'"#;
     host.changes("warning content: fsync", SERVICE, ":", queue);
     host.differs(
-        "warning content: fsync",
+        "hazard ext4-fsync: fsync",
         "--disk @/dev/sdb --fence [scsi|script:true]",
     );
     host.changes(
-        "warning content: 2 devices",
+        "hazard unlisted-device: 2 devices",
         SERVICE,
         r"bytes 1248 '\0'",
         r"bytes 1248 '\010'",
@@ -223,11 +231,15 @@ fn checks_data_disk_contents() {
     let lvm = |list| format!("program lvm 'case $1 in config) {list};; *) echo \"  data 1\";; esac'");
     for (finding, spoil, mend) in [
         (
-            "warning content: 3 devices",
+            "hazard unlisted-device: 3 devices",
             r"bytes 65672 '\03'",
             r"bytes 65672 '\01'",
         ),
-        ("warning content: 2 devices", "bytes 0 XFSB", r"bytes 55 '\04'"),
+        (
+            "hazard unlisted-device: 2 devices",
+            "bytes 0 XFSB",
+            r"bytes 55 '\04'",
+        ),
         (
             "warning activation: cannot determine from lvm",
             "fact sdb/dm/uuid LVM-1",
@@ -239,17 +251,17 @@ fn checks_data_disk_contents() {
             "says lvm 'data 0'",
         ),
         (
-            "warning activation: --setautoactivation n data",
+            "hazard autoactivation: --setautoactivation n data",
             &lvm("exit 5"),
             "says lvm 'data 0'",
         ),
         (
-            "warning activation: autoactivation enabled, so",
+            "hazard autoactivation: autoactivation enabled, so",
             &lvm("echo data/a"),
             &lvm("echo system"),
         ),
         (
-            "warning activation: AUTO -all",
+            "hazard autoactivation: AUTO -all",
             r"bytes 4096 '\0374N+\0251'",
             "put etc/mdadm.conf 'AUTO -all'",
         ),
@@ -288,7 +300,7 @@ fn lease_fencing_checks_data_disk_drivers() {
     for (finding, disks) in [
         ("refusal write_time: data disk", "[rbd0|nvme0n1]"),
         ("refusal write_time: data disk", "rbd0 [|--watchdog @/w]"),
-        ("warning write_time: data disk", "[vdb|nvme0n1]"),
+        ("hazard unbounded-write: data disk", "[vdb|nvme0n1]"),
     ] {
         host.differs(finding, &format!("--fence lease --disk @/dev/{disks} -- true"));
     }
