@@ -189,6 +189,9 @@ impl Node {
         if let Some(program) = &setup.program {
             reporter.watch(program);
         }
+        if options.is_voter() {
+            reporter.allow_for_writes(options.io_timeout);
+        }
         let gateway_health = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
         handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)
             .map_err(failed("cannot install signal handlers"))?;

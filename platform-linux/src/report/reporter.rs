@@ -59,6 +59,12 @@ impl Reporter {
         }
     }
 
+    /// Extends the stop timeout by the waits for late writes, which a unit file cannot know. Call it after
+    /// [`watch`](Self::watch).
+    pub(crate) fn allow_for_writes(&mut self, io_timeout: Duration) {
+        self.stop_time = Some(self.stop_time.unwrap_or_default() + io_timeout.times(2));
+    }
+
     /// The connection to the service manager.
     pub(crate) const fn notify(&self) -> &Notify {
         &self.notify

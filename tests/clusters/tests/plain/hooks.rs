@@ -280,6 +280,30 @@ fn notifies_systemd_of_ready_watchdog_and_stopping() {
     assert_eq!(host.wait_exit().code(), Some(0));
 }
 
+#[test]
+fn systemd_stop_timeout_is_extended_by_a_long_io_timeout() {
+    let fixture = Fixture::formatted("1");
+    let path = fixture.image().with_file_name("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    let addr = format!("--server-addr={}", free_addr());
+    let mut command = fixture.command(&["mount", "IMAGE", &addr, "--fence=lease", "--io-timeout-ms=470000"]);
+    command.env("NOTIFY_SOCKET", &path);
+    let host = Node::start(command);
+    let await_value = |key: &str| loop {
+        let mut bytes = [0; 4096];
+        let length = socket.recv(&mut bytes).unwrap();
+        if let Some((_, value)) = String::from_utf8_lossy(&bytes[..length]).split_once(key) {
+            return value.to_owned();
+        }
+    };
+
+    await_value("READY=1");
+    host.signal(Signal::TERM);
+    let micros = await_value("EXTEND_TIMEOUT_USEC=").parse().unwrap();
+    assert!(Duration::from_micros(micros) > 2 * Duration::from_secs(470));
+}
+
 /// A process that mounts again may wait for its device longer than `WatchdogSec=`.
 #[test]
 fn systemd_watchdog_is_fed_while_device_hangs() {
