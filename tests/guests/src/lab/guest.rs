@@ -16,6 +16,10 @@ use super::network::Node;
 /// Longest wait for a step. The guest may be fully emulated, and the machine may be busy.
 const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// The scenarios of `scsi` test the fences themselves, in virtual machines and with short timeouts.
+pub(crate) const ACCEPTED_HAZARDS: &str = "--accept-hazard volatile-cache,ext4-fsync,ext4-journal,short-io-timeout,\
+    early-retry,early-login,unbounded-write,virtual-machine,weak-watchdog";
+
 /// The last line of a guest, when its machine has ended.
 pub(crate) const OFF: &str = "the machine is off";
 
@@ -111,7 +115,9 @@ impl Guest {
     pub(crate) fn start(&mut self, arguments: &str) -> Result<()> {
         let (command, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
         let ip = self.node.ip();
-        self.send_line(&format!("ostrakon {command} --server-addr {ip}:7000 {rest} &"))
+        self.send_line(&format!(
+            "ostrakon {command} --server-addr {ip}:7000 {ACCEPTED_HAZARDS} {rest} &"
+        ))
     }
 
     /// Types a line into the guest's shell.

@@ -17,7 +17,7 @@ use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result, ensure};
 
-pub(crate) use guest::{Guest, Line, OFF};
+pub(crate) use guest::{ACCEPTED_HAZARDS, Guest, Line, OFF};
 pub(crate) use image::{Image, source};
 pub(crate) use machine::{Hypervisor, Machine, free_port};
 pub(crate) use network::{Node, enter_private_network};

@@ -6,7 +6,7 @@ use ostrakon_harness::failure::{During, Result, ensure};
 
 use super::Lab;
 use super::{data_disks, failed_write, in_flight, records, refused_commit, watchdog, witness};
-use crate::lab::{Guest, Node, OFF};
+use crate::lab::{ACCEPTED_HAZARDS, Guest, Node, OFF};
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
@@ -103,7 +103,7 @@ fn twin(lab: &mut Lab) -> Result<()> {
     let code = second.run("printf '%032x\\n' 1 >/etc/machine-id && ip address add 10.0.0.1/24 dev eth0")?;
     ensure(code == 0, || format!("creating the twin exited with {code}"))?;
     second.send_line(&format!(
-        "ostrakon {RESERVING_MOUNT} --server-addr 10.0.0.1:7000 &"
+        "ostrakon {RESERVING_MOUNT} {ACCEPTED_HAZARDS} --server-addr 10.0.0.1:7000 &"
     ))?;
     second.wait("\"event\":\"serving\"")?;
     second.send_line("OSTRAKON_TERM=2 append /dev/sda &")?;
@@ -203,7 +203,7 @@ fn timeouts(lab: &mut Lab) -> Result<()> {
     // Disk settings last only until the next login, so the advice is repeated after it.
     for _ in 0..2 {
         let refused = guest.run(&format!(
-            "ostrakon {mount} --io-timeout-ms {limit} --server-addr 10.0.0.1:7000 2>/tmp/why"
+            "ostrakon {mount} {ACCEPTED_HAZARDS} --io-timeout-ms {limit} --server-addr 10.0.0.1:7000 2>/tmp/why"
         ))?;
         ensure(refused == 1, || {
             format!("a lease on default timeouts exited with {refused}, not 1")

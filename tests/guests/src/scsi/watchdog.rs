@@ -4,7 +4,7 @@ use ostrakon_harness::failure::{Result, ensure};
 
 use super::Lab;
 use super::scenarios::{Failure, NO_PINGS, WATCHDOG, fail_over, report_records};
-use crate::lab::Node;
+use crate::lab::{ACCEPTED_HAZARDS, Node};
 
 /// Opens the watchdog and stops it, as `wdctl` does.
 const STOP: &str = "echo V >/dev/watchdog0";
@@ -14,7 +14,7 @@ pub(super) fn reboot(lab: &mut Lab) -> Result<()> {
     let guest = &mut lab.guests[1];
     guest.run_ok(&load_again(""))?;
     let code = guest.run(&format!(
-        "timeout 10 ostrakon mount /dev/sda {WATCHDOG} --server-addr 10.0.0.2:7000 2>/tmp/why"
+        "timeout 10 ostrakon mount /dev/sda {WATCHDOG} {ACCEPTED_HAZARDS} --server-addr 10.0.0.2:7000 2>/tmp/why"
     ))?;
     ensure(code == 1, || {
         format!("a watchdog that a reboot stops was not refused: exit code {code}, expected 1")

@@ -31,6 +31,8 @@ pub(super) struct Manual {
 pub(super) struct Service {
     /// The udev rule that reservations on tgt need.
     pub(super) udev_rule: String,
+    /// The command that prepares each host.
+    pub(super) prepare: String,
     pub(super) format: String,
     pub(super) configuration: String,
     pub(super) host_configuration: String,
@@ -55,6 +57,7 @@ impl Manual {
             shared_disk: etcd.tutorial("format", "/dev/disk/by-id/SHARED")?,
             service: Service {
                 udev_rule: Page::read("docs/reservations.md")?.block("max_write_same_blocks")?,
+                prepare: setups.span("systemctl mask")?,
                 format: setups.span("ostrakon format")?,
                 configuration: replace(
                     &setups.block("[program]")?,

@@ -51,6 +51,7 @@ pub(super) fn service(mut lab: Lab, manual: &Manual) -> Result<Cluster> {
     };
     for host in Node::HOSTS {
         lab.run_ok(host, "useradd app; mkdir /srv/app")?;
+        lab.run_ok(host, &service.prepare)?;
         lab.append(
             host,
             "/etc/ostrakon/app.toml",

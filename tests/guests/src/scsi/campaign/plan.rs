@@ -6,6 +6,7 @@ use ostrakon_harness::rng::Rng;
 
 use super::super::scenarios::WATCHDOG;
 use super::proxy::Disk;
+use crate::lab::ACCEPTED_HAZARDS;
 
 const AGENT: &str = "--fence agent:fence_moody --fence-map /etc/fences";
 
@@ -137,7 +138,7 @@ impl Setup {
         let number = host + 1;
         format!(
             "RESTART={restart} service keep env PATH=/marking:/bin ostrakon run /dev/volume \
-             --server-addr 10.0.0.{number}:340 --node host{number} {fence} {named} \
+             --server-addr 10.0.0.{number}:340 --node host{number} {fence} {named} {ACCEPTED_HAZARDS} \
              --on-exit {on_exit} --failure-timeout-ms 20000 {program} &"
         )
     }
