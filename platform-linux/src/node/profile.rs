@@ -99,7 +99,13 @@ pub(super) fn network_needs(options: &Options, addr: SocketAddr) -> NetworkNeeds
 fn texts(findings: &[Finding]) -> Vec<Reason> {
     findings
         .iter()
-        .map(|finding| finding.to_string().into())
+        .map(|finding| match finding.hazard {
+            Some(hazard) if finding.is_accepted => Reason {
+                text: finding.to_string(),
+                effect: Effect::Accepted(hazard.to_string()),
+            },
+            _ => finding.to_string().into(),
+        })
         .collect()
 }
 

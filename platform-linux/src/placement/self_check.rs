@@ -3,6 +3,7 @@
 //!
 //! The result never bars a host from an election, because it may be wrong or out of date.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -36,13 +37,15 @@ pub(crate) struct Reason {
 }
 
 /// What a finding of the self-check prevents.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
     /// The host cannot write to the volume.
     BlocksVote,
     BlocksTakeover,
     /// A fence agent fails, but another agent or a lease would replace it.
     WeakensFence,
+    /// Nothing, because the operator has accepted the hazard of this name.
+    Accepted(String),
 }
 
 impl From<String> for Reason {
@@ -52,6 +55,25 @@ impl From<String> for Reason {
             effect: Effect::BlocksTakeover,
         }
     }
+}
+
+/// One line for all accepted hazards. `status` shows only a few risks, so they could hide a new one, or each other.
+fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<String> {
+    let mut texts = BTreeMap::new();
+    for reason in reasons {
+        if let Effect::Accepted(name) = &reason.effect {
+            texts.entry(name.as_str()).or_insert(&reason.text);
+        }
+    }
+
+    if texts.len() <= 1 {
+        return texts.into_values().next().cloned();
+    }
+    let names: Vec<_> = texts.into_keys().collect();
+    Some(format!(
+        "accepted hazards: {}. `ostrakon check` explains each",
+        names.join(", ")
+    ))
 }
 
 /// What a self-check covers.
@@ -192,15 +214,20 @@ impl SelfCheck {
             hangs |=
                 periodic.running.is_busy() && now.since(*periodic.began.get_or_insert(now)) >= HANGS_AFTER;
         }
-        let texts: Vec<&str> = (self.risks.iter())
-            .flat_map(|periodic| periodic.found.iter().flatten())
+        let found = self
+            .risks
+            .iter()
+            .flat_map(|periodic| periodic.found.iter().flatten());
+        let accepted = summarize_accepted(found.clone());
+        let others = found
+            .filter(|reason| !matches!(reason.effect, Effect::Accepted(_)))
             .chain(
                 (self.fence.found.iter().flatten())
                     .filter(|reason| self.leader.is_some() && reason.effect == Effect::WeakensFence),
             )
             .map(|reason| reason.text.as_str())
-            .chain(hangs.then_some(RISKS_UNKNOWN))
-            .collect();
+            .chain(hangs.then_some(RISKS_UNKNOWN));
+        let texts: Vec<&str> = accepted.as_deref().into_iter().chain(others).collect();
         if texts == self.reported_risks {
             return None;
         }
@@ -343,6 +370,28 @@ mod tests {
         assert_eq!(check.poll_risks(later, true).unwrap(), [RISKS_UNKNOWN]);
         drop(hang);
         until("its end", || check.poll_risks(later, true) == Some(Vec::new()));
+    }
+
+    #[test]
+    fn accepted_hazards_take_one_line_before_the_other_risks() {
+        let accepted = |name: &str| Reason {
+            text: format!("accepted hazard {name}"),
+            effect: Effect::Accepted(name.to_owned()),
+        };
+        let found = vec![
+            "new".to_owned().into(),
+            accepted("b"),
+            accepted("a"),
+            accepted("b"),
+        ];
+        let mut check = finding(&Arc::new(Mutex::new(found)));
+
+        until("the results", || {
+            check.poll_risks(Instant(0), false);
+            check.reported_risks.len() > 2
+        });
+        assert!(check.reported_risks[0].starts_with("accepted hazards: a, b. "));
+        assert_eq!(check.reported_risks[1..], ["new", "new"]);
     }
 
     #[test]

@@ -53,6 +53,7 @@ impl Setup {
             map,
             program,
             trial_write: Default::default(),
+            accepted_on_disks: Default::default(),
         };
         (setup, findings)
     }
@@ -70,6 +71,7 @@ impl Setup {
         if options.is_voter() && Deployment::of(options) != Deployment::Trial {
             let mut probed = Findings::default();
             advice::hazards(options, &mut probed);
+            probed.append(setup.examine_disk_contents());
             findings.append(probed.into_refused_hazards(options));
         }
         (setup, findings)

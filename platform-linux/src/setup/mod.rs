@@ -72,6 +72,7 @@ pub(crate) struct Setup {
     /// How to run the service, if there is one.
     pub(crate) program: Option<ProgramOptions>,
     trial_write: trial_write::TrialWrite,
+    accepted_on_disks: risks::AcceptedOnDisks,
 }
 
 impl Setup {

@@ -1,6 +1,8 @@
 //! The findings of `ostrakon check` that put data at risk. Every voter repeats these checks, so that they
 //! reach the cluster's verdict.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::Identity;
 
@@ -49,6 +51,16 @@ impl ReplicatedVolume {
     }
 }
 
+/// The accepted hazards that the last read of the data disks has found. A leader must not read them again.
+#[derive(Clone, Default)]
+pub(super) struct AcceptedOnDisks(Arc<Mutex<Vec<Finding>>>);
+
+impl AcceptedOnDisks {
+    fn lock(&self) -> MutexGuard<'_, Vec<Finding>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Setup {
     /// Runs no program, and opens no data disk. Blocks if a filesystem hangs. Also closes an image file
     /// that has become open to other users.
@@ -81,7 +93,10 @@ impl Setup {
             findings.about(Topic::FenceAgent).risk(risk.text, risk.remedy);
         }
         fence::examine_dummies(options, &mut findings);
-        self.beyond_advice(findings)
+
+        let mut risks = self.beyond_advice(findings);
+        risks.extend(self.accepted_on_disks.lock().iter().cloned());
+        risks
     }
 
     /// Why this host would be fenced if its service stopped now. Reads only sysfs.
@@ -101,14 +116,21 @@ impl Setup {
 
     /// Reads the data disks, so it must not run on the leader. [`Self::obstacles`] has the graver findings.
     pub(crate) fn disk_risks(&self) -> Vec<Finding> {
-        let mut findings = Findings::default();
-        advice::disk_contents(&self.options, &mut findings);
-        findings.judge_while_running(&self.options);
-        findings
+        self.examine_disk_contents()
             .iter()
             .filter(|finding| finding.level == Level::Risk)
             .cloned()
             .collect()
+    }
+
+    pub(super) fn examine_disk_contents(&self) -> Findings {
+        let mut findings = Findings::default();
+        advice::disk_contents(&self.options, &mut findings);
+        findings.judge_while_running(&self.options);
+
+        let accepted = findings.iter().filter(|finding| finding.is_accepted);
+        *self.accepted_on_disks.lock() = accepted.cloned().collect();
+        findings
     }
 
     fn beyond_advice(&self, mut findings: Findings) -> Vec<Finding> {

@@ -62,7 +62,7 @@ pub(super) fn storage_paths(options: &Options, findings: &mut Findings) {
     paths::logins(options, findings);
 }
 
-/// The checks that can find any other hazard, for startup. Each mount checks the storage paths and caches.
+/// The checks that can find a hazard in the host or the service, for startup. Each mount checks the storage paths and caches.
 pub(super) fn hazards(options: &Options, findings: &mut Findings) {
     machine::identity(options, findings);
     machine::virtualization(options, findings);
@@ -70,7 +70,6 @@ pub(super) fn hazards(options: &Options, findings: &mut Findings) {
     machine::watchdog(options, findings);
     environment::reach_of_fence(options, findings);
     environment::shares(options, findings);
-    content::examine(options, findings);
 }
 
 /// The checks of which startup reports only the hazards: they read disks, run other programs, or would be noise at every

@@ -85,7 +85,9 @@ impl Host {
 
         let accepting = self.options(&format!("--accept-hazard {name} {line}"));
         assert!(!refused(accepting.clone()).contains(&name.to_owned()));
-        let risks = while_running(&Setup::examine(accepting).0);
+        // A leader shows it too, although it does not read the data disks.
+        let (leader, _) = Setup::examine_for_start(accepting);
+        let risks = [leader.risks(None), leader.tool_risks()].concat();
         let shown = risks.iter().find(is_it).map(Finding::to_string);
         assert!(
             shown.is_some_and(|shown| shown.starts_with("accepted hazard")),
