@@ -58,6 +58,12 @@ impl Hazard {
         )
     }
 
+    /// Whether test setups on one machine commonly have it. They have no storage path that can fail, and
+    /// nothing that must survive a reboot.
+    const fn is_usual_in_tests(self) -> bool {
+        matches!(self, Self::DummyFence | Self::VolatileReplica | Self::Ext4Journal)
+    }
+
     /// Whether it is about writes that land late. Replication tolerates those on its witness.
     const fn is_late_write(self) -> bool {
         matches!(
@@ -108,9 +114,7 @@ impl Deployment {
         }
         match self {
             Self::Trial => false,
-            Self::OneMachine => {
-                !hazard.is_of_host() && !matches!(hazard, Hazard::DummyFence | Hazard::VolatileReplica)
-            }
+            Self::OneMachine => !hazard.is_of_host() && !hazard.is_usual_in_tests(),
             Self::Cluster => true,
         }
     }
