@@ -8,6 +8,7 @@ use std::fmt;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use mio::{Events, Poll, Waker};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
@@ -29,7 +30,7 @@ use super::rejoin::Rejoin;
 use super::store;
 use super::system::{EVENTS_MAX, LINK, LockedDevice, System, WAKER};
 use super::waits::{WaitContext, WaitReporter};
-use super::{HeapMemory, Hooks, HostEvent, HostOptions, LoopExtension, Notice, Order};
+use super::{DeviceHandle, HeapMemory, Hooks, HostEvent, HostOptions, LoopExtension, Notice, Order};
 use crate::disk::{BlockIo, Caching, Pool};
 use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
@@ -139,6 +140,7 @@ impl<S: Service> Host<S> {
             lock,
             claim,
             guard: guard.clone(),
+            data_writes: AtomicU64::new(0),
         });
         let finder =
             (device.device.mirrored()).map(|id| Arc::new(SuperblockFinder::of(device.device.path(), id)));
@@ -210,6 +212,10 @@ impl<S: Service> Host<S> {
         let wake = &self.system.wake;
         self.system.mirror = Some(MirrorDriver::start(options, registry, LINK, wake)?);
         Ok(())
+    }
+
+    pub(crate) fn device(&self) -> DeviceHandle {
+        DeviceHandle::new(&self.system.device)
     }
 
     /// See [`Mount::skip_seat_wait`].

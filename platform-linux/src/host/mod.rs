@@ -9,6 +9,7 @@
 //! - [`Host`] (in `driver`): the loop. It drives core's `Mount` through the `Platform` trait.
 //! - `embedded`: a plain (non-voting) client that another program's event loop drives.
 //! - `system`: the loop's I/O resources and state.
+//! - `DeviceHandle`: the mount's device, for other threads.
 //! - `mirror`: the devices and the replication link in replicated mode.
 //! - `LoopExtension`: an extension of the loop, which decides whether a leader runs its service.
 //! - [`Orders`]: commands from other threads, such as the signal handler.
@@ -22,6 +23,7 @@
 
 mod commands;
 mod component;
+mod device_handle;
 mod driver;
 mod embedded;
 mod events;
@@ -42,6 +44,7 @@ mod watchdog;
 
 pub use commands::{Order, Orders};
 pub(crate) use component::{Copies, CopyStanding, Fill, Part};
+pub(crate) use device_handle::DeviceHandle;
 pub(crate) use driver::Heartbeat;
 pub use driver::{Host, StartError};
 pub(crate) use embedded::EmbeddedClient;

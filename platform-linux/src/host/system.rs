@@ -7,10 +7,12 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mio::{Events, Poll, Token};
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::mount::{Leadership, Mount, Remains};
+use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::fence::FenceOutcome;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
@@ -61,6 +63,8 @@ pub(super) struct LockedDevice {
     /// An exclusive open of the same device.
     pub(super) claim: Option<DeviceFile>,
     pub(super) guard: Option<Guard>,
+    /// See [`DeviceHandle::data_writes`](super::DeviceHandle::data_writes).
+    pub(super) data_writes: AtomicU64,
 }
 
 impl BlockIo for LockedDevice {
@@ -241,6 +245,11 @@ impl System {
                     Some("timed out in the queue: earlier requests are stuck in the device".to_owned())
                 }
             };
+            if let (DiskRequest::Write { first, .. }, Some(view)) = (completed.request, mount.super_view())
+                && first >= view.state.geometry.clients
+            {
+                self.device.data_writes.fetch_add(1, Ordering::Relaxed);
+            }
             mount.handle_disk(clock::now(), completed.id(), completed.outcome());
             if message != self.last_disk_error
                 && let Some(words) = message.clone()

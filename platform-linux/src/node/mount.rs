@@ -280,6 +280,9 @@ impl Node {
         if let Some(mirror) = mirror {
             host.use_mirror(mirror)
                 .map_err(failed("cannot listen for the other replica's connection"))?;
+        } else if let Some(health) = &mut self.carried.health {
+            let io_timeout = self.setup.options.io_timeout;
+            health.cloned_disk.attach(host.device(), io_timeout, &self.orders);
         }
         if seat.is_some_and(HeldSeat::is_quiet) {
             host.skip_seat_wait();

@@ -52,6 +52,7 @@ pub(crate) use region::{Region, RegionState};
 pub use store::StoreHead;
 pub(crate) use table::{CopyState, Table, TableState};
 pub use volume::Volume;
+pub(crate) use volume::{is_free_block, superblock_of};
 
 /// CRC-32C, hardware-accelerated where the CPU supports it.
 #[doc(hidden)]

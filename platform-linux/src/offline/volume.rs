@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::format::{BlockError, SUPER_COPIES, SuperBlock};
+use ostrakon_core::format::{BlockError, Geometry, SUPER_COPIES, SuperBlock};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::store::Layout;
 use ostrakon_core::superblock::{SuperError, SuperReader, SuperView};
@@ -234,6 +234,22 @@ pub(super) fn size_blocks(device: &DeviceFile) -> Result<u64, OfflineError> {
         error,
     })?;
     Ok(bytes / BLOCK_BYTES as u64)
+}
+
+/// Reads the superblock of a plain volume, through a device that stays open.
+pub(crate) fn superblock_of(device: &DeviceFile) -> Result<SuperBlock, OfflineError> {
+    Ok(read_superblock(device, <[u8]>::to_vec)?.state)
+}
+
+/// Whether this block lies before all areas that the superblock locates.
+pub(crate) fn is_free_block(geometry: &Geometry, block: BlockNo) -> bool {
+    let areas = [
+        geometry.region,
+        geometry.doorbell,
+        geometry.clients,
+        geometry.reserved,
+    ];
+    areas.iter().all(|&used| used > block)
 }
 
 fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperView, OfflineError> {

@@ -1,8 +1,9 @@
 //! The leader's side of service placement. It collects each host's report and the operator's commands,
 //! and publishes them as the *bulletin*: the service status of the cluster, as JSON sent in chunks.
 //!
-//! As core's `Service`, it also dispatches requests for the voter roster, the client connection table and
-//! the longest I/O timeout. All state is in memory, and each new leader rebuilds it from reports.
+//! As core's `Service`, it also dispatches requests for the voter roster, the client connection table,
+//! the longest I/O timeout and the proof of a shared disk. All state is in memory, and each new leader
+//! rebuilds it from reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use ostrakon_core::server::service::{Reply, Request, Service};
 
 use super::chunks::{Arrival, Commands, GetRequest, HOSTS_MAX, Inbox, Published};
 use super::clients::{NEXT_CLIENT, SharedConnections};
+use super::health::{LAST_MARKER, MarkerServer};
 use super::roster::{self, RosterServer};
 use super::snapshot::{BulletinExtras, ExtendedMessage};
 use super::write_times::{WRITE_TIME, WriteTimeTable};
@@ -49,6 +51,7 @@ pub struct Board {
     bulletin: Bulletin,
     extras: BulletinExtras,
     write_times: WriteTimeTable,
+    marker_server: MarkerServer,
     /// The `ServiceSnapshot` as JSON.
     published: Published,
     last_polls: BTreeMap<MountId, LastPoll>,
@@ -68,6 +71,10 @@ impl Board {
 
     pub(super) const fn write_times(&mut self) -> &mut WriteTimeTable {
         &mut self.write_times
+    }
+
+    pub(super) const fn marker_server(&mut self) -> &mut MarkerServer {
+        &mut self.marker_server
     }
 
     /// The switchover target, once every host has fetched the bulletin that names it.
@@ -243,6 +250,7 @@ impl Service for Board {
             get if get == roster::COMMANDS.get => self.roster_server.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
             WRITE_TIME => self.write_times.answer(request.body),
+            LAST_MARKER => Some(self.marker_server.answer()),
             _ => return Reply::Unknown,
         };
         let Some(bytes) = answered else {

@@ -12,7 +12,7 @@ use super::device::FIND_DISK;
 use super::{Findings, Options, Topic, disk_probe};
 use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
-use crate::offline::Volume;
+use crate::offline::{Volume, is_free_block};
 
 /// An unused block between the superblocks and the rest of the volume.
 const BLOCK: BlockNo = BlockNo(48);
@@ -63,16 +63,7 @@ impl TrialWrite {
                 Volume::on(device)?
             }
         };
-        let geometry = volume.state().geometry;
-        if [
-            geometry.region,
-            geometry.doorbell,
-            geometry.clients,
-            geometry.reserved,
-        ]
-        .iter()
-        .all(|&used| used > BLOCK)
-        {
+        if is_free_block(&volume.state().geometry, BLOCK) {
             let mut block = AlignedBuffer::blocks(1);
             volume.device().read_at(BLOCK, block.bytes_mut())?;
             volume.device().write_at(BLOCK, block.bytes(), false)?;

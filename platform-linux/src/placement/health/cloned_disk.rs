@@ -9,9 +9,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::mount::Eagerness;
+use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use crate::host::Orders;
+use super::write_proof::{Proof, WriteProof};
+use crate::host::{DeviceHandle, HostEvent, Orders};
 use crate::placement::background::Background;
 use crate::placement::roster::{is_listening, rival, search_rival, serves_other_volume};
 use crate::placement::{CloneRecord, StateDir, VoterMount};
@@ -40,13 +43,18 @@ pub(crate) struct ClonedDisk {
     saved: Option<CloneRecord>,
     saving: Background<()>,
     /// Where a leader has failed to authenticate. Core then withholds its candidacy, even without a record.
-    pub(super) unproven: Option<SocketAddr>,
+    unproven: Option<SocketAddr>,
     /// The record that was checked, and the result.
     recheck: Background<(Option<CloneRecord>, Option<Evidence>)>,
     /// The superblock under which core's clone check was overridden. Core then looks for no clone, so this
     /// monitor does until the superblock changes.
     trusted_seq: Option<u64>,
     recheck_at: Instant,
+    /// `None` in replicated mode.
+    write_proof: Option<WriteProof>,
+    /// The superblock under which the disk lacked the leader's marker. That outweighs core's proof, which
+    /// is older, and which the copy includes.
+    copied_seq: Option<u64>,
 }
 
 impl ClonedDisk {
@@ -64,6 +72,8 @@ impl ClonedDisk {
             trusted_seq: None,
             recheck: Background::new(orders.clone()),
             recheck_at: Instant(0),
+            write_proof: None,
+            copied_seq: None,
         }
     }
 
@@ -73,11 +83,49 @@ impl ClonedDisk {
         self.record = (self.record).or_else(|| rival(device, Some(self.own)).map(CloneRecord::Unidentified));
     }
 
+    /// Starts the repeated proof for a new mount. Core begins its own again, from the record.
+    pub(crate) fn attach(&mut self, device: DeviceHandle, io_timeout: Duration, orders: &Orders) {
+        self.write_proof = Some(WriteProof::new(device, io_timeout, orders));
+        self.copied_seq = None;
+    }
+
+    /// Returns whether the event is the response to a request of the repeated proof.
+    pub(super) fn handle_event(&mut self, event: &HostEvent) -> bool {
+        if let HostEvent::Mount(Event::Fault(Fault::Unproven(addr))) = event {
+            self.unproven = Some(*addr);
+        }
+        (self.write_proof.as_mut()).is_some_and(|proof| proof.handle_event(event))
+    }
+
+    /// Applies the repeated proof. Call this before any request is submitted to the mount.
+    pub(super) fn receive(&mut self, mount: &VoterMount) {
+        match self.write_proof.as_mut().and_then(|proof| proof.receive(mount)) {
+            Some(Proof::Shared) => self.copied_seq = None,
+            Some(Proof::Copied { seq }) => self.copied_seq = Some(seq),
+            None => {}
+        }
+
+        // A leader has changed the superblock since, so it writes to this disk.
+        let seq = mount.super_view().map(|view| view.state.seq);
+        self.copied_seq.take_if(|copied| seq > Some(*copied));
+    }
+
+    /// Call this last in a loop iteration, because it overrides the election priority.
+    pub(super) fn finish_turn(&mut self, now: Instant, mount: &mut VoterMount, has_service: bool) {
+        if let Some(proof) = &mut self.write_proof {
+            proof.turn(now, mount, has_service);
+        }
+        if self.copied_seq.is_some() {
+            mount.set_eagerness(Eagerness::Unwilling);
+        }
+    }
+
     /// A new mount learns of the record in its first loop iteration, long before it could become a
     /// candidate.
     pub(super) fn poll(&mut self, now: Instant, mount: &mut VoterMount) -> Option<CloneRecord> {
         self.poll_recheck(now, mount);
         match mount.shares_disk() {
+            _ if self.copied_seq.is_some() => self.record = Some(CloneRecord::Proven),
             Some(true) => {
                 self.record = None;
                 self.unproven = None;
@@ -134,6 +182,7 @@ impl ClonedDisk {
             (Some(_), _) => self.unproven = None,
             (None, Some(Evidence::Cleared)) => {
                 self.trusted_seq = Some(seq);
+                self.copied_seq = None;
                 mount.trust_disk();
             }
             (None, Some(Evidence::RivalGone)) => self.is_same_rival = false,

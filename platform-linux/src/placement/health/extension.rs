@@ -15,6 +15,9 @@ pub(crate) struct VoterExtension<'a> {
 impl LoopExtension<NodeService> for VoterExtension<'_> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.health.fence_devices.handle_event(event);
+        if self.health.cloned_disk.handle_event(event) {
+            return true;
+        }
         let is_own =
             self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
         self.health.has_response |= is_own;
@@ -23,6 +26,7 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
 
     fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
         self.health.receive(now, mount);
+        self.health.cloned_disk.receive(mount);
         let mut steering = Steering::default();
         if let Some(member) = &mut self.member {
             steering = member.decide(now, mount, acts, self.health.roster.as_ref());
@@ -37,6 +41,7 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
             .member
             .as_mut()
             .and_then(|member| member.send_report(now, mount));
+        self.health.cloned_disk.finish_turn(now, mount, acts);
         steering.notices.extend(own.notices);
         steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report]);
         steering

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `network` | link, address, route |
 //! | core, and `self_check` | disk |
-//! | core, with `cloned_disk` | shared disk |
+//! | core, with `cloned_disk` and `write_proof` | shared disk |
 //! | `space` | free space |
 //! | the store, or `application` | store |
 //! | the mirror | replica, witness |
@@ -29,6 +29,7 @@ mod handback;
 mod handover;
 mod ports;
 mod space;
+mod write_proof;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +44,7 @@ use ostrakon_core::server::stream::Backend;
 pub(crate) use self::extension::VoterExtension;
 pub(crate) use self::gateway::{GatewayFault, GatewayHealth, GatewayReport};
 pub(crate) use self::growth::Grower;
+pub(super) use self::write_proof::{LAST_MARKER, MarkerServer};
 
 use self::application::ApplicationWatch;
 use self::cloned_disk::ClonedDisk;
@@ -189,7 +191,6 @@ impl HealthMonitor {
                 self.roster = None;
                 self.switchover = None;
             }
-            HostEvent::Mount(Event::Fault(Fault::Unproven(addr))) => self.cloned_disk.unproven = Some(*addr),
             // A fenced predecessor has its own reason not to connect.
             HostEvent::Notice(Notice::Fence(_)) | HostEvent::Mount(Event::StoppedServing { .. }) => {
                 self.handback = Handback::Idle;

@@ -14,6 +14,7 @@ mod agents;
 mod clear_log;
 mod cluster;
 mod configuration;
+mod copied_disk;
 mod device;
 mod directives;
 mod fence_kill;
