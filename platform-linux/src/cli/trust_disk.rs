@@ -1,6 +1,9 @@
-//! `ostrakon trust-disk`: clears this host's record that its disk may be a clone.
+//! `ostrakon trust-disk`: clears this host's record that its disk may be a clone, and accepts restored
+//! filesystems.
 
 use std::path::PathBuf;
+
+use ostrakon_core::format::ids::VolumeId;
 
 use super::Exit;
 use super::show::print_line;
@@ -10,9 +13,12 @@ use crate::offline::Volume;
 use crate::placement::roster::AdminClient;
 use crate::placement::{CloneRecord, StateDir};
 
-/// Let this host lead although its disk looked like a clone.
+/// Accept a disk or a filesystem that looks like a clone.
 ///
-/// A voter does not lead after it has found a leader that its disk does not show. Run this on its host, as
+/// A service does not start on a filesystem that lacks the stamp of its last start. After a deliberate
+/// restore, run this on one host. Its next start then accepts the filesystems as they are.
+///
+/// Likewise, a voter does not lead after it has found a leader that its disk does not show. Run this on its host, as
 /// its user, if that leader serves another volume. The voter needs no restart.
 ///
 /// If the disk really is a clone, all writes since it was cloned are lost, and a leader that still runs on
@@ -30,13 +36,21 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let device: std::path::Display<'_> = args.device.display();
     let volume = Volume::open(&args.device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
     let reply = (AdminClient::of(&args.device).query()).map_err(|why| Exit::Failed.because(why))?;
-    if reply.is_some_and(|reply| reply.shares_disk == Some(false)) {
+    if reply
+        .as_ref()
+        .is_some_and(|reply| reply.shares_disk == Some(false))
+    {
         return Err(Exit::Refused.because(format_args!(
             "{device}: this volume's leader is running, and {}",
             Part::COPIED_DISK
         )));
     }
+    let service_works = reply.is_some_and(|reply| reply.view().service_works());
+
     match CloneRecord::find(&volume) {
+        None if waive_stamps(volume.state().volume, service_works)? => Ok(print_line(&format!(
+            "{device}: if the service next starts on this host, it accepts its filesystems as they are"
+        ))),
         None => Ok(print_line(&format!(
             "{device}: nothing to do, because no voter of this user on this host has recorded it as a clone"
         ))),
@@ -62,4 +76,22 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             )))
         }
     }
+}
+
+/// Lets the next start on this host skip the check of the filesystems' stamps. Returns whether there was a
+/// reason for that: a refused start, or a stopped service, whose filesystems may have been restored.
+fn waive_stamps(volume: VolumeId, service_works: bool) -> Result<bool, Exit> {
+    let mut has_waived = false;
+    for state_dir in StateDir::all(volume) {
+        let record = state_dir.stamp_record();
+        if let Some(stamp) = record.newest()
+            && (record.refusal().is_some() || !service_works)
+        {
+            state_dir
+                .waive_stamp(stamp)
+                .map_err(|error| Exit::Failed.because(error))?;
+            has_waived = true;
+        }
+    }
+    Ok(has_waived)
 }

@@ -507,6 +507,9 @@ impl<'a> Driver<'a> {
                 mirror.handle_notice(notice);
             }
         }
+        if let Some(runner) = &mut system.tasks.runner {
+            runner.stamp_check = steering.stamp_check;
+        }
         system.program_changed |=
             std::mem::replace(&mut system.tasks.policy, steering.course) != steering.course;
         system

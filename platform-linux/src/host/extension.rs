@@ -6,6 +6,7 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::{HeapMemory, HostEvent, Notice};
+use crate::program::service::StampCheck;
 
 /// Whether a leader runs its hooks and its program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -24,6 +25,8 @@ pub(crate) enum ServicePolicy {
 pub(crate) struct Steering {
     /// Applies until the next turn.
     pub course: ServicePolicy,
+    /// What a start of the program checks on its filesystems. Applies until the next turn.
+    pub stamp_check: Option<StampCheck>,
     /// Events to report.
     pub notices: Vec<Notice>,
     /// The latest time for the next turn.

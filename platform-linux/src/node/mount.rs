@@ -26,8 +26,7 @@ use crate::offline::Volume;
 use crate::offline::reserved::application_label;
 use crate::placement::roster::Voter;
 use crate::placement::{
-    ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, StateDir, VoterExtension,
-    WriteTimes,
+    ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, VoterExtension, WriteTimes,
 };
 use crate::report::{Notify, notify};
 use crate::runtime::RuntimeDir;
@@ -232,10 +231,9 @@ impl Node {
             (&options.service, &self.carried.health, &self.carried.member)
         {
             let policy = service.policy.clone();
-            let state = StateDir::of(volume, &service.policy.node);
             let orders = self.orders.clone();
             let network = health.network.clone();
-            let member = Member::new(policy, &service.parts, state, orders, network, profile(options));
+            let member = Member::new(policy, &service.parts, volume, orders, network, profile(options));
             self.carried.member = Some(member.map_err(failed("cannot monitor the service"))?);
         }
         Ok(())

@@ -8,6 +8,8 @@ use std::fmt;
 use ostrakon_core::mount::Eagerness;
 use serde::{Deserialize, Serialize};
 
+use super::stamps::Announcement;
+
 /// A node's rid: its random id, which is new each time it joins the cluster.
 pub(crate) type MountId = u64;
 
@@ -103,6 +105,9 @@ pub(crate) struct HostReport {
     /// Whether that copy is on the host's disk.
     #[serde(default)]
     pub saving: Saving,
+    /// The newest stamp of the service's filesystems that the host knows of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Announcement>,
 }
 
 /// A message to the server.

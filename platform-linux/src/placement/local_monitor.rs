@@ -1,5 +1,6 @@
 //! A thread that does the blocking file access for `Member`. It watches for manual mounts of the
-//! service's filesystems and for this host's standby flag, and persists the operator's directives.
+//! service's filesystems, this host's standby flag and `ostrakon trust-disk`, and persists the operator's
+//! directives.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::{io, thread};
@@ -8,7 +9,7 @@ use rustix::event::Timespec;
 
 use super::{Directives, Saving, StateDir};
 use crate::host::Orders;
-use crate::program::service::{Filesystem, Service};
+use crate::program::service::{Filesystem, Service, Stamp};
 use crate::stderr_log::log_error;
 use crate::sys::mount_table::MountWatch;
 
@@ -31,6 +32,7 @@ pub(super) struct LocalState {
     pub(super) is_on_standby: bool,
     /// Whether a filesystem of the service is mounted outside the service.
     pub(super) mounted_by_hand: bool,
+    pub(super) waived_stamp: Option<Stamp>,
 }
 
 /// The thread runs until this value is dropped.
@@ -146,6 +148,7 @@ impl Watch {
         LocalState {
             is_on_standby: self.state.is_on_standby(),
             mounted_by_hand: self.mounted_by_hand,
+            waived_stamp: self.state.waived_stamp(),
         }
     }
 }

@@ -6,6 +6,7 @@
 
 use std::io;
 
+use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::mount::Leadership;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
@@ -19,6 +20,7 @@ use super::network::{Loss, Network};
 use super::profile::ProfileReporter;
 use super::roster::Roster;
 use super::snapshot::ExtendedMessage;
+use super::stamps::{StampFile, Stamps};
 use super::{
     Activity, Board, Bulletin, ClusterView, HostReport, Message, MountId, Obstacle, Profile, ServiceSnapshot,
     StateDir, VoterMount,
@@ -56,6 +58,8 @@ pub(crate) struct Member {
     policy: Policy,
     service: Service,
     local_monitor: LocalMonitor,
+    stamps: Stamps,
+    stamp_file: StampFile,
     exchange: Exchange,
     /// `None` for a service without floating IPs.
     clients: Option<ConnectionTracker>,
@@ -83,12 +87,15 @@ impl Member {
     pub(crate) fn new(
         policy: Policy,
         service: &Service,
-        state: StateDir,
+        volume: VolumeId,
         orders: Orders,
         network: Network,
         profile: Profile,
     ) -> io::Result<Self> {
         let rank = policy.preferred.iter().position(|node| *node == policy.node);
+        let state = StateDir::of(volume, &policy.node);
+        let stamp_file = StampFile::load(state.clone(), orders.clone());
+
         Ok(Self {
             reporter: ProfileReporter::new(profile, state.clone(), orders.clone()),
             network,
@@ -96,6 +103,8 @@ impl Member {
             has_asked_to_move: false,
             best_standby: None,
             service: service.clone(),
+            stamps: Stamps::new(volume, &service.filesystems, stamp_file.saved.clone()),
+            stamp_file,
             local_monitor: LocalMonitor::watch(state, service, orders)?,
             clients: ConnectionTracker::watch(&service.addresses)?,
             exchange: Exchange::new(POLL_INTERVAL),
@@ -127,6 +136,12 @@ impl Member {
     /// Whether this host would start the service if it were elected.
     pub(super) fn may_run(&self) -> bool {
         self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.reporter.profile.cannot_run
+    }
+
+    /// Why this host has refused one of the service's filesystems. Only another start could tell whether that
+    /// still holds, so it never bars this host from an election.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.stamps.record.refusal()
     }
 
     /// Whether this host, as leader, must keep the service even if it loses the cluster network.
@@ -168,6 +183,7 @@ impl Member {
             }
             RunnerEvent::Gone(_) => Activity::Idle,
             RunnerEvent::Condition(Condition::Launched)
+            | RunnerEvent::Stamp(_)
             | RunnerEvent::Failed(_)
             | RunnerEvent::Limited(_) => return None,
         })
@@ -199,6 +215,9 @@ impl Member {
         if version > self.own.directives.version && version.0 <= term {
             self.local_monitor.set_directives(bulletin.directives);
         }
+        for announcement in bulletin.hosts.values().filter_map(|host| host.stamp.as_ref()) {
+            self.stamps.hear(announcement);
+        }
         // Report again if the leader has dropped this host as absent.
         if !bulletin.hosts.contains_key(&id) {
             self.posted = None;
@@ -218,7 +237,20 @@ impl Member {
         if new.cleaned != old.cleaned {
             self.wants_recheck = true;
             self.forget_failures();
+            self.stamps.forget_refusal();
         }
+    }
+
+    /// Follows `ostrakon trust-disk`, and passes the newest stamp on to the report and the state directory.
+    fn update_stamps(&mut self) {
+        self.stamps.set_waived(self.local_monitor.local().waived_stamp);
+        // The refused starts may have reached the failure limit.
+        if std::mem::take(&mut self.stamps.has_accepted_restore) {
+            self.forget_failures();
+        }
+
+        self.own.stamp = self.stamps.announcement().cloned();
+        self.stamp_file.save(&self.stamps.record);
     }
 
     /// Whether this host should run, keep or stop the service while it leads.
@@ -326,6 +358,7 @@ impl Member {
             self.handle_snapshot(snapshot, id, term);
         }
         self.follow_directives(&mut notices);
+        self.update_stamps();
         self.update_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
         let policy = self.service_action(mount.service().board());
@@ -346,6 +379,7 @@ impl Member {
             .and_then(|clients| clients.send(now, mount, self.own.pid.is_some()));
         Steering {
             course: policy,
+            stamp_check: self.stamps.check(),
             notices,
             next_turn: for_clients,
         }
@@ -395,6 +429,7 @@ impl Member {
                         self.own.since_ms = clock::unix_ms();
                         self.own.pid = Some(*pid);
                     }
+                    RunnerEvent::Stamp(outcome) => self.stamps.handle_outcome(outcome),
                     RunnerEvent::Gone(_) => self.own.pid = None,
                     _ => {}
                 }

@@ -19,6 +19,7 @@
 //! - [`Board`]: the leader's side.
 //! - `exchange`, `chunks`: the transport for reports, the bulletin and the roster.
 //! - `Member`: a host that may run the service.
+//! - `stamps`: the newest stamp of the service's filesystems.
 //! - `poller`: the event loop side of an operator command.
 //! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
@@ -42,6 +43,7 @@ mod profile;
 pub(crate) mod roster;
 mod self_check;
 mod snapshot;
+mod stamps;
 mod state;
 mod successors;
 mod view;

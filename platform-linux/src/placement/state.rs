@@ -1,6 +1,6 @@
 //! Placement state that survives a reboot, one small file each: the standby flag, the operator's
-//! directives (such as maintenance), the other hosts' longest `io-timeout`, and whether this host's disk
-//! is a clone of the shared one. All methods block.
+//! directives (such as maintenance), the other hosts' longest `io-timeout`, the newest stamp of the
+//! service's filesystems, and whether this host's disk is a clone of the shared one. All methods block.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -8,11 +8,15 @@ use std::{fs, io};
 use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::platform::time::Duration;
 
+use super::stamps::StampRecord;
 use super::{CloneRecord, Directives};
+use crate::program::service::Stamp;
 use crate::sys::inspect;
 
 const COPIED_DISK: &str = "copied-disk";
 const TRUSTED_DISK: &str = "trusted-disk";
+const STAMP: &str = "stamp";
+const WAIVED_STAMP: &str = "waived-stamp";
 
 /// The state directory of one service on one host.
 #[derive(Clone, Debug)]
@@ -71,6 +75,25 @@ impl StateDir {
             "io-timeout-ms",
             &serde_json::to_vec(&time.map(Duration::as_millis_ceil))?,
         )
+    }
+
+    /// Without a valid file, this host has heard of no stamp.
+    pub(crate) fn stamp_record(&self) -> StampRecord {
+        let text = inspect::read(self.0.join(STAMP)).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_default()
+    }
+
+    pub(super) fn save_stamp_record(&self, record: &StampRecord) -> io::Result<()> {
+        self.set(STAMP, Some(record))
+    }
+
+    /// The stamp that the operator has excused the filesystems from having.
+    pub(super) fn waived_stamp(&self) -> Option<Stamp> {
+        serde_json::from_slice(&inspect::read(self.0.join(WAIVED_STAMP)).ok()?).ok()
+    }
+
+    pub(crate) fn waive_stamp(&self, stamp: Stamp) -> io::Result<()> {
+        self.set(WAIVED_STAMP, Some(stamp))
     }
 
     /// The directories of all of this host's nodes of a volume.

@@ -204,6 +204,7 @@ impl RunMonitor {
                         .then(|| AGENT_NOT_STOPPED.to_owned());
                     renewal = self.renew_addresses();
                 }
+                Ok(Report::Stamp(outcome)) => (self.emit)(RunnerEvent::Stamp(outcome)),
                 Ok(Report::Stopped) => summary.left = None,
                 Ok(Report::Condition(condition)) => (self.emit)(RunnerEvent::Condition(condition)),
                 Ok(Report::NotStopped(why)) => summary.left = Some(why),

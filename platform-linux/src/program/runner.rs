@@ -16,7 +16,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::net::SendFlags;
 
 use super::monitor::RunMonitor;
-use super::service::Launch;
+use super::service::{Launch, STAMP_VARIABLE, StampCheck, StampOutcome};
 use super::wire::{Condition, Ending, RunDeadline, SupervisorCommand};
 use super::{OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES, process};
 use crate::leftovers::DiskErrors;
@@ -44,6 +44,8 @@ const BACKOFF_RESET_TIME: Duration = Duration::from_secs(60);
 pub enum RunnerEvent {
     /// The program runs under this ballot. The first value is the pid of its supervisor.
     Started(u32, Ballot),
+    /// The filesystems were stamped, or one of them is refused.
+    Stamp(StampOutcome),
     /// The health of the service has changed, or a check has failed again.
     Condition(Condition),
     /// The program was asked to end.
@@ -129,6 +131,8 @@ pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 pub(crate) struct Runner {
     options: ProgramOptions,
     process: ProcessSettings,
+    /// What the next start checks on the filesystems.
+    pub(crate) stamp_check: Option<StampCheck>,
     environment: Vec<(&'static str, String)>,
     /// Length of the lease, if leadership is leased.
     lease: Option<Duration>,
@@ -170,6 +174,7 @@ impl Runner {
         Self {
             options,
             process: ProcessSettings::default(),
+            stamp_check: None,
             environment,
             lease,
             write_time_max,
@@ -215,6 +220,7 @@ impl Runner {
                 None
             }
             RunnerEvent::Started(..)
+            | RunnerEvent::Stamp(_)
             | RunnerEvent::Condition(_)
             | RunnerEvent::Stopping(_)
             | RunnerEvent::Unmounting(_)
@@ -373,6 +379,11 @@ impl Runner {
             .envs(crate::sys::environment::inherited_environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .envs(self.options.service.variable())
+            .envs(
+                self.stamp_check
+                    .iter()
+                    .map(|check| (STAMP_VARIABLE, check.to_json())),
+            )
             .env(process::VARIABLE, self.process.to_json())
             .env("OSTRAKON_DEVICE", &self.options.device)
             .env("OSTRAKON_TERM", ballot.term.0.to_string())

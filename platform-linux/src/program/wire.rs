@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use super::service::StampOutcome;
 use crate::sys::devices::{Device, number};
 
 /// A message from the node to the supervisor.
@@ -59,6 +60,8 @@ pub(super) enum Report {
     Ended(Ending),
     /// Block devices that the program has mounted.
     Mounted(BTreeSet<Device>),
+    /// The filesystems were stamped, or one of them is refused.
+    Stamp(StampOutcome),
     /// The filesystems are mounted, and the addresses were added.
     Prepared,
     /// The health of the service.
@@ -162,6 +165,9 @@ impl fmt::Display for Report {
             Self::Condition(Condition::Failed(why)) => with_reason("unhealthy", why),
             Self::Condition(Condition::Healthy) => f.write_str("healthy"),
             Self::Condition(Condition::Launched) => f.write_str("launched"),
+            Self::Stamp(outcome) => {
+                with_reason("stamp", &serde_json::to_string(outcome).map_err(|_| fmt::Error)?)
+            }
             Self::Stopped => f.write_str("stopped"),
             Self::Prepared => f.write_str("prepared"),
             Self::Ended(Ending::Code(code)) => write!(f, "ended code {code}"),
@@ -187,6 +193,7 @@ impl FromStr for Report {
             ("left", _) => Ok(Self::NotStopped(rest.to_owned())),
             ("failing", _) => Ok(Self::Condition(Condition::Failing(rest.to_owned()))),
             ("unhealthy", _) => Ok(Self::Condition(Condition::Failed(rest.to_owned()))),
+            ("stamp", _) => serde_json::from_str(rest).map(Self::Stamp).map_err(|_| unknown()),
             ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
             ("launched", None) => Ok(Self::Condition(Condition::Launched)),
             ("stopped", None) => Ok(Self::Stopped),
@@ -250,6 +257,7 @@ mod tests {
             Report::Failed("no such file: x".to_owned()),
             Report::Failed(String::new()),
             Report::NotStopped("the stop failed".to_owned()),
+            Report::Stamp(StampOutcome::Refused("/srv/a b is a clone".to_owned())),
             Report::Prepared,
             Report::Stopped,
             Report::Condition(Condition::Healthy),

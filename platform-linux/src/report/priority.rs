@@ -7,12 +7,13 @@ use super::Description;
 use crate::stderr_log::Priority;
 
 /// The service has stopped, or data is in danger.
-const ERRORS: [&str; 9] = [
+const ERRORS: [&str; 10] = [
     "client_fence_failed",
     "disk_error",
     "error",
     "fence_failed",
     "fence_forgotten",
+    "filesystem_refused",
     "listen_failed",
     "program_failed",
     "service_failed",

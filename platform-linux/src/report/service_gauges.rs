@@ -55,7 +55,7 @@ impl ServiceGauges {
             {
                 Health::Failing
             }
-            RunnerEvent::Condition(_) | RunnerEvent::Limited(_) => self.health,
+            RunnerEvent::Condition(_) | RunnerEvent::Stamp(_) | RunnerEvent::Limited(_) => self.health,
             RunnerEvent::Started(..)
             | RunnerEvent::Stopping(_)
             | RunnerEvent::Ended(_)

@@ -521,6 +521,10 @@ impl HealthMonitor {
             .is_none_or(|member| !is_active && member.is_eligible());
         let is_standby = leader.is_some() && is_eligible && self.own.role != Role::OnlyVotes;
         let fitness = self.run_self_check(now, mount, leader, is_standby);
+        if let Some(why) = member.as_deref().and_then(Member::refusal).filter(|_| is_standby) {
+            self.own.unfit = Some(truncate_reason(why));
+            self.own.cannot_lead = true;
+        }
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);
         notices.extend(self.application.fence_clients(now, mount, &mut self.own));

@@ -120,6 +120,7 @@ pub(super) fn helper_command(program: impl AsRef<OsStr>) -> Command {
     command
         .stdin(Stdio::null())
         .env_remove(super::SERVICE_VARIABLE)
+        .env_remove(super::STAMP_VARIABLE)
         .env_remove(process::VARIABLE);
     command
 }

@@ -20,6 +20,7 @@
 //! - `health`: readiness and periodic checks.
 //! - `filesystem_errors`: finds a filesystem that refuses writes.
 //! - `journal`: ensures that mounting an ext4 replays its journal.
+//! - `stamp`: refuses a filesystem that is a clone, or an older copy.
 //! - `announce`: gratuitous ARP and neighbour advertisements.
 //! - `conflict`: detects IP address conflicts.
 
@@ -35,6 +36,7 @@ mod launch;
 mod notify;
 mod ocf;
 mod probe;
+mod stamp;
 mod steward;
 mod user;
 
@@ -50,6 +52,8 @@ pub(crate) use journal::rescue_journal;
 pub(crate) use launch::{Launch, STOP_UNIT};
 pub(crate) use ocf::Ocf;
 pub(crate) use ocf::Timeouts;
+pub(super) use stamp::VARIABLE as STAMP_VARIABLE;
+pub(crate) use stamp::{Stamp, StampCheck, StampOutcome};
 pub(crate) use steward::run as run_steward;
 pub(crate) use user::User;
 pub(crate) use user::find_group;

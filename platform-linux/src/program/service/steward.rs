@@ -22,7 +22,7 @@ use super::foreground::Foreground;
 use super::health::{self, run_action};
 use super::launch::Action;
 use super::notify::NotifySocket;
-use super::{Launch, Ready, Service, User, conflict};
+use super::{Launch, Ready, Service, StampCheck, StampOutcome, User, conflict};
 use crate::program::ProcessSettings;
 use crate::program::wire::{Condition, Ending, Report};
 
@@ -100,7 +100,7 @@ fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
     Ok(in_progress)
 }
 
-/// Mounts the filesystems, and adds the addresses.
+/// Mounts and stamps the filesystems, and adds the addresses.
 fn prepare(service: &Service) -> Result<(), String> {
     let _in_progress = limit_preparation(service)?;
     filesystem::mount_all(service.private_filesystems())?;
@@ -114,6 +114,7 @@ fn prepare(service: &Service) -> Result<(), String> {
             .map(Filesystem::hold)
             .collect::<Result<_, _>>()?;
     }
+    stamp_filesystems(service)?;
     filesystem::watch(&service.filesystems, move |why| {
         // An orderly stop would let the program write to the local disk. The supervisor kills every
         // program but a unit.
@@ -130,6 +131,19 @@ fn prepare(service: &Service) -> Result<(), String> {
         .map_err(|error| format!("cannot create the address monitor thread: {error}"))?;
     report(&Report::Prepared);
     Ok(())
+}
+
+fn stamp_filesystems(service: &Service) -> Result<(), String> {
+    let Some((check, term)) = StampCheck::inherited() else {
+        return Ok(());
+    };
+    let outcome = check.run(term, &service.filesystems);
+    report(&Report::Stamp(outcome.clone()));
+
+    match outcome {
+        StampOutcome::Stamped(..) => Ok(()),
+        StampOutcome::Refused(why) => Err(why),
+    }
 }
 
 fn run_in_foreground(

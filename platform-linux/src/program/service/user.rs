@@ -60,7 +60,10 @@ impl User {
     pub(super) fn command(user: Option<&Self>, program: impl AsRef<OsStr>) -> Result<Command, String> {
         let process = ProcessSettings::inherited();
         let mut command = process.command(program.as_ref());
-        command.stdin(Stdio::null()).env_remove(super::SERVICE_VARIABLE);
+        command
+            .stdin(Stdio::null())
+            .env_remove(super::SERVICE_VARIABLE)
+            .env_remove(super::STAMP_VARIABLE);
         if let Some(user) = user {
             // A tool such as setpriv would load the program's LD_PRELOAD while it is still root.
             kernel::as_user(

@@ -4,6 +4,7 @@
 use serde_json::json;
 
 use super::{Description, new_description};
+use crate::program::service::StampOutcome;
 use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
 
 pub(super) fn describe_program(event: &RunnerEvent) -> Description {
@@ -13,6 +14,17 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
             json!({ "pid": pid, "term": ballot.term.0 }),
             format!("process {pid}, term {}", ballot.term),
         ),
+        RunnerEvent::Stamp(StampOutcome::Stamped(_, directories)) => new_description(
+            "filesystems_stamped",
+            json!({ "directories": directories }),
+            match &directories[..] {
+                [] => "none".to_owned(),
+                directories => directories.join(", "),
+            },
+        ),
+        RunnerEvent::Stamp(StampOutcome::Refused(why)) => {
+            new_description("filesystem_refused", json!({ "message": why }), why.clone())
+        }
         RunnerEvent::Condition(Condition::Launched) => {
             new_description("program_launched", json!({}), "the start action succeeded")
         }

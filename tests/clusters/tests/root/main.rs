@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod block_device;
+mod cloned_filesystem;
 mod database;
 mod faults;
 mod filesystem_errors;
