@@ -521,7 +521,7 @@ impl HealthMonitor {
             .is_none_or(|member| !is_active && member.is_eligible());
         let is_standby = leader.is_some() && is_eligible && self.own.role != Role::OnlyVotes;
         let fitness = self.run_self_check(now, mount, leader, is_standby);
-        if let Some(why) = member.as_deref().and_then(Member::refusal).filter(|_| is_standby) {
+        if is_standby && let Some(why) = member.as_deref().and_then(Member::refusal) {
             self.own.unfit = Some(truncate_reason(why));
             self.own.cannot_lead = true;
         }

@@ -235,7 +235,9 @@ impl WriteProof {
         let leader = mount.writes_until(now).map(|(ballot, _)| ballot);
         let server = mount.service().board().marker_server();
         match self.writing.take() {
-            Some(Some(marker)) => server.durable = Some(marker).filter(|_| leader == Some(marker.leader)),
+            Some(Some(marker)) => {
+                server.durable = Some(marker).filter(|marker| leader == Some(marker.leader))
+            }
             Some(None) => {
                 self.covered_writes = None;
                 self.write_at = now + self.io_timeout;

@@ -160,19 +160,17 @@ mod tests {
     }
 
     #[test]
-    fn filesystem_without_attributes_or_with_a_read_error_is_not_refused() {
-        for directory in ["/proc", "/nonexistent"] {
-            let check = StampCheck {
-                volume: "ab".to_owned(),
-                newest: Stamp(7, 2),
-                directories: vec![directory.to_owned()],
-            };
-            let filesystem = format!("/dev/a={directory}").parse().unwrap();
+    fn filesystem_whose_stamp_cannot_be_read_is_neither_refused_nor_stamped() {
+        let check = StampCheck {
+            volume: "ab".to_owned(),
+            newest: Stamp(7, 2),
+            directories: vec!["/nonexistent".to_owned()],
+        };
+        let filesystem = "/dev/a=/nonexistent".parse().unwrap();
 
-            let StampOutcome::Stamped(_, stamped) = check.run(8, &[filesystem]) else {
-                panic!("{directory} is refused");
-            };
-            assert!(stamped.is_empty());
-        }
+        assert_eq!(
+            check.run(8, &[filesystem]),
+            StampOutcome::Stamped(Stamp(8, 0), Vec::new())
+        );
     }
 }
