@@ -107,7 +107,7 @@ pub(crate) struct HostReport {
     pub saving: Saving,
     /// The newest stamp of the service's filesystems that the host knows of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stamp: Option<Announcement>,
+    pub stamp: Option<Box<Announcement>>,
 }
 
 /// A message to the server.

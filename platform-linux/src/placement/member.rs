@@ -215,7 +215,7 @@ impl Member {
         if version > self.own.directives.version && version.0 <= term {
             self.local_monitor.set_directives(bulletin.directives);
         }
-        for announcement in bulletin.hosts.values().filter_map(|host| host.stamp.as_ref()) {
+        for announcement in bulletin.hosts.values().filter_map(|host| host.stamp.as_deref()) {
             self.stamps.hear(announcement);
         }
         // Report again if the leader has dropped this host as absent.
@@ -249,7 +249,7 @@ impl Member {
             self.forget_failures();
         }
 
-        self.own.stamp = self.stamps.announcement().cloned();
+        self.own.stamp = self.stamps.announcement().cloned().map(Box::new);
         self.stamp_file.save(&self.stamps.record);
     }
 
