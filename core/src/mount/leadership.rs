@@ -124,6 +124,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// The platform must step down within [`step_down_time`](crate::Config::step_down_time). The
     /// server serves until the platform has answered.
     pub fn resign(&mut self, now: Instant) {
+        self.resign_within(now, self.client.config().step_down_time);
+    }
+
+    /// Like [`resign`](Self::resign), but gives the platform this long to step down. A step-down that has
+    /// already begun keeps its deadline.
+    #[inline]
+    pub fn resign_within(&mut self, now: Instant, step_down_time: Duration) {
         let Some(served) = self
             .served
             .as_mut()
@@ -135,7 +142,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             PlatformRole::Idle => self.resign_and_hold_off(now),
             PlatformRole::Leading => served
                 .platform
-                .request_step_down(now + self.client.config().step_down_time, AfterStepDown::Resign),
+                .request_step_down(now + step_down_time, AfterStepDown::Resign),
             PlatformRole::SteppingDown { .. } => {}
         }
     }
@@ -185,10 +192,17 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// as for [`resign`](Self::resign), and serves meanwhile.
     #[doc(alias("shutdown", "leave"))]
     pub fn unmount(&mut self, now: Instant) {
+        self.unmount_within(now, self.client.config().step_down_time);
+    }
+
+    /// Like [`unmount`](Self::unmount), but gives the platform this long to step down. An earlier deadline
+    /// stays in force.
+    #[inline]
+    pub fn unmount_within(&mut self, now: Instant, step_down_time: Duration) {
         if !self.is_leaving() && self.client.ended().is_none() {
             self.events.begin_unmounting();
         }
-        let by = now + self.client.config().step_down_time;
+        let by = now + step_down_time;
         match &mut self.served {
             Some(served) if served.platform_acts() => {
                 served.platform.request_step_down(by, AfterStepDown::Unmount);

@@ -34,7 +34,7 @@ use super::{DeviceHandle, HeapMemory, Hooks, HostEvent, HostOptions, LoopExtensi
 use crate::disk::{BlockIo, Caching, Pool};
 use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
-use crate::program::{Ending, ProcessSettings, ProgramOptions, Runner};
+use crate::program::{Ending, ProcessSettings, Runner, StopKind};
 use crate::runtime::Note;
 use crate::sys::{kernel, memory_lock};
 use crate::{clock, entropy};
@@ -110,10 +110,14 @@ impl<S: Service> Host<S> {
         let write_time_max = config.write_time_max;
         // Extend the step-down time by the program's stop timeout, plus W each for the last write of the
         // program and of --on-deposed. The base time covers hooks and the exit of killed processes.
-        let stop_time = program.as_ref().map(ProgramOptions::stop_time);
         let writers = u64::from(program.is_some()) + u64::from(hooks.deposed.is_some());
-        let more = stop_time.unwrap_or(Duration::ZERO) + write_time_max.times(writers);
-        config.step_down_time = config.step_down_time + more;
+        let base_time = config.step_down_time + write_time_max.times(writers);
+        let step_down_time = |kind| {
+            let stop_time = program.as_ref().map(|program| program.stop_time(kind));
+            base_time + stop_time.unwrap_or(Duration::ZERO)
+        };
+        let planned_step_down_time = step_down_time(StopKind::Planned);
+        config.step_down_time = step_down_time(StopKind::Unplanned);
         if writers > 0 {
             hooks.disks.remember(&hooks.volume);
             if let Some(lock) = &lock {
@@ -183,6 +187,7 @@ impl<S: Service> Host<S> {
             guard,
             lease_until: None,
             kill_deadline: Instant(0),
+            planned_step_down_time,
             program_changed: false,
             resigns: false,
             orders,
@@ -509,6 +514,9 @@ impl<'a> Driver<'a> {
         }
         if let Some(runner) = &mut system.tasks.runner {
             runner.stamp_check = steering.stamp_check;
+        }
+        if steering.switches_over {
+            system.switch_over(mount);
         }
         system.program_changed |=
             std::mem::replace(&mut system.tasks.policy, steering.course) != steering.course;

@@ -7,6 +7,7 @@ use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::{HeapMemory, HostEvent, Notice};
 use crate::program::service::StampCheck;
+use crate::program::StopKind;
 
 /// Whether a leader runs its hooks and its program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -17,7 +18,7 @@ pub(crate) enum ServicePolicy {
     /// Keeps a running program, but starts nothing and does not react to failures.
     Keep,
     /// Stops them, but remains the leader.
-    Stop,
+    Stop(StopKind),
 }
 
 /// What a [`LoopExtension`] has decided in one loop iteration.
@@ -27,6 +28,8 @@ pub(crate) struct Steering {
     pub course: ServicePolicy,
     /// What a start of the program checks on its filesystems. Applies until the next turn.
     pub stamp_check: Option<StampCheck>,
+    /// Resign for a switchover, in which the program gets the timeout of a planned stop.
+    pub switches_over: bool,
     /// Events to report.
     pub notices: Vec<Notice>,
     /// The latest time for the next turn.

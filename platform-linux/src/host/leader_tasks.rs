@@ -9,7 +9,7 @@ use ostrakon_core::mount::{Leadership, Remains};
 use ostrakon_core::platform::time::Instant;
 
 use super::{HookReport, Hooks, Notice, Occasion, ServicePolicy};
-use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
+use crate::program::{End, Ending, OnExit, Runner, RunnerEvent, StopKind};
 use crate::sys::output_buffers::OutputBufferGuard;
 
 /// The exit status reported for a program that could not start, or failed a check.
@@ -37,6 +37,8 @@ pub(super) struct LeaderTasks {
     output_expander: Option<OutputBufferGuard>,
     /// Whether to run, keep or stop the service while this host leads.
     pub(super) policy: ServicePolicy,
+    /// The cause of the step-down, if one is in progress.
+    pub(super) step_down: StopKind,
     /// Whether the last leadership has leftovers.
     remains: Remains,
     /// Nothing more is started under this ballot, because something failed or has ended.
@@ -71,6 +73,7 @@ impl LeaderTasks {
             stage: Stage::Idle,
             output_expander: None,
             policy: ServicePolicy::Run,
+            step_down: StopKind::Unplanned,
             remains: Remains::Nothing,
             abandoned_ballot: None,
             has_lasting_leftover: false,
@@ -106,7 +109,7 @@ impl LeaderTasks {
                 self.remains = Remains::Nothing;
             }
             if let RunnerEvent::Gone(end) = &event
-                && *end != End::InTime
+                && matches!(end, End::Killed | End::Left(_))
             {
                 self.remains = Remains::Something;
                 self.has_lasting_leftover |= *end != End::Killed;
@@ -194,7 +197,7 @@ impl LeaderTasks {
         let may_run = match self.policy {
             ServicePolicy::Run => true,
             ServicePolicy::Keep => !self.is_program_gone(),
-            ServicePolicy::Stop => false,
+            ServicePolicy::Stop(_) => false,
         };
         let lead = match leadership {
             Leadership::Lead { ballot, until } if may_run && self.abandoned_ballot != Some(ballot) => {
@@ -211,6 +214,7 @@ impl LeaderTasks {
                 if !self.has_lasting_leftover {
                     self.remains = Remains::Nothing;
                 }
+                self.step_down = StopKind::Unplanned;
                 if let Some(runner) = &self.runner {
                     runner.begin(self.hooks.command(Occasion::Elected).is_some());
                 }
@@ -232,9 +236,13 @@ impl LeaderTasks {
                     Leadership::Lead { ballot: leads, until } if leads == ballot => (Instant::NEVER, until),
                     Leadership::Lead { .. } | Leadership::None => (now, now),
                 };
+                let kind = match (leadership, self.policy) {
+                    (Leadership::Lead { .. }, ServicePolicy::Stop(kind)) => kind,
+                    _ => self.step_down,
+                };
                 if let Some(runner) = self.runner.as_mut().filter(|runner| !runner.is_idle()) {
                     runner.renew(until);
-                    runner.stop(now, by);
+                    runner.stop(now, by, kind);
                     return false;
                 }
                 if self.hooks.begin(Occasion::Deposed, ballot) {
@@ -264,7 +272,7 @@ impl LeaderTasks {
     /// Kills the program, for a forced unmount.
     pub(super) fn kill(&mut self, now: Instant) {
         if let Some(runner) = &mut self.runner {
-            runner.stop(now, now);
+            runner.stop(now, now, StopKind::Unplanned);
         }
     }
 

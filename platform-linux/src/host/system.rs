@@ -25,6 +25,7 @@ use super::mirror::{MirrorDriver, SuperblockFinder, Wake};
 use super::rejoin::Rejoin;
 use super::waits::WaitReporter;
 use super::{Guard, HostEvent, Notice, Order, Orders};
+use crate::program::StopKind;
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
 use crate::fence::{Fenceability, Fencer, How, Trial};
@@ -129,6 +130,8 @@ pub(super) struct System {
     pub(super) lease_until: Option<Instant>,
     /// Until when the mount waits for a program that was killed by force.
     pub(super) kill_deadline: Instant,
+    /// Replaces core's `step_down_time` in a planned stop.
+    pub(super) planned_step_down_time: Duration,
     /// A hook, the program or the `ServicePolicy` has changed, so the mount must be polled at once.
     pub(super) program_changed: bool,
     /// `LeaderTasks` has asked to give up the leadership.
@@ -206,7 +209,10 @@ impl System {
             {
                 return;
             }
-            Order::Unmount => mount.unmount(now),
+            Order::Unmount => {
+                self.tasks.step_down = StopKind::Planned;
+                mount.unmount_within(now, self.planned_step_down_time);
+            }
             Order::Force => {
                 mount.force();
                 self.kill_deadline = now + KILLED_TIME;
@@ -214,6 +220,13 @@ impl System {
             }
         }
         self.applied_command = command;
+    }
+
+    /// Resigns because an operator has asked for a switchover.
+    pub(super) fn switch_over<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+        self.tasks.step_down = StopKind::Planned;
+        mount.resign_within(clock::now(), self.planned_step_down_time);
+        self.program_changed = true;
     }
 
     /// After a lost reservation key: when to force the unmount, so that the node can register again.

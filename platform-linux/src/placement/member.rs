@@ -28,7 +28,7 @@ use super::{
 use crate::clock;
 use crate::host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
 use crate::program::service::Service;
-use crate::program::{Condition, RunnerEvent};
+use crate::program::{StopKind, Condition, RunnerEvent};
 use crate::untrusted::shorten;
 
 /// How often the bulletin is polled.
@@ -263,9 +263,17 @@ impl Member {
             Some(_) if self.agent_starts => ServicePolicy::Run,
             // The service runs until the other hosts know who takes over.
             Some(Obstacle::Standby) if has_successor => ServicePolicy::Keep,
-            Some(_) => ServicePolicy::Stop,
+            Some(_) => ServicePolicy::Stop(self.stop_kind()),
             None if self.is_start_blocked(board) => ServicePolicy::Keep,
             None => ServicePolicy::Run,
+        }
+    }
+
+    /// A host without a fault gives up the service only because an operator has asked for that.
+    fn stop_kind(&self) -> StopKind {
+        match (&self.own.obstacle, self.network.state().floating) {
+            (None | Some(Obstacle::Standby), None) => StopKind::Planned,
+            _ => StopKind::Unplanned,
         }
     }
 
@@ -308,8 +316,8 @@ impl Member {
         }
     }
 
-    /// Resigns if another host should run the service.
-    fn hand_over(&self, now: Instant, mount: &mut VoterMount) -> Option<Notice> {
+    /// The host that should run the service instead of this leader.
+    fn successor(&self, mount: &mut VoterMount) -> Option<String> {
         // Without a link, this host may know of no other host, so it resigns without a target.
         let is_cut_off = matches!(self.own.obstacle, Some(Obstacle::NoLink(_)));
         let target = mount
@@ -317,9 +325,7 @@ impl Member {
             .board()
             .announced_target()
             .or(is_cut_off.then_some("any other host"))?;
-        let notice = Notice::HandOver(target.to_owned());
-        mount.resign(now);
-        Some(notice)
+        Some(target.to_owned())
     }
 
     /// Moves the service off a flapping link. Without a healthy host it stays, because intermittent
@@ -369,9 +375,16 @@ impl Member {
         self.note_activity(is_active, leads && policy == ServicePolicy::Run);
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
+        let mut switches_over = false;
         if leads && !self.own.directives.maintenance && !self.agent_starts {
             self.leave_flapping_link(mount, roster);
-            notices.extend(self.hand_over(now, mount));
+            if let Some(successor) = self.successor(mount) {
+                notices.push(Notice::HandOver(successor));
+                match self.stop_kind() {
+                    StopKind::Planned => switches_over = true,
+                    StopKind::Unplanned => mount.resign(now),
+                }
+            }
         }
         let for_clients = self
             .clients
@@ -380,6 +393,7 @@ impl Member {
         Steering {
             course: policy,
             stamp_check: self.stamps.check(),
+            switches_over,
             notices,
             next_turn: for_clients,
         }

@@ -78,6 +78,15 @@ pub(crate) enum StopSignal {
     Quit,
 }
 
+/// Why the program stops, which decides its stop timeout.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StopKind {
+    /// An operator has asked for it: a switchover, `standby`, or a signal to the node.
+    Planned,
+    /// The service or its host has failed.
+    Unplanned,
+}
+
 /// A program, and how to run it.
 #[derive(Clone, Debug)]
 pub(crate) struct ProgramOptions {
@@ -106,8 +115,12 @@ impl ProgramOptions {
     }
 
     /// How long the program may take to end after it was asked to.
-    pub(crate) const fn stop_time(&self) -> time::Duration {
-        time::Duration::from_millis(self.service.stop_time.as_millis() as u64)
+    pub(crate) const fn stop_time(&self, kind: StopKind) -> time::Duration {
+        let time = match kind {
+            StopKind::Planned => self.service.stop_time,
+            StopKind::Unplanned => self.service.unplanned_stop_time,
+        };
+        time::Duration::from_millis(time.as_millis() as u64)
     }
 }
 

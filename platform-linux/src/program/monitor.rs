@@ -33,6 +33,7 @@ use crate::runtime::MountLock;
 use crate::stderr_log::log_error;
 use crate::sys::devices::{self, Device};
 use crate::sys::kernel;
+use crate::sys::mounted::shares;
 
 /// The interval of SIGCONT, which bounds how long SIGSTOP can halt a supervisor.
 const THAW_INTERVAL: Timespec = Timespec {
@@ -45,6 +46,8 @@ const THAW_INTERVAL: Timespec = Timespec {
 pub(super) struct RunMonitor {
     /// Set once the supervisor has exited.
     pub(super) is_over: Arc<AtomicBool>,
+    /// Whether the program may use its whole stop timeout. Otherwise the step-down is overdue after a kill.
+    pub(super) has_full_stop_time: Arc<AtomicBool>,
     pub(super) options: ProgramOptions,
     pub(super) stop_signal: Signal,
     pub(super) write_time_max: Duration,
@@ -246,10 +249,29 @@ impl RunMonitor {
             .pop()
     }
 
+    /// The devices of the service's own filesystems, if their release proves that a killed program has left no
+    /// writer. A container that it has started survives the kill, but would keep its filesystem mounted.
+    /// Writes to a share, or those of a service without filesystems, leave no such evidence.
+    fn devices_that_prove_a_kill(&self, code: Option<u8>) -> Option<BTreeSet<Device>> {
+        let filesystems = self.options.service.private_filesystems();
+        let is_provable = code == Some(supervisor::KILLED_WITHOUT_SHARES)
+            && self.has_full_stop_time.load(Ordering::SeqCst)
+            && !filesystems.is_empty()
+            && shares().is_empty();
+        if !is_provable {
+            return None;
+        }
+
+        filesystems
+            .iter()
+            .map(|filesystem| devices::block_device(&filesystem.device))
+            .collect()
+    }
+
     /// Waits for the supervisor to exit, and then checks for leftovers.
     fn await_exit(&self, mut supervisor: Child, before: Addresses) -> io::Result<End> {
         let RunSummary {
-            mounted,
+            mut mounted,
             failed,
             left: not_stopped,
         } = self.forward_reports(&supervisor);
@@ -270,6 +292,10 @@ impl RunMonitor {
             // Noted before the other checks, because they may hang, or find something else.
             self.lock.note_open_device();
         }
+
+        let own_devices = self.devices_that_prove_a_kill(code);
+        mounted.extend(own_devices.iter().flatten());
+
         let write_time_max = clock::std_duration(self.write_time_max);
         let footprint = Footprint {
             mounted,
@@ -280,14 +306,15 @@ impl RunMonitor {
             stuck_address: self.remove_addresses(),
             not_stopped,
             mount_tracking: match code {
-                Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::STILL_OPEN) => {
+                Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::KILLED_WITHOUT_SHARES | supervisor::STILL_OPEN) => {
                     MountTracking::Complete
                 }
                 Some(supervisor::UNSEEN_MOUNTS) => MountTracking::Late,
                 _ => MountTracking::Killed,
             },
             hook_follows: self.options.has_deposed_hook,
-            has_failed: failed,
+            // A killed program cannot report a failed write.
+            has_failed: failed || own_devices.is_some(),
             reaches_disks: self.reaches_disks(),
             lock: Some(&self.lock),
             ..Footprint::on(&self.options.device, &self.options.disks, write_time_max)
@@ -295,6 +322,7 @@ impl RunMonitor {
         Ok(match leftovers::prove(&footprint, Occasion::ProgramEnded) {
             Err(left) => End::Left(left.to_string()),
             Ok(()) if code == Some(supervisor::IN_TIME) => End::InTime,
+            Ok(()) if own_devices.is_some() => End::KilledAndUnmounted,
             Ok(()) => End::Killed,
         })
     }

@@ -18,7 +18,7 @@ use rustix::net::SendFlags;
 use super::monitor::RunMonitor;
 use super::service::{Launch, STAMP_VARIABLE, StampCheck, StampOutcome};
 use super::wire::{Condition, Ending, RunDeadline, SupervisorCommand};
-use super::{OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES, process};
+use super::{OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, StopKind, WITH_BLOCK_DEVICES, process};
 use crate::leftovers::DiskErrors;
 use crate::runtime::MountLock;
 
@@ -93,8 +93,12 @@ impl fmt::Display for Limit {
 pub enum End {
     /// The program ended in time, and nothing of it is left.
     InTime,
-    /// The program had to be killed. Nothing of it is left.
+    /// The program had to be killed. None of its processes is left, but a container that it has started
+    /// could still write.
     Killed,
+    /// The program was killed at its stop timeout. Its filesystems are unmounted and no share is writable, so
+    /// nothing that it has started can write.
+    KilledAndUnmounted,
     /// Something is left, or may be left.
     Left(String),
 }
@@ -103,7 +107,12 @@ impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InTime => f.write_str("it has stopped completely"),
-            Self::Killed => f.write_str("it had to be killed"),
+            Self::Killed => f.write_str(
+                "it had to be killed, and something that it has started, such as a container, could still write",
+            ),
+            Self::KilledAndUnmounted => {
+                f.write_str("it had to be killed, and its filesystems are unmounted")
+            }
             Self::Left(what) => write!(f, "it has not stopped completely: {what}"),
         }
     }
@@ -120,6 +129,8 @@ struct Run {
     stop_by: Option<Instant>,
     /// No process of the program is left.
     is_over: Arc<AtomicBool>,
+    /// `stop_by` is the end of the stop timeout, and not an earlier deadline of the step-down.
+    has_full_stop_time: Arc<AtomicBool>,
 }
 
 pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
@@ -212,7 +223,7 @@ impl Runner {
             RunnerEvent::Failed(why) => (self.run.is_none() || self.handle_exit(now)).then(|| why.clone()),
             RunnerEvent::Condition(Condition::Failed(why)) if !is_left_alone => {
                 self.pause_before_restart(now);
-                self.stop(now, Instant::NEVER);
+                self.stop(now, Instant::NEVER, StopKind::Unplanned);
                 Some(why.clone())
             }
             RunnerEvent::Gone(_) => {
@@ -283,12 +294,12 @@ impl Runner {
     pub(crate) fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
         let deadline = self.run_deadline(until);
         match &mut self.run {
-            Some(run) if run.ballot != ballot => self.stop(now, now),
+            Some(run) if run.ballot != ballot => self.stop(now, now, StopKind::Unplanned),
             // The lease nearly expired, so the supervisor has already sent the stop signal. Let the
             // program exit, and then restart it.
             Some(run) if run.stop_by.is_none() && now >= run.deadline.warn_at() => {
                 self.renew(until);
-                self.stop(now, Instant::NEVER);
+                self.stop(now, Instant::NEVER, StopKind::Unplanned);
             }
             Some(_) => self.renew(until),
             None if now < self.restart_at || now >= deadline.warn_at() => {}
@@ -325,17 +336,20 @@ impl Runner {
     }
 
     /// Asks the program to stop. It is killed at `by` or after its stop timeout, whichever is earlier.
-    pub(crate) fn stop(&mut self, now: Instant, by: Instant) {
-        let stop_time = self.options.stop_time();
+    pub(crate) fn stop(&mut self, now: Instant, by: Instant, kind: StopKind) {
+        let timeout_at = now + self.options.stop_time(kind);
         let Some(run) = &mut self.run else { return };
         let by = match run.stop_by {
             Some(before) if by >= before => return,
             Some(_) => by,
             None => {
                 (self.emit)(RunnerEvent::Stopping(run.ballot));
-                by.min(now + stop_time)
+                by.min(timeout_at)
             }
         };
+
+        let has_full_stop_time = run.stop_by.is_none() && by == timeout_at;
+        run.has_full_stop_time.store(has_full_stop_time, Ordering::SeqCst);
         run.stop_by = Some(by);
         send_command(&run.socket, SupervisorCommand::Stop(by.since(now)));
     }
@@ -390,7 +404,9 @@ impl Runner {
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
             .process_group(0);
         let is_over = Arc::new(AtomicBool::new(false));
+        let has_full_stop_time = Arc::new(AtomicBool::new(false));
         let monitor = RunMonitor {
+            has_full_stop_time: Arc::clone(&has_full_stop_time),
             is_over: Arc::clone(&is_over),
             options: self.options.clone(),
             stop_signal: stop_signal.signal(),
@@ -412,6 +428,7 @@ impl Runner {
             since: now,
             stop_by: None,
             is_over,
+            has_full_stop_time,
         });
         Ok(())
     }
@@ -456,6 +473,7 @@ mod tests {
                 user: None,
                 stop_signal: crate::program::StopSignal::Term,
                 stop_time: std::time::Duration::ZERO,
+                unplanned_stop_time: std::time::Duration::ZERO,
                 health: Health::default(),
             },
             on_exit: OnExit::Resign,

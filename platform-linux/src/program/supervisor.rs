@@ -32,7 +32,7 @@ use super::{ProcessSettings, service};
 use crate::leftovers;
 use crate::leftovers::claims::{BUSY_INTERVAL, BUSY_TIME};
 use crate::stderr_log::log_error;
-use crate::sys::{kernel, memory_lock};
+use crate::sys::{kernel, memory_lock, mounted};
 use crate::{clock, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
@@ -41,6 +41,9 @@ pub(super) const IN_TIME: u8 = 0;
 pub(super) const KILLED: u8 = 3;
 pub(super) const UNSEEN_MOUNTS: u8 = 4;
 pub(super) const STILL_OPEN: u8 = 5;
+
+/// Like `KILLED`, but the program's mounts were tracked, and it saw no writable share.
+pub(super) const KILLED_WITHOUT_SHARES: u8 = 6;
 
 /// Pause between two rounds of killing. A killed process needs about this long to end.
 const KILL_PAUSE: Duration = Duration::from_millis(1);
@@ -174,6 +177,8 @@ impl Supervisor {
                     STILL_OPEN
                 } else if self.has_unseen_mounts {
                     UNSEEN_MOUNTS
+                } else if killed && self.mounts.is_some() && mounted::shares().is_empty() {
+                    KILLED_WITHOUT_SHARES
                 } else if killed {
                     KILLED
                 } else {
@@ -267,9 +272,9 @@ impl Supervisor {
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),
         }
-        let mounted = fds.get(2).is_some_and(|table| !table.revents().is_empty());
+        let has_mounted = fds.get(2).is_some_and(|table| !table.revents().is_empty());
         drop(fds);
-        if mounted {
+        if has_mounted {
             self.report_mounts()?;
         }
         // The signals themselves do not matter, because each round checks the children.

@@ -12,10 +12,9 @@ use super::repeats::RepeatLimiter;
 use super::{Metrics, Narrator, Notify, Printer, priority};
 use crate::clock;
 use crate::host::{Copies, HostEvent, Notice, Order, Orders};
-use crate::program::ProgramOptions;
+use crate::program::{ProgramOptions, StopKind};
 
-/// The time allowed for leaving the cluster after the service has stopped. It equals `TimeoutStopSec` in
-/// `ostrakon-run@.service`.
+/// The time allowed for leaving the cluster after the service has stopped.
 const LEAVE_TIME: Duration = Duration::from_secs(65);
 
 /// Reports the events of one process, through all its mounts.
@@ -53,7 +52,7 @@ impl Reporter {
 
     /// Enables the metrics and the extended stop timeout for a host that runs a service.
     pub(crate) fn watch(&mut self, program: &ProgramOptions) {
-        self.stop_time = Some(program.stop_time());
+        self.stop_time = Some(program.stop_time(StopKind::Planned));
         if let Some(metrics) = &mut self.metrics {
             metrics.watch(&program.service);
         }

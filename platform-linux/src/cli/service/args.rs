@@ -17,8 +17,11 @@ use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, S
 use crate::program::{AnySignal, OnExit, ProcessSettings, StopSignal};
 use crate::setup::ServiceOptions;
 
-/// The default of --stop-timeout-ms.
-const STOP_TIME: Duration = Duration::from_secs(10);
+/// The default of --stop-timeout-ms in a planned stop. It equals systemd's.
+const STOP_TIME: Duration = Duration::from_secs(90);
+
+/// The default after a failure, when the service is down until the stop has ended.
+const UNPLANNED_STOP_TIME: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args, Debug)]
 #[group(skip)]
@@ -115,10 +118,11 @@ pub(in crate::cli) struct Args {
     /// There is no automatic failback.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
     preferred_nodes: Vec<String>,
-    /// How long PROGRAM may take to exit in a planned stop. Default: 10000, or what the OCF agent recommends.
+    /// How long PROGRAM may take to exit before it is killed. Default: 90000, or what the OCF agent recommends.
     ///
-    /// If another host is taking over, PROGRAM has at most 2 s plus --io-timeout-ms, because the
-    /// new leader then fences this host.
+    /// After a failure, such as a failed check or a lost link, the default is 10000. If another host is
+    /// taking over, PROGRAM has at most 2 s plus --io-timeout-ms, because the new leader then fences this
+    /// host.
     #[arg(long, value_name = "MS", value_parser = milliseconds(0))]
     stop_timeout_ms: Option<u64>,
     /// Signal that stops PROGRAM. Common choices
@@ -242,6 +246,7 @@ impl Args {
             // `ProcessSettings` replaces it.
             stop_signal: StopSignal::Term,
             stop_time: stop_time.unwrap_or(STOP_TIME),
+            unplanned_stop_time: stop_time.unwrap_or(UNPLANNED_STOP_TIME),
             health: Health {
                 ready: self.ready,
                 ready_time: given.start.unwrap_or(usual.ready_time),

@@ -77,7 +77,7 @@ pub(in crate::cli) struct Common {
     /// A configuration name in /etc/ostrakon, a configuration file, or a device
     service: PathBuf,
     /// How long to wait for the result. The command stays in effect afterwards
-    #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
+    #[arg(long, value_name = "MS", default_value_t = 200_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
     wait_ms: u64,
 }
 

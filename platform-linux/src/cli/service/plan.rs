@@ -96,7 +96,12 @@ fn stop(options: &ProgramOptions, process: &ProcessSettings) -> String {
         Launch::Ocf(_) | Launch::Unit(_) => "its stop action".to_owned(),
     };
     let time = format_duration(options.service.stop_time);
-    format!("in reverse order, with {how}. If the program needs more than {time}, this host is fenced")
+    let then = if options.service.private_filesystems().is_empty() {
+        "this host is fenced"
+    } else {
+        "it is killed, and this host is fenced unless its filesystems are then unmounted and no share is writable"
+    };
+    format!("in reverse order, with {how}. If the program needs more than {time}, {then}")
 }
 
 fn health(options: &ProgramOptions) -> String {

@@ -88,6 +88,8 @@ pub(crate) struct Service {
     pub stop_signal: StopSignal,
     /// How long the program may take to end when this host leaves on purpose.
     pub stop_time: Duration,
+    /// The same after a failure of the service or of its host.
+    pub unplanned_stop_time: Duration,
     /// The readiness and health check settings.
     pub health: Health,
 }

@@ -61,7 +61,7 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
         RunnerEvent::Gone(end) => {
             let left = match end {
                 End::Left(what) => Some(what),
-                End::InTime | End::Killed => None,
+                End::InTime | End::Killed | End::KilledAndUnmounted => None,
             };
             new_description(
                 "program_gone",

@@ -47,7 +47,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, requires = "fence")]
     yes: bool,
     /// Wait at most this long for each move
-    #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
+    #[arg(long, value_name = "MS", default_value_t = 200_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
     wait_ms: u64,
 }
 
