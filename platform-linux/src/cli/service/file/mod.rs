@@ -3,6 +3,7 @@
 //! Each key is translated into a command-line option of `run`, `mount` or `etcd`, so clap validates both
 //! forms. Settings remember their file and line for error messages.
 
+mod overlay;
 mod parser;
 
 use std::ffi::{OsStr, OsString};
@@ -148,14 +149,6 @@ impl ServiceFile {
         Ok((file, device))
     }
 
-    /// Adds settings, which replace earlier ones of the same option.
-    fn overlay(&mut self, settings: Vec<Setting>) {
-        self.settings
-            .retain(|old| settings.iter().all(|new| new.option != old.option));
-        self.settings
-            .extend(settings.into_iter().filter(|setting| !setting.is_off));
-    }
-
     /// The configuration's NAME. `None` without a file.
     pub(in crate::cli) fn name(&self) -> Option<String> {
         Some(self.path.file_stem()?.to_string_lossy().into_owned())
@@ -236,10 +229,11 @@ impl ServiceFile {
         self.values(DEVICE).next().ok_or_else(missing)
     }
 
-    /// The arguments of the daemon. Those in `given` replace the same options of the file.
+    /// The arguments of the daemon. Those in `given` override the file, as a host file does.
     pub(in crate::cli) fn arguments(&mut self, given: &[OsString]) -> Result<Vec<OsString>, String> {
         let (options, program) =
             given.split_at(given.iter().position(|word| word == "--").unwrap_or(given.len()));
+        let options = self.take_table_entries(options);
         let names = options.iter().filter_map(|word| etcd::option_name(word));
         let replaced: Vec<_> = names.chain((!program.is_empty()).then_some(PROGRAM)).collect();
         self.settings
@@ -254,7 +248,7 @@ impl ServiceFile {
             }
         }
         let dashes: Vec<_> = (!words.is_empty()).then(|| "--".into()).into_iter().collect();
-        Ok([&arguments, options, program, &dashes, &words].concat())
+        Ok([&arguments, &options, program, &dashes, &words].concat())
     }
 
     /// Replaces `NAME.host.toml` in a message by its path, and points there for a missing host key.
