@@ -88,7 +88,7 @@ fn is_login(key: &str) -> bool {
 }
 
 /// The parameters that select the machine to power off. Unknown parameters are assumed to do so.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Target(BTreeMap<String, String>);
 
 impl Target {
@@ -102,15 +102,25 @@ impl Target {
         Self(selecting)
     }
 
-    /// Whether both would power off the same machine. A plug may be a list of outlets.
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let share = |one: &str, other: &str| {
-            one.split(',')
-                .any(|plug| other.split(',').any(|other_plug| other_plug == plug))
+    /// One target for each outlet, because a plug may be a list.
+    pub(super) fn outlets(&self) -> Vec<Self> {
+        let mut device = self.0.clone();
+        let Some(plugs) = device.remove("plug") else {
+            return vec![Self(device)];
         };
-        let mut both = self.0.iter().zip(other.0.values());
-        self.0.keys().eq(other.0.keys())
-            && both.all(|((key, one), other)| one == other || key == "plug" && share(one, other))
+
+        let with_plug = |plug: &str| {
+            let mut outlet = device.clone();
+            outlet.insert("plug".to_owned(), plug.to_owned());
+            Self(outlet)
+        };
+        plugs.split(',').map(with_plug).collect()
+    }
+
+    /// Whether both would power off the same machine.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let others = other.outlets();
+        self.outlets().iter().any(|outlet| others.contains(outlet))
     }
 
     /// Whether both agree on all `MACHINE_KEYS`, whatever their other parameters.

@@ -22,6 +22,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
@@ -35,12 +36,15 @@ use super::FenceAgent;
 use super::keys::{self, Target};
 use super::params::{Pairs, PublishedPlug, published};
 use crate::text_file;
-use syntax::Parsed;
+use syntax::{HostKey, Parsed};
 
 pub(super) use syntax::HostSelector;
 
 /// Largest map, in bytes.
 const MAP_BYTES_MAX: u64 = 1 << 20;
+
+/// The most named sections in a map.
+const SECTIONS_MAX: usize = 100;
 
 /// The operator's parameters for a victim.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -68,6 +72,8 @@ pub(super) struct Section {
     /// The number of the first `*` line.
     common_line: Option<usize>,
     pub(super) lines: Vec<Line>,
+    /// The index of the first line that names each host.
+    first_lines: HashMap<HostKey, usize>,
     /// The addresses in its `client` lines.
     clients: Vec<IpAddr>,
 }
@@ -178,6 +184,7 @@ impl Sections {
     }
 
     fn add(&mut self, text: &str, number: usize) -> Result<(), String> {
+        let is_full = self.0.len() > SECTIONS_MAX;
         let section = self.0.last_mut().expect("the first is always there");
         match syntax::parse(text)? {
             Parsed::Nothing => Ok(()),
@@ -197,6 +204,9 @@ impl Sections {
                     pairs,
                 })
             }
+            Parsed::Section(_) if is_full => Err(format!(
+                "found more than {SECTIONS_MAX} sections, expected one for each agent. Remove the unused ones"
+            )),
             Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
                 "duplicate section {name:?}. For a second device with the same agent, choose another name, \
                  and add ,section=NAME to that agent"
@@ -238,13 +248,22 @@ impl Section {
     }
 
     fn add_line(&mut self, line: Line) -> Result<(), String> {
-        let hides = |earlier: &&Line| earlier.selector.shadows(&line.selector) && earlier.pairs != line.pairs;
-        if let Some(earlier) = self.lines.iter().find(hides) {
+        // All lines of one host have the same pairs, so its first line stands for them.
+        let hiding = (line.selector.keys().into_iter())
+            .flat_map(HostKey::with_wider)
+            .filter_map(|key| self.first_lines.get(&key))
+            .map(|&index| &self.lines[index])
+            .filter(|earlier| earlier.pairs != line.pairs);
+        if let Some(earlier) = hiding.min_by_key(|earlier| earlier.number) {
             return Err(format!(
                 "this line would be ignored, because line {} is for the same host. Merge the two. If this \
                  line is for another agent, put an [AGENT] line before it",
                 earlier.number
             ));
+        }
+
+        for key in line.selector.keys() {
+            self.first_lines.entry(key).or_insert(self.lines.len());
         }
         self.first_line.get_or_insert(line.number);
         self.lines.push(line);
@@ -302,16 +321,25 @@ impl Section {
         &self,
         target_of: impl Fn(&HostParams) -> Option<Target>,
     ) -> Option<(usize, usize)> {
-        let targets: Vec<_> = (self.lines.iter())
-            .filter_map(|line| Some((line, target_of(&self.params(line))?)))
-            .collect();
-        targets.iter().enumerate().find_map(|(at, (line, target))| {
-            let mut earlier = targets[..at].iter();
-            let (first, _) = earlier.find(|(other, its)| {
-                its.overlaps(target) && other.selector.is_another_host(&line.selector)
-            })?;
-            Some((first.number, line.number))
-        })
+        // The lines for each outlet, by their IP addresses. Only addresses show that two hosts differ.
+        let mut users: HashMap<Target, Vec<(BTreeSet<IpAddr>, usize)>> = HashMap::new();
+
+        for line in &self.lines {
+            let Some((ips, target)) = line.selector.ips().zip(target_of(&self.params(line))) else {
+                continue;
+            };
+            for outlet in target.outlets() {
+                let earlier = users.entry(outlet).or_default();
+                if let Some((_, first)) = earlier.iter().find(|(other, _)| other.is_disjoint(&ips)) {
+                    return Some((*first, line.number));
+                }
+                if earlier.iter().all(|(other, _)| *other != ips) {
+                    earlier.push((ips.clone(), line.number));
+                }
+            }
+        }
+
+        None
     }
 }
 

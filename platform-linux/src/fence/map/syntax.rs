@@ -1,6 +1,7 @@
 //! Parses one line of the fence map, whose format the parent module describes. Error messages avoid
 //! echoing values, which may be passwords.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,6 +14,9 @@ use crate::text_file::{LONE_CARRIAGE_RETURN, is_typographic_quote};
 
 const NO_KEY: &str =
     "found a value without a key, expected key=value. Quote values that contain spaces: plug=\"db 2\"";
+
+/// The most parameters in a host's line, or in all `*` lines of a section.
+const PAIRS_MAX: usize = 100;
 
 pub(super) enum Parsed {
     Nothing,
@@ -31,6 +35,14 @@ pub(in crate::fence) enum HostSelector {
     /// The addresses of one host, at least one.
     Addresses(Vec<Address>),
     /// The text that the victim published with `--fence-param`.
+    Param(String),
+}
+
+/// One name of a host in a [`HostSelector`].
+#[derive(PartialEq, Eq, Hash)]
+pub(super) enum HostKey {
+    Rid(Rid),
+    Address(Address),
     Param(String),
 }
 
@@ -114,6 +126,11 @@ fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), String>) ->
 /// Adds a pair, unless it is there already.
 pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(), String> {
     match pairs.iter().find(|pair| pair.0 == key) {
+        None if pairs.len() == PAIRS_MAX => {
+            return Err(format!(
+                "found more than {PAIRS_MAX} parameters for one host. Remove those that the agent does not read"
+            ));
+        }
         None => pairs.push((key, value)),
         Some(pair) if pair.1 == value => {}
         Some(_) => return Err(format!("{key}= has two values, expected one. Remove one")),
@@ -225,22 +242,37 @@ impl HostSelector {
         }
     }
 
-    /// Whether this selector would match first for one of the hosts of a later line.
-    pub(super) fn shadows(&self, later: &Self) -> bool {
-        self.any_address_pair(later, covers).unwrap_or(self == later)
+    /// Each name under which this selector finds a host.
+    pub(super) fn keys(&self) -> Vec<HostKey> {
+        match self {
+            Self::Rid(rid) => vec![HostKey::Rid(*rid)],
+            Self::Addresses(addresses) => addresses.iter().copied().map(HostKey::Address).collect(),
+            Self::Param(param) => vec![HostKey::Param(param.clone())],
+        }
+    }
+
+    /// `None` unless the host is named by its addresses.
+    pub(super) fn ips(&self) -> Option<BTreeSet<IpAddr>> {
+        match self {
+            Self::Addresses(addresses) => Some(addresses.iter().map(|(ip, _)| *ip).collect()),
+            Self::Rid(_) | Self::Param(_) => None,
+        }
     }
 
     /// Whether the two are known to be different hosts.
     pub(in crate::fence) fn is_another_host(&self, other: &Self) -> bool {
-        self.any_address_pair(other, |one, other| one.0 == other.0) == Some(false)
+        (self.ips().zip(other.ips())).is_some_and(|(own, others)| own.is_disjoint(&others))
     }
+}
 
-    /// `None` unless both are addresses.
-    fn any_address_pair(&self, other: &Self, test: fn(&Address, &Address) -> bool) -> Option<bool> {
-        let (Self::Addresses(own), Self::Addresses(others)) = (self, other) else {
-            return None;
+impl HostKey {
+    /// This key, and the one that also matches its host: the same address with any port.
+    pub(super) fn with_wider(self) -> impl Iterator<Item = Self> {
+        let wider = match self {
+            Self::Address((ip, Some(_))) => Some(Self::Address((ip, None))),
+            _ => None,
         };
-        Some(own.iter().any(|own| others.iter().any(|other| test(own, other))))
+        std::iter::once(self).chain(wider)
     }
 }
 

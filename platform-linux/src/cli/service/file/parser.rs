@@ -55,7 +55,7 @@ fn parse_text(daemon: Option<Daemon>, path: &Path, text: &str) -> Result<Vec<Set
     let mut parser = Parser {
         daemon,
         path,
-        text,
+        line_ends: text.match_indices('\n').map(|(offset, _)| offset).collect(),
         settings: Vec::new(),
     };
     let table = DeTable::parse(text).map_err(|error| {
@@ -125,18 +125,14 @@ type Value<'a> = Spanned<DeValue<'a>>;
 struct Parser<'a> {
     daemon: Option<Daemon>,
     path: &'a Path,
-    text: &'a str,
+    /// The offset of each line feed.
+    line_ends: Vec<usize>,
     settings: Vec<Setting>,
 }
 
 impl Parser<'_> {
     fn origin(&self, offset: usize) -> String {
-        let line = 1 + self
-            .text
-            .bytes()
-            .take(offset)
-            .filter(|&byte| byte == b'\n')
-            .count();
+        let line = 1 + self.line_ends.partition_point(|&end| end < offset);
         format!("{}:{line}", self.path.display())
     }
 
