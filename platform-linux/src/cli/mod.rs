@@ -38,6 +38,7 @@ mod target;
 mod time;
 mod trust_disk;
 mod upgrade;
+mod usage_error;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -154,7 +155,7 @@ fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
     let parsed = help::shorten(command())
         .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
-    parsed.map_err(|error| {
+    parsed.map_err(usage_error::sanitize).map_err(|error| {
         if error.use_stderr() && file.name().is_some() {
             return check::refuse(&Cause::Options.because(file.locate(&etcd::first_paragraph(&error))));
         }

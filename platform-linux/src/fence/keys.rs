@@ -33,6 +33,14 @@ const ALTERNATIVES: [(&str, &str); 4] = [
 /// Keys that name a machine by themselves.
 const MACHINE_KEYS: [&str; 6] = ["ip", "plug", "nodename", "uuid", "systems_uri", "target"];
 
+/// A key that contains one of these, ignoring separators, is about a secret.
+const SECRET_FRAGMENTS: [&str; 10] = [
+    "accesskey", "apikey", "authkey", "community", "credential", "passphrase", "passw", "privatekey", "secret", "token",
+];
+
+/// The same for whole words of a key. `kg` is the key of an IPMI controller.
+const SECRET_WORDS: [&str; 4] = ["kg", "pass", "pw", "pwd"];
+
 /// Maps every alias and spelling of a parameter to one name.
 pub(super) fn canonical(key: &str) -> String {
     let key = normalize(key);
@@ -60,10 +68,17 @@ pub(super) fn names_machine(key: &str) -> bool {
     MACHINE_KEYS.contains(&canonical(key).as_str())
 }
 
-/// Whether a parameter contains a secret. The name of a program that prints one is not secret.
+/// Whether a parameter contains a secret. The name of a file that has one, or of a program that prints one, is
+/// not secret.
 pub(super) fn is_secret(key: &str) -> bool {
-    let words = ["passw", "secret", "token", "community", "apikey"];
-    words.iter().any(|word| key.contains(word)) && !key.ends_with("script")
+    let key = normalize(key);
+    is_about_secret(&key) && !["script", "file", "path"].iter().any(|end| key.ends_with(end))
+}
+
+fn is_about_secret(key: &str) -> bool {
+    let letters = key.replace(['_', '.'], "");
+    SECRET_FRAGMENTS.iter().any(|fragment| letters.contains(fragment))
+        || key.split(['_', '.']).any(|word| SECRET_WORDS.contains(&word))
 }
 
 /// Whether a canonical key only tunes the agent, as opposed to selecting a machine or logging in.
@@ -84,7 +99,7 @@ fn is_login(key: &str) -> bool {
         "auth",
         "use_sudo",
     ];
-    is_secret(key) || keys.contains(&key)
+    is_about_secret(key) || keys.contains(&key)
 }
 
 /// The parameters that select the machine to power off. Unknown parameters are assumed to do so.

@@ -28,6 +28,7 @@ mod local_victim;
 mod map;
 mod params;
 mod reservation;
+mod secrets;
 mod trial;
 
 pub(crate) use agent::FenceAgent;

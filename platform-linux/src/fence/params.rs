@@ -37,6 +37,10 @@ pub(crate) fn fence_param(text: &str) -> Result<FenceParam, String> {
         ));
     }
     if let Some(refused) = PublishedPlug::of(text.as_bytes()).refused.first() {
+        let refused = match refused.split_once('=') {
+            Some((key, _)) if keys::is_secret(key) => format!("{key}=..."),
+            _ => refused.clone(),
+        };
         return Err(format!(
             "{refused:?}: a host publishes only its plug. Expected NAME, plug=NAME, port=NAME or nodename=NAME, with \
              letters, digits and ._:- in the name. Put everything else into the --fence-map file of the other hosts, in this host's line"

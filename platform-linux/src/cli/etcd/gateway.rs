@@ -84,7 +84,7 @@ pub fn begin() -> Result<Job, Exit> {
     let parsed = cli::command()
         .try_get_matches()
         .and_then(|matches| Cli::from_arg_matches(&matches));
-    match parsed.map_err(|error| Exit::Usage.because(error))?.command {
+    match parsed.map_err(|error| Exit::Usage.because(super::first_paragraph(&error)))?.command {
         Command::Kv(kv::Command::Import(args)) => Ok(match args.source.from_etcd.clone() {
             Some(url) => Job::Copy(args.source, url),
             None => Job::Load {

@@ -66,7 +66,7 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
         .try_get_matches_from(words)
         .and_then(|matches| Args::from_arg_matches(&matches));
     let args = args
-        .map_err(|error| first_paragraph(&error))
+        .map_err(|error| first_paragraph(&super::usage_error::sanitize(error)))
         .and_then(|mut args| {
             args.gateway.remove_redundant_urls();
             args.check().map(|()| args)

@@ -14,6 +14,7 @@ use super::{AgentError, FenceAgent, Input};
 use crate::fence::attempt::Attempt;
 use crate::fence::keys;
 use crate::fence::params::{Pairs, add_plug, agent_input, pair_of, script_environment};
+use crate::fence::secrets::Secrets;
 use crate::sys::child::Output;
 
 /// Exit code of the action `status` for a host that is off.
@@ -36,6 +37,8 @@ pub(in crate::fence) struct AgentCall {
     pub(in crate::fence) volume: VolumeId,
     pub(in crate::fence) host: LogEntry,
     pub(in crate::fence) pairs: Pairs,
+    /// Those of the whole map, because a script may read the file itself.
+    secrets: Secrets,
     /// Marks the agent as rebooting, until this call is dropped.
     reboot: Option<Arc<()>>,
 }
@@ -53,12 +56,14 @@ impl AgentCall {
         volume: VolumeId,
         host: LogEntry,
         pairs: Pairs,
+        secrets: Secrets,
     ) -> Self {
         Self {
             agent,
             volume,
             host,
             pairs,
+            secrets,
             reboot: None,
         }
     }
@@ -108,7 +113,7 @@ impl AgentCall {
         if agent.input == Input::Environment {
             let mut command = agent.command();
             command.envs(script_environment(self.volume, &self.host, &self.pairs));
-            return agent.run_command(command, "", limit, attempt);
+            return agent.run_command(command, "", &self.secrets, limit, attempt);
         }
         match (agent.kind(), agent.metadata()) {
             (AgentKind::Sbd, _) => self.fence_by_sbd(limit, attempt),
@@ -239,6 +244,6 @@ impl AgentCall {
         }
         let input = agent_input(self.volume, &self.host, &pairs);
         self.agent
-            .run_command(self.agent.command(), &input, limit, attempt)
+            .run_command(self.agent.command(), &input, &self.secrets, limit, attempt)
     }
 }

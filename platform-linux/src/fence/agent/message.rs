@@ -1,5 +1,6 @@
 //! Turns a fence agent's error output into one line for the log and for `status`.
 
+use crate::fence::secrets::Secrets;
 use crate::sys::child::Output;
 use crate::untrusted::{printable, shorten};
 
@@ -20,12 +21,12 @@ const TIMESTAMP_BYTES: usize = 24;
 
 /// The message of an agent that has read `input`. It is shortened last, because redaction would miss half a
 /// password.
-pub(super) fn of(output: &Output, input: &str) -> String {
+pub(super) fn of(output: &Output, input: &str, secrets: &Secrets) -> String {
     let mut lines: Vec<_> = output
         .last_lines()
         .filter(|line| !NOISE.iter().any(|noise| line.contains(noise)))
         .take(LINES_MAX)
-        .map(|line| redact_values(without_timestamp(&line), input))
+        .map(|line| redact_values(without_timestamp(&secrets.redact(&line)), input))
         .collect();
     lines.reverse();
     shorten(&lines.join(" / "), CHARS_MAX)

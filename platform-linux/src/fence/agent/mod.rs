@@ -22,8 +22,8 @@ use std::{fmt, fs};
 use rustix::fs::Access;
 
 use super::attempt::Attempt;
-use super::keys::is_secret;
 use super::params::{Pairs, pair_for_all};
+use super::secrets::{Secrets, refuse_secrets};
 use crate::sys::child::{self, Output};
 use crate::sys::kernel;
 use interrupted::InterruptedAttempts;
@@ -194,13 +194,8 @@ impl FenceAgent {
             .next()
             .filter(|name| !name.is_empty())
             .ok_or("names no program")?;
+        refuse_secrets(command_line)?;
         let parameters: Pairs = parts.map(pair_for_all).collect::<Result<_, _>>()?;
-        if let Some((key, _)) = parameters.iter().find(|(key, _)| is_secret(key)) {
-            return Err(format!(
-                "{key}=: every user of this host can read a command line. Put this parameter in the \
-                 --fence-map file, as \"* {key}=...\""
-            ));
-        }
         let arguments: Vec<String> = words.collect();
         let name = file_name(program);
         if name.starts_with(PREFIX) && !arguments.is_empty() {
@@ -221,6 +216,7 @@ impl FenceAgent {
 
     /// Parses a script's command line, which is split at white space.
     pub(crate) fn parse_script(command_line: &str) -> Result<Self, String> {
+        refuse_secrets(command_line)?;
         let mut words = command_line.split_whitespace().map(str::to_owned);
         Ok(Self {
             program: words.next().ok_or("names no program")?,
@@ -365,6 +361,7 @@ impl FenceAgent {
         &self,
         mut command: Command,
         input: &str,
+        secrets: &Secrets,
         limit: Duration,
         attempt: Option<&Attempt>,
     ) -> Result<Output, AgentError> {
@@ -378,7 +375,7 @@ impl FenceAgent {
             Ok(output) => output,
             Err(error) => return Err(AgentError::Start { agent, error }),
         };
-        let mut stderr = message::of(&output, input);
+        let mut stderr = message::of(&output, input, secrets);
         if output.has_survived {
             stderr.insert_str(0, SURVIVED);
         }

@@ -106,7 +106,7 @@ impl<'a> Chain<'a> {
         let mut calls = Vec::new();
         for agent in self.agents.iter().cloned() {
             match self.resolve_params(&sections, &agent, parties) {
-                Ok(pairs) => calls.push(AgentCall::new(agent, volume, host, pairs)),
+                Ok(pairs) => calls.push(AgentCall::new(agent, volume, host, pairs, sections.secrets())),
                 Err(why) => failures.push(why),
             }
         }

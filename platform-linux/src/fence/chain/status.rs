@@ -147,7 +147,7 @@ impl Chain<'_> {
             .check_kind()
             .and_then(|()| self.pairs(sections, agent, params))
         {
-            Ok(pairs) => AgentCall::new(agent.clone(), volume, host, pairs),
+            Ok(pairs) => AgentCall::new(agent.clone(), volume, host, pairs, sections.secrets()),
             Err(why) => return HostStatus::failed(name, agent, why),
         };
         let share = self.share_of_timeout(sections, agent, &call.pairs);

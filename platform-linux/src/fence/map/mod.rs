@@ -35,6 +35,7 @@ use ostrakon_core::format::LogEntry;
 use super::FenceAgent;
 use super::keys::{self, Target};
 use super::params::{Pairs, PublishedPlug, published};
+use super::secrets::Secrets;
 use crate::text_file;
 use syntax::{HostKey, Parsed};
 
@@ -224,6 +225,14 @@ impl Sections {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Section> {
         self.0.iter()
+    }
+
+    pub(super) fn secrets(&self) -> Secrets {
+        let pairs = self.iter().flat_map(|section| {
+            let lines = section.lines.iter().map(|line| &line.pairs);
+            lines.chain(&section.common).flatten()
+        });
+        Secrets::among(pairs)
     }
 
     /// The section that an agent reads.

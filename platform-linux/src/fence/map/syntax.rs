@@ -223,13 +223,11 @@ impl HostSelector {
             _ => None,
         };
         rid.map(Self::Rid).ok_or_else(|| {
-            // A word with = may be a password that slipped into this line.
-            let found = text.split_once('=').map_or(text, |(key, _)| key);
-            format!(
-                "{found:?}: expected an address as in --server-addr, a rid of 16 hexadecimal digits, \
-                 param:TEXT, *, or [AGENT] on its own line. For a host, write its IP address and not its \
-                 name. A comment begins with #"
-            )
+            // The word is not shown: in a line that an editor has wrapped, it may be the end of a password.
+            "its first word names no host; expected an address as in --server-addr, a rid of 16 hexadecimal \
+             digits, param:TEXT, *, or [AGENT] on its own line. For a host, write its IP address and not its \
+             name. A comment begins with #"
+                .to_owned()
         })
     }
 

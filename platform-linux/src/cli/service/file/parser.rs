@@ -264,6 +264,10 @@ impl Parser<'_> {
             // As in systemd, one line may set several variables.
             DeValue::String(line) if option == "environment" => {
                 for pair in shlex::split(line).ok_or_else(|| self.error(value, "expected a closing quote"))? {
+                    if !pair.contains('=') {
+                        let why = "found a word without = in environment, expected NAME=VALUE. Quote a value with spaces";
+                        return Err(self.error(value, why));
+                    }
                     self.push(option, Some(pair), value);
                 }
             }

@@ -1,0 +1,166 @@
+//! Keeps the fence map's passwords and keys off the command line, and out of the messages that repeat a fence
+//! program's output. Those reach the log, the events, `status` and the other hosts.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use super::keys::is_secret;
+use crate::untrusted::printable;
+
+/// What a message shows in place of a secret.
+const REDACTED: &str = "...";
+
+/// Characters that shells, Python and JSON insert when they quote a value. Matching skips them, so it finds a
+/// secret at any depth of quoting.
+const QUOTING: [char; 3] = ['\\', '\'', '"'];
+
+/// The secret values of a fence map, escaped with [`printable`].
+#[derive(Clone, Default)]
+pub(super) struct Secrets(Arc<BTreeSet<String>>);
+
+impl Secrets {
+    pub(super) fn among<'a>(pairs: impl Iterator<Item = &'a (String, String)>) -> Self {
+        // Agents remove the blanks around a value.
+        let values = pairs
+            .filter(|(key, _)| is_secret(key))
+            .map(|(_, value)| printable(value.trim()))
+            .filter(|value| !value.is_empty());
+        Self(Arc::new(values.collect()))
+    }
+
+    /// Replaces each secret in a line that was escaped with [`printable`], also if it is quoted or part of a URL.
+    pub(super) fn redact(&self, line: &str) -> String {
+        // Mark first and replace last, because one secret may overlap another.
+        let mut is_hidden = vec![false; line.len()];
+        let views = [View::of(line, false), View::of(line, true)];
+        for secret in self.0.iter() {
+            let unquoted = secret.replace(QUOTING, "");
+            if unquoted.is_empty() {
+                for (start, _) in line.match_indices(secret) {
+                    is_hidden[start..start + secret.len()].fill(true);
+                }
+                continue;
+            }
+            for view in &views {
+                view.mark(unquoted.as_bytes(), &mut is_hidden);
+            }
+        }
+
+        let mut redacted = String::new();
+        let mut was_hidden = false;
+        for (offset, letter) in line.char_indices() {
+            if !is_hidden[offset] {
+                redacted.push(letter);
+            } else if !was_hidden {
+                redacted.push_str(REDACTED);
+            }
+            was_hidden = is_hidden[offset];
+        }
+        redacted
+    }
+}
+
+impl fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(REDACTED)
+    }
+}
+
+/// A line without its [`QUOTING`] characters.
+#[derive(Default)]
+struct View {
+    bytes: Vec<u8>,
+    /// Where each of those bytes is in the line.
+    sources: Vec<std::ops::Range<usize>>,
+}
+
+impl View {
+    /// With `is_url`, an escape such as `%20` stands for its byte.
+    fn of(line: &str, is_url: bool) -> Self {
+        let mut view = Self::default();
+        let mut offset = 0;
+        while let Some(&first) = line.as_bytes().get(offset) {
+            let escape = line.get(offset..offset + 3).filter(|_| is_url && first == b'%');
+            let decoded = escape.and_then(|escape| u8::from_str_radix(&escape[1..], 16).ok());
+            let (byte, length) = decoded.map_or((first, 1), |byte| (byte, 3));
+            if !QUOTING.contains(&byte.into()) {
+                view.bytes.push(byte);
+                view.sources.push(offset..offset + length);
+            }
+            offset += length;
+        }
+        view
+    }
+
+    /// Marks the bytes of the line that spell `secret`.
+    fn mark(&self, secret: &[u8], is_hidden: &mut [bool]) {
+        for (first, window) in self.bytes.windows(secret.len()).enumerate() {
+            if window == secret {
+                let last = first + secret.len() - 1;
+                is_hidden[self.sources[first].start..self.sources[last].end].fill(true);
+            }
+        }
+    }
+}
+
+/// Refuses the command line of an agent or script if it has a secret, as `key=value`, `--key=value` or
+/// `--key value`.
+pub(super) fn refuse_secrets(command_line: &str) -> Result<(), String> {
+    let words: Vec<&str> = command_line.split_whitespace().collect();
+    let assigned = (words.iter().flat_map(|word| word.split(',')))
+        .filter_map(|pair| Some(pair.split_once('=')?.0));
+    let options = words
+        .windows(2)
+        .filter(|pair| pair[0].starts_with("--") && !pair[0].contains('=') && !pair[1].starts_with('-'))
+        .map(|pair| pair[0]);
+
+    let mut keys = assigned.chain(options).map(|key| key.trim_start_matches('-'));
+    match keys.find(|key| is_secret(key)) {
+        Some(key) => Err(format!(
+            "{key}=: every user of this host can read a command line. Put this parameter in the \
+             --fence-map file, as \"* {key}=...\""
+        )),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fence::params::pair_of;
+
+    fn redact(pairs: &[(&str, &str)], line: &str) -> String {
+        let pairs: Vec<_> = pairs.iter().map(|(key, value)| pair_of(key, value)).collect();
+        Secrets::among(pairs.iter()).redact(line)
+    }
+
+    #[test]
+    fn secret_is_redacted_however_a_program_quotes_it() {
+        let map = [("Password", r"it's a\b ü%41")];
+        for (line, redacted) in [
+            (r"-P it's a\b ü%41 off", "-P ... off"),
+            (r#"['-P', "it's a\\b ü%41"]"#, r#"['-P', "..."]"#),
+            (r#"-P 'it'"'"'s a\b ü%41'"#, "-P '...'"),
+            (r"+ tool 'it'\''s a\b ü%41'", "+ tool '...'"),
+            (r"it\'s\ a\\b\ ü%41", "..."),
+            ("https://u:it%27s%20a%5Cb%20%C3%BC%2541@bmc/", "https://u:...@bmc/"),
+            ("it is 100%ü%", "it is 100%ü%"),
+        ] {
+            assert_eq!(redact(&map, line), redacted);
+        }
+    }
+
+    #[test]
+    fn overlapping_secrets_are_redacted_and_other_values_stay() {
+        let map = [
+            ("passwd", "abcd"),
+            ("api-key", "cdef"),
+            ("token", "''"),
+            ("secret", ""),
+            ("ip", "bmc"),
+            ("password_script", "/bin/ask"),
+        ];
+        assert_eq!(redact(&map, "bmc abcdef /bin/ask ''"), "bmc ... /bin/ask ...");
+    }
+}
