@@ -2,7 +2,7 @@
 //! program (supervisor and steward) only pass them on, so the program's `PATH` or `LD_PRELOAD` does not
 //! affect those.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::process::Command;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,10 @@ use super::service::Service;
 
 /// Carries the settings as JSON. Other users could read an argument, and a value may be secret.
 pub(super) const VARIABLE: &str = "OSTRAKON_PROCESS";
+
+/// Linux limits each argument and variable of a process to 128 KiB. The rest is for the variable's name, and for
+/// the user and groups that are resolved later.
+const STRING_BYTES_MAX: usize = 120 << 10;
 
 /// Additions to [`ProgramOptions`](super::ProgramOptions).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -25,6 +29,27 @@ pub(crate) struct ProcessSettings {
 impl ProcessSettings {
     pub(crate) fn stop_signal(&self, service: &Service) -> AnySignal {
         self.stop_signal.unwrap_or(service.stop_signal.into())
+    }
+
+    /// Refuses what the kernel would not pass to the supervisor. The settings and the service each travel in one
+    /// variable.
+    pub(crate) fn check_sizes(&self, service: &Service, command: &[OsString]) -> Result<(), String> {
+        let service_bytes = service.variable().map_or(0, |(_, json)| json.len());
+        let longest_argument = command.iter().map(|word| word.len()).max().unwrap_or(0);
+
+        for (what, bytes) in [
+            ("--environment: all variables together take", self.to_json().len()),
+            ("the service's parameters, filesystems and check together take", service_bytes),
+            ("an argument of the program takes", longest_argument),
+        ] {
+            if bytes > STRING_BYTES_MAX {
+                return Err(format!(
+                    "{what} {bytes} bytes, expected at most {STRING_BYTES_MAX}. Put large values into a file that \
+                     the program reads"
+                ));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn to_json(&self) -> String {

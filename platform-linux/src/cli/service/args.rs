@@ -198,15 +198,19 @@ impl Args {
 
     /// The error says why the arguments describe no service.
     pub(in crate::cli) fn options(&self, file: &ServiceFile) -> Result<ServiceOptions, String> {
+        let parts = self.service()?;
+        let process = ProcessSettings {
+            environment: self.environment.clone(),
+            stop_signal: Some(self.stop_signal),
+        };
+        process.check_sizes(&parts, &self.command)?;
+
         Ok(ServiceOptions {
             name: file.name(),
-            parts: self.service()?,
+            parts,
             user: self.user.clone(),
             group: self.group.clone(),
-            process: ProcessSettings {
-                environment: self.environment.clone(),
-                stop_signal: Some(self.stop_signal),
-            },
+            process,
             command: self.command.clone(),
             on_exit: self.on_exit,
             policy: self.policy(file),
