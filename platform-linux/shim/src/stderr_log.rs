@@ -14,6 +14,7 @@ use rustix::net::SendFlags;
 use rustix::process::{DumpableBehavior, Pid, Signal, getpid, kill_process_group, set_dumpable_behavior};
 
 use crate::sys::kernel;
+use crate::untrusted::printable_message;
 
 /// A pipe that polls as writable accepts this many bytes without blocking (`PIPE_BUF`).
 const LINE_BYTES_MAX: usize = 4096;
@@ -60,13 +61,14 @@ pub fn is_journal(output: impl AsFd) -> bool {
     std::env::var("JOURNAL_STREAM").is_ok_and(is_this)
 }
 
-/// Logs an error to stderr. The line is dropped if stderr is full.
+/// Logs an error to stderr, with control characters escaped. The line is dropped if stderr is full.
 pub fn log_error(message: impl Display) {
     log(Priority::Error, message);
 }
 
 /// Like `log_error`, with any priority.
 pub fn log(priority: Priority, why: impl Display) {
+    let why = printable_message(&why.to_string());
     let prefix = is_journal(io::stderr()).then(|| priority.prefix());
     let line = format!("{}ostrakon: {why}\n", prefix.unwrap_or_default());
     let line = &line.as_bytes()[..line.len().min(LINE_BYTES_MAX)];

@@ -25,6 +25,22 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
     text
 }
 
+/// Like [`printable`], for a log message. Only a line break before an indented line stays, because that cannot
+/// pass for another message.
+#[doc(hidden)]
+pub fn printable_message(message: &str) -> String {
+    const CONTINUATION: &str = "\n  ";
+    let lines: Vec<_> = message.split(CONTINUATION).map(printable).collect();
+    lines.join(CONTINUATION)
+}
+
+/// Joins lines, and escapes each with [`printable`].
+#[doc(hidden)]
+pub fn printable_lines(lines: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+    let lines: Vec<_> = lines.into_iter().map(printable).collect();
+    lines.join("\n")
+}
+
 /// What [`shorten`] puts in place of the text that it omits.
 #[doc(hidden)]
 pub const OMISSION: &str = " [...] ";
@@ -52,10 +68,23 @@ pub fn shell_line(arguments: &[impl AsRef<str>]) -> String {
         .expect("every character is allowed")
 }
 
-/// Shell-quotes a path, for commands that a message suggests.
+/// Shell-quotes a path, for commands that a message suggests. Unprintable characters need the form `$'...'`.
 #[doc(hidden)]
 pub fn shell_word(path: impl AsRef<Path>) -> String {
-    shell_line(&[path.as_ref().to_string_lossy()])
+    let path = path.as_ref().to_string_lossy();
+    if path.chars().all(is_visible) {
+        return shell_line(&[path]);
+    }
+
+    let mut word = "$'".to_owned();
+    for byte in path.bytes() {
+        if byte.is_ascii_graphic() && !b"\\'".contains(&byte) {
+            word.push(byte.into());
+        } else {
+            write!(word, "\\{byte:03o}").expect("a String takes everything");
+        }
+    }
+    word + "'"
 }
 
 /// Like [`printable`] for serialized JSON: uses `\uXXXX` escapes, so the parsed value is unchanged.
@@ -119,6 +148,7 @@ mod tests {
     fn quotes_path_as_one_shell_word() {
         assert_eq!(shell_word("/dev/sdb"), "/dev/sdb");
         assert_eq!(shell_word("my disk; reboot"), "'my disk; reboot'");
+        assert_eq!(shell_word("a'\n1"), r"$'a\047\0121'");
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub(super) fn run(args: &Args) -> Exit {
     let printed = if args.json {
         show::print_line(&printable_json(&Value::Object(parts).to_string()))
     } else {
-        show::print_line(&text(&parts))
+        show::print_text(&text(&parts))
     };
     exit_status(args, printed, error)
 }

@@ -72,7 +72,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
         .unwrap_or("off");
     match action {
         "metadata" => {
-            print_line(METADATA);
+            super::show::print_text(METADATA);
             return Ok(ExitCode::SUCCESS);
         }
         "monitor" | "validate-all" => return Ok(ExitCode::SUCCESS),

@@ -8,9 +8,10 @@ use ostrakon_core::bounds::{BLOCK_BYTES, CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
 
 use super::Exit;
-use super::show::print_line;
+use super::show::print_text;
 use super::size::parse_size;
 pub(super) use crate::offline::format::describe;
+use crate::untrusted::printable_lines;
 use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
 
 /// What `ostrakon_kit::kv` derives from a memory declaration: its client table, and a request that holds
@@ -268,7 +269,7 @@ pub(super) fn run(args: &Args) -> Exit {
             if args.limits.store_for_firmware && declared.is_none() {
                 lines.push(format!("{device}: for firmware that uses kv::Node or OSTRAKON_KV_MEMORY, format with --kv-volume-bytes"));
             }
-            print_line(&lines.join("\n"))
+            print_text(&printable_lines(lines))
         }
         Err(error) => exit_of(&error).because(error),
     }

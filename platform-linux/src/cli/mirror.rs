@@ -9,7 +9,7 @@ use super::Exit;
 use super::exit::of_store_error;
 use super::format::{self, StoreArgs, describe};
 use super::kv::print_damage;
-use super::show::print_line;
+use super::show::print_text;
 use super::size::parse_size;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
@@ -20,7 +20,7 @@ use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
 use crate::stderr_log::log_error;
-use crate::untrusted::shell_line;
+use crate::untrusted::{shell_line, printable_lines, printable};
 
 const EXPERIMENTAL: &str = "replicated mode is experimental: each release so far has had a fault that could lose acknowledged writes in it, so keep backups";
 
@@ -163,7 +163,7 @@ impl Paths {
 
     /// What a promotion has done, and what it could not check.
     fn describe(&self, done: Promotion) -> String {
-        let [witness, copy] = [&self.witness, &self.copy].map(|path| path.display());
+        let [witness, copy] = [&self.witness, &self.copy].map(|path| printable(path.as_os_str().as_encoded_bytes()));
         let [old, new] = done.revisions;
         let except = if done.has_lost_data {
             " except for the corrupt data,"
@@ -209,7 +209,7 @@ impl Paths {
                  --salvage`, and erase its replica before its voter starts: on that host, run {ERASE_REPLICA}"
             )
         });
-        lines.join("\n")
+        printable_lines(lines)
     }
 
     /// What `undo` has done, and what remains to do.
@@ -356,7 +356,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
 
 pub(super) fn run(command: &Command) -> Exit {
     match execute(command) {
-        Ok((exit, message)) => match print_line(&super::advice::complete(&message)) {
+        Ok((exit, message)) => match print_text(&super::advice::complete(&message)) {
             Exit::Done => exit,
             failed => failed,
         },

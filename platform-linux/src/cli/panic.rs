@@ -16,7 +16,7 @@ pub(crate) fn abort_on_panic() {
                 "a request of client {client} has failed and changed nothing, because the application {}",
                 printable(panic.to_string().replace('\n', " "))
             )),
-            _ => abort(format_args!("{panic}\nExiting. Please report this bug")),
+            _ => abort(format_args!("{}\n  Exiting. Please report this bug", panic.to_string().replace('\n', "\n  "))),
         }
     }));
 }

@@ -14,12 +14,7 @@ use crate::fence::published;
 use crate::offline::first_layout::FenceRecord;
 use crate::offline::seats::SeatOwner;
 use crate::report::ballot;
-use crate::untrusted::printable;
-
-/// Wraps text in escape codes that redraw the terminal. Clearing only what follows the text avoids flicker.
-pub(super) fn redraw_screen(text: &str) -> String {
-    format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
-}
+use crate::untrusted::{printable, printable_lines};
 
 /// A position in the election order: a term, and a node's random ID (rid).
 pub(super) fn mark(mark: Mark) -> Value {
@@ -146,8 +141,24 @@ pub(super) fn quorum_head(head: &QuorumHead) -> Value {
     })
 }
 
-/// Prints a line on stdout. A broken pipe is not an error.
-pub(super) fn print_line(text: &str) -> super::Exit {
+/// Prints one line on stdout, with all control characters escaped.
+pub(super) fn print_line(line: &str) -> super::Exit {
+    print_raw(&printable(line))
+}
+
+/// Like [`print_line`], but keeps line breaks. The caller escapes those within a path or an argument.
+pub(super) fn print_text(text: &str) -> super::Exit {
+    print_raw(&printable_lines(text.split('\n')))
+}
+
+/// Like [`print_text`], but redraws the terminal. Clearing only what follows the text avoids flicker.
+pub(super) fn redraw_screen(text: &str) -> super::Exit {
+    let lines = printable_lines(text.split('\n')).replace('\n', "\x1b[K\n");
+    print_raw(&format!("\x1b[H{lines}\x1b[K\x1b[J"))
+}
+
+/// A broken pipe is not an error.
+fn print_raw(text: &str) -> super::Exit {
     use std::io::Write;
     match writeln!(std::io::stdout().lock(), "{text}") {
         Ok(()) => super::Exit::Done,

@@ -11,7 +11,7 @@ use super::Exit;
 use super::exit::{refusal, store_refusal};
 use super::format::{chosen_leaders, describe};
 use super::seat::Stopped;
-use super::show::print_line;
+use super::show::print_text;
 use super::target::{Target, refuse_replicated};
 use crate::disk::Access;
 use crate::offline::change::ChangeError;
@@ -118,14 +118,14 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
         _ => "",
     };
     if !is_converted {
-        return Ok(print_line(&format!(
+        return Ok(print_text(&format!(
             "{name} is in the newest format{scope} already"
         )));
     }
     let mut text = format!("{name}: converted to the newest format{scope}");
     text.extend(layout.map(|layout| format!("\n{name}: {}", describe(&layout))));
     text.extend(replica.map(|_| "\nStart both voters. The other replica is converted by its resync"));
-    Ok(print_line(&text))
+    Ok(print_text(&text))
 }
 
 fn layout_of(path: &Path) -> Option<(Layout, Geometry)> {

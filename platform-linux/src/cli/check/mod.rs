@@ -19,7 +19,7 @@ use crate::setup::{
     Cause, Failure, FileUsage, Finding, Findings, GatewaySetup, Level, NeededFile, Options, OwnUnit, Setup,
     Topic, left_to_operator,
 };
-use crate::untrusted::{printable, printable_json};
+use crate::untrusted::{printable, printable_json, printable_message};
 
 /// `typed` holds the arguments after `ostrakon check`.
 pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
@@ -128,7 +128,7 @@ struct Report<'a> {
 
 impl Report<'_> {
     fn print(&self, as_json: bool) -> Exit {
-        let printed = show::print_line(&if as_json {
+        let printed = show::print_text(&if as_json {
             printable_json(&self.json().to_string())
         } else {
             self.text()
@@ -139,7 +139,7 @@ impl Report<'_> {
     /// Why the setup cannot work, if so. A refusal gets the exit code that a real start would return.
     fn verdict(&self) -> Option<(Exit, String)> {
         if let Err(refusal) = self.findings.accept() {
-            return Some((refusal.cause.into(), lines(&self.file.locate(&refusal.why), "\n")));
+            return Some((refusal.cause.into(), self.file.locate(&refusal.why)));
         }
         let first = self
             .findings
@@ -197,7 +197,7 @@ impl Report<'_> {
                 text += &format!("{wanted:<9}{mark}{}", printable(self.message(finding)));
                 text.extend(
                     finding.advice().iter().map(|remedy| {
-                        format!("{NEXT_LINE}-> {}", lines(&advice::complete(remedy), NEXT_LINE))
+                        format!("{NEXT_LINE}-> {}", printable_message(&advice::complete(remedy)).replace('\n', NEXT_LINE))
                     }),
                 );
                 text.push('\n');
@@ -207,7 +207,7 @@ impl Report<'_> {
         text.extend(
             left_to_operator(&self.setup.options)
                 .iter()
-                .map(|statement| format!("\n  - {}", advice::complete(statement))),
+                .map(|statement| format!("\n  - {}", printable(advice::complete(statement)))),
         );
         text
     }
@@ -239,8 +239,4 @@ const fn level_name(level: Level) -> &'static str {
         Level::Warning | Level::Risk | Level::NoFailover => "warning",
         Level::Refusal(_) => "refusal",
     }
-}
-
-fn lines(text: &str, separator: &str) -> String {
-    text.lines().map(printable).collect::<Vec<_>>().join(separator)
 }

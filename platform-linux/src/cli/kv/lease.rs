@@ -8,7 +8,7 @@ use serde_json::json;
 use super::control;
 use super::print::{Output, Style};
 use super::session::{CommandError, Target};
-use crate::cli::show::print_line;
+use crate::cli::show::print_text;
 use crate::cli::{Exit, time};
 use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part, Request};
 use crate::offline::archive::{lease_name, set_bytes};
@@ -159,7 +159,7 @@ fn keys(One { target, id }: &One) -> Result<Exit, CommandError> {
     let keys = target.volume.join()?.keys_of(*id)?;
     Ok(keys
         .iter()
-        .map(|key| print_line(&line(key)))
+        .map(|key| print_text(&line(key)))
         .find(|&exit| exit != Exit::Done)
         .unwrap_or(Exit::Done))
 }

@@ -13,7 +13,7 @@ use super::session::CommandError;
 use crate::cli::hung_devices;
 use crate::cli::mount_args::milliseconds;
 use crate::cli::seat::Stopped;
-use crate::cli::show::print_line;
+use crate::cli::show::print_text;
 use crate::cli::{Exit, advice};
 use crate::disk::Access;
 use crate::kv::UNFINISHED_IMPORT;
@@ -54,7 +54,7 @@ pub(in crate::cli) struct RepairArgs {
 
 impl Args {
     fn print(&self, object: &serde_json::Value, text: &str) -> Reported {
-        let exit = print_line(&if self.json {
+        let exit = print_text(&if self.json {
             printable_json(&object.to_string())
         } else {
             text.to_owned()

@@ -144,7 +144,7 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
     cluster.fail_if_interrupted()?;
     let health = cluster.health()?;
     cluster.fail_if_interrupted()?;
-    let printed = show::print_line(&health.text());
+    let printed = show::print_text(&health.text());
     outcome.map(|()| printed).map_err(|(exit, why)| {
         // A service command that was accepted but timed out stays in effect, so do not report "down".
         let is_down = !(health.has_responded() || cluster.has_service() && exit == Exit::Failed);

@@ -9,7 +9,7 @@ use crate::leftovers::Disks;
 use crate::placement::Policy;
 use crate::program::service::{Health, Launch, Ready};
 use crate::program::{OnExit, ProcessSettings, ProgramOptions};
-use crate::untrusted::shell_line;
+use crate::untrusted::{shell_line, printable_lines};
 
 pub(in crate::cli) fn describe(
     options: &ProgramOptions,
@@ -53,7 +53,7 @@ pub(in crate::cli) fn describe(
         format!("Disks:    {}", disks(&options.disks)),
         format!("Fence:    {silencing}: {}", silencing.row()),
     ]);
-    lines.join("\n")
+    printable_lines(lines)
 }
 
 fn start(options: &ProgramOptions) -> String {

@@ -120,11 +120,11 @@ pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
 /// Prints the status once, or repeatedly with `--watch`. `poll` returns `None` after a signal.
 fn repeat(options: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
     while let Some(status) = poll()? {
-        let printed = show::print_line(&match (options.json, options.pause) {
-            (true, _) => printable_json(&status.document.to_string()),
-            (false, None) => status.text,
+        let printed = match (options.json, options.pause) {
+            (true, _) => show::print_line(&printable_json(&status.document.to_string())),
+            (false, None) => show::print_text(&status.text),
             (false, Some(_)) => show::redraw_screen(&status.text),
-        });
+        };
         if printed != Exit::Done {
             return Ok(printed);
         }

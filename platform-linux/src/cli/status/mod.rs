@@ -23,7 +23,7 @@ use crate::offline::first_layout::FenceRing;
 use crate::offline::seats::Seats;
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::placement::roster::AdminClient;
-use crate::untrusted::{printable, printable_json};
+use crate::untrusted::{printable, printable_json, printable_lines};
 
 /// Show the state of a service or volume.
 ///
@@ -90,12 +90,12 @@ pub(super) fn run(args: &Args) -> Exit {
         let mut status = gather(&volume, begun);
         let health = add_health(&mut status, volume, device, args.offline);
         let text = format!("{health}\n\nOn disk:\n{}", text(&status));
-        let output = match (args.json, args.watch) {
-            (true, _) => printable_json(&status.to_string()),
-            (false, false) => text,
+        let printed = match (args.json, args.watch) {
+            (true, _) => show::print_line(&printable_json(&status.to_string())),
+            (false, false) => show::print_text(&text),
             (false, true) => show::redraw_screen(&text),
         };
-        match show::print_line(&output) {
+        match printed {
             Exit::Done if args.watch && !show::reader_is_gone() => {}
             exit => return exit,
         }
@@ -283,7 +283,7 @@ fn text(status: &Value) -> String {
             status["clients_lost_blocks"]
         ));
     }
-    lines.join("\n")
+    printable_lines(lines)
 }
 
 /// Warns if the store was nearly full at its last checkpoint. This works without a leader.

@@ -22,7 +22,7 @@ use self::store::describe_store;
 use crate::fence::coverage::Survives;
 use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
-use crate::untrusted::{printable, printable_json};
+use crate::untrusted::{printable, printable_json, printable_message};
 
 /// An event in the form in which it is logged.
 #[derive(Clone, PartialEq, Debug)]
@@ -99,7 +99,7 @@ impl Narrator {
             "{} {:<16} {}",
             humantime::format_rfc3339_millis(at),
             description.event,
-            description.text
+            printable_message(&description.text)
         )
     }
 

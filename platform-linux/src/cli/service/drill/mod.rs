@@ -74,7 +74,7 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
         .cluster
         .health_through(&drill.cluster.client().with_long_timeout())?;
     drill.cluster.fail_if_interrupted()?;
-    show::print_line(&(health.text() + "\n"));
+    show::print_text(&(health.text() + "\n"));
     if !health.works() {
         return Err(Exit::Down.because("the cluster is not serving. Restore it before you run a drill"));
     }
