@@ -409,6 +409,12 @@ impl Election {
         self.voter.holdoff.begin(now);
     }
 
+    /// Whether this voter is no candidate for a while, because it has failed to serve.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) fn is_holding_off(&self, now: Instant) -> bool {
+        self.voter.holdoff.is_pausing(now)
+    }
+
     /// Whether this node has failed to serve, and other voters have not had their turn yet. They
     /// may need its vote.
     pub(crate) fn gives_others_a_turn(&self, now: Instant) -> bool {

@@ -147,6 +147,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    /// Whether this voter leaves the election to others for now, because it has resigned or could not serve. The
+    /// pause doubles with each consecutive failure, up to a minute.
+    pub fn is_holding_off(&self, now: Instant) -> bool {
+        self.election
+            .as_ref()
+            .is_some_and(|election| election.is_holding_off(now))
+    }
+
     /// Sets how soon this voter becomes a candidate in later elections. Does not end a leadership
     /// or a candidacy.
     pub fn set_eagerness(&mut self, eagerness: Eagerness) {

@@ -40,6 +40,7 @@ impl Election {
         leave(&mut self, Instant);
         resign(&mut self, Instant);
         leave_to_others(&mut self, Instant);
+        is_holding_off(&self, Instant) -> bool;
         note_eviction(&mut self);
         take_eviction(&mut self, Instant) -> bool;
         only_vote(&mut self);

@@ -541,6 +541,7 @@ impl<'a> Driver<'a> {
             connected: system.ended.is_some() || mount.connected_to().is_some(),
             hook: system.tasks.hook(),
             voter: system.fencer.is_some(),
+            is_holding_off: mount.is_holding_off(clock::now()),
             leaving: system.applied_command != Order::Stay
                 && system.ended.is_none()
                 && !system.tasks.is_active(),

@@ -47,6 +47,8 @@ pub enum Wait {
     },
     /// There is no leader, and this node is a plain client, so it needs a voter to start.
     Voter,
+    /// There is no leader, and this voter pauses because it has failed to serve.
+    Holdoff,
     /// This node is leaving, and the last voters must leave together.
     Others,
     /// A hook runs, and everything else waits for it.
@@ -71,6 +73,7 @@ pub(super) struct WaitContext<'a> {
     pub(super) connected: bool,
     pub(super) hook: Option<Occasion>,
     pub(super) voter: bool,
+    pub(super) is_holding_off: bool,
     pub(super) leaving: bool,
     pub(super) disk_error: Option<&'a str>,
     pub(super) view: Option<&'a SuperView>,
@@ -203,6 +206,7 @@ impl WaitReporter {
         match (view.live_server(), view.state.server_addr) {
             (Some(server), _) if self.refusal == Refusal::By(server) => None,
             (Some(server), Some(addr)) => Some(Wait::Server { server, addr }),
+            _ if situation.is_holding_off => Some(Wait::Holdoff),
             _ => (!situation.voter).then_some(Wait::Voter),
         }
     }
@@ -222,6 +226,7 @@ mod tests {
         connected: false,
         hook: None,
         voter: true,
+        is_holding_off: false,
         leaving: false,
         disk_error: None,
         view: None,
@@ -319,6 +324,31 @@ mod tests {
             },
         );
         assert!(waits.next_deadline().is_some());
+    }
+
+    #[test]
+    fn voter_in_holdoff_reports_it_while_nobody_leads() {
+        let geometry = Geometry::plan(4096, 64).unwrap();
+        let (volume, key) = (crate::entropy::volume_id(), crate::entropy::volume_key());
+        let view = SuperView {
+            state: SuperBlock::of_new_volume(volume, key, 1, geometry),
+            copies: Copies::Equal,
+        };
+        let pausing = WaitContext {
+            is_holding_off: true,
+            view: Some(&view),
+            ..ALONE
+        };
+
+        let mut waits = WaitReporter::default();
+        assert_eq!(waits.due(at(0), &pausing), None);
+        assert_eq!(waits.due(at(10), &pausing).unwrap().wait, Wait::Holdoff);
+
+        let following = WaitContext {
+            connected: true,
+            ..pausing
+        };
+        assert_eq!(waits.due(at(20), &following), None);
     }
 
     #[test]

@@ -67,6 +67,14 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
             json!({}),
             "there is no leader, and this node does not vote; start a node with --server-addr".to_owned(),
         ),
+        Wait::Holdoff => (
+            "holdoff",
+            json!({}),
+            "there is no leader, and this host pauses before its next candidacy, because it could not serve. The \
+             pause doubles with each failure, up to a minute. Remove the cause, which earlier events name; a \
+             restart of this node ends the pause"
+                .to_owned(),
+        ),
         Wait::Hook(occasion) => (
             "hook",
             json!({ "hook": occasion.name() }),
