@@ -64,6 +64,7 @@ pub struct Host<S> {
     mount: Mount<HeapMemory, S>,
     system: System,
     heartbeat: Option<Heartbeat>,
+    is_voter: bool,
 }
 
 impl<S: Service> Host<S> {
@@ -152,7 +153,8 @@ impl<S: Service> Host<S> {
             Some(finder) => finder.clone(),
             None => device.clone(),
         };
-        let mut pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
+        let start_pool = if config.voter.is_some() { Pool::start } else { Pool::start_for_client };
+        let mut pool = start_pool(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
         if service.backend().is_some() {
             pool.allow_more(store::DISK_REQUESTS_MAX);
         }
@@ -162,6 +164,7 @@ impl<S: Service> Host<S> {
         {
             reservation.watch(Arc::clone(&wake)).map_err(StartError)?;
         }
+        let is_voter = config.voter.is_some();
         let mount = Mount::new(clock::now(), config, entropy::bytes(), memory, service);
         let system = System {
             poll,
@@ -202,6 +205,7 @@ impl<S: Service> Host<S> {
         Ok(Self {
             mount,
             system,
+            is_voter,
             heartbeat,
         })
     }
@@ -256,21 +260,15 @@ impl<S: Service> Host<S> {
     pub(crate) fn run_steered(
         &mut self,
         extension: &mut impl LoopExtension<S>,
-        on_event: impl FnMut(HostEvent),
-    ) -> io::Result<Unmounted> {
-        // Without these privileges, other users can delay the leader until it is fenced.
-        let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
-        let _ = memory_lock::lock_memory(true);
-        self.run_unprivileged(extension, on_event)
-    }
-
-    /// Like [`run_steered`](Self::run_steered), for a tool. The priority of this thread stays as it
-    /// is, and the memory of the process is not locked.
-    pub(crate) fn run_unprivileged(
-        &mut self,
-        extension: &mut impl LoopExtension<S>,
         mut on_event: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
+        // Without these privileges, other users can delay a leader until it is fenced. A plain client never
+        // leads, and may be a small part of a large application.
+        if self.is_voter {
+            let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
+            let _ = memory_lock::lock_memory(true);
+        }
+
         let mount = &mut self.mount;
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut driver = Driver::new(&mut self.system, &mut events);

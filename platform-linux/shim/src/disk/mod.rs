@@ -40,8 +40,6 @@ pub use pool::{Completed, Outcome, Pool};
 pub use stack::{Disk, Stack};
 #[doc(hidden)]
 pub use undo::{SavedBlocks, UndoFile};
-#[doc(hidden)]
-pub use worker::disable_realtime_workers;
 
 use std::os::fd::BorrowedFd;
 

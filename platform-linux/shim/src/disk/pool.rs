@@ -129,6 +129,8 @@ pub struct Pool {
     wants_ring: bool,
     has_tried_ring: bool,
     ring_error: Option<io::Error>,
+    /// Whether the threads ask for real-time priority.
+    is_realtime: bool,
 }
 
 const fn is_write(request: &DiskRequest) -> bool {
@@ -137,7 +139,8 @@ const fn is_write(request: &DiskRequest) -> bool {
 
 impl Pool {
     /// Starts the threads, which call `wake` when [`next_completed`](Self::next_completed) has a result.
-    /// `transfer_blocks` is the maximum request length.
+    /// `transfer_blocks` is the maximum request length. The threads get real-time priority if the process may
+    /// have it, because a stalled leader is fenced.
     ///
     /// # Errors
     /// If a thread cannot be spawned.
@@ -145,6 +148,27 @@ impl Pool {
         device: Arc<dyn BlockIo>,
         transfer_blocks: u32,
         wake: Arc<dyn Fn() + Send + Sync>,
+    ) -> io::Result<Self> {
+        Self::start_threads(device, transfer_blocks, wake, true)
+    }
+
+    /// Like [`start`](Self::start), for a node that never leads. The threads keep their normal priority.
+    ///
+    /// # Errors
+    /// If a thread cannot be spawned.
+    pub fn start_for_client(
+        device: Arc<dyn BlockIo>,
+        transfer_blocks: u32,
+        wake: Arc<dyn Fn() + Send + Sync>,
+    ) -> io::Result<Self> {
+        Self::start_threads(device, transfer_blocks, wake, false)
+    }
+
+    fn start_threads(
+        device: Arc<dyn BlockIo>,
+        transfer_blocks: u32,
+        wake: Arc<dyn Fn() + Send + Sync>,
+        is_realtime: bool,
     ) -> io::Result<Self> {
         let (finished_by_workers, finished) = mpsc::channel();
         let pool = Self {
@@ -171,6 +195,7 @@ impl Pool {
             wants_ring: false,
             has_tried_ring: false,
             ring_error: None,
+            is_realtime,
         };
         for _ in 0..WORKERS {
             pool.start_worker()?;
@@ -195,6 +220,7 @@ impl Pool {
             device: Arc::clone(&self.device),
             finished: self.finished_by_workers.clone(),
             wake: Arc::clone(&self.wake),
+            is_realtime: self.is_realtime,
         };
         std::thread::Builder::new()
             .name("ostrakon-disk".to_owned())

@@ -13,13 +13,6 @@ use super::{AlignedBuffer, BlockIo, IoError, Writing};
 use crate::clock;
 use crate::sys::kernel;
 
-static USE_NORMAL_PRIORITY: AtomicBool = AtomicBool::new(false);
-
-/// Keeps workers that start from now on at normal priority. For a process that never becomes leader.
-pub fn disable_realtime_workers() {
-    USE_NORMAL_PRIORITY.store(true, Ordering::Relaxed);
-}
-
 /// A submitted request with its buffer.
 pub(super) struct Job {
     /// Unique within the pool, unlike the request id, which core may reuse.
@@ -137,12 +130,13 @@ pub(super) struct Worker {
     pub(super) device: Arc<dyn BlockIo>,
     pub(super) finished: mpsc::Sender<Finished>,
     pub(super) wake: Arc<dyn Fn() + Send + Sync>,
+    pub(super) is_realtime: bool,
 }
 
 impl Worker {
     /// Executes jobs until the queue is closed, or retires this thread.
     pub(super) fn run(self) {
-        if !USE_NORMAL_PRIORITY.load(Ordering::Relaxed) {
+        if self.is_realtime {
             // Needs privileges. At normal priority, other users' load can stall the leader until it is
             // fenced.
             let _ = kernel::set_realtime_priority(kernel::Priority::Disk);

@@ -103,7 +103,6 @@ fn prepare_serve_job() -> Result<Job, Exit> {
         return Ok(Job::Examine(settings));
     }
     node::raise_file_limit();
-    disk::disable_realtime_workers();
     // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     cli::advice::set_subject(cli::advice::Subject::Device(

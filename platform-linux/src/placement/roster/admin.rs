@@ -181,7 +181,7 @@ impl<'a> AdminClient<'a> {
         post(&mut session.poller);
         let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
         self.no_reply.take();
-        let ended = host.run_unprivileged(&mut session, |event| match event {
+        let ended = host.run_steered(&mut session, |event| match event {
             HostEvent::Mount(Event::Fault(Fault::Refused(Status::Full))) => {
                 self.no_reply.set(NoReplyReason::TableFull);
             }
