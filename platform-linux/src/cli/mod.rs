@@ -296,7 +296,7 @@ fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> 
 /// Runs a helper process if a node started this executable as one, and returns its exit code.
 ///
 /// The supervisor kills the service when it must stop, the steward starts and monitors it, and the
-/// reporter notifies the other voters if the node dies.
+/// reporter notifies the other voters if the node dies. `ostrakon lock` starts a keeper and a supervisor.
 fn run_as_helper() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next()?;
@@ -305,6 +305,13 @@ fn run_as_helper() -> Option<u8> {
     if first == program::SUPERVISOR_ARGUMENT {
         name(c"supervisor");
         return Some(program::keep(arguments));
+    }
+    if first == program::KEEPER_ARGUMENT {
+        return Some(program::run_keeper(arguments));
+    }
+    if first == program::LOCK_SUPERVISOR_ARGUMENT {
+        name(c"supervisor");
+        return Some(program::run_lock_supervisor(arguments));
     }
     if first == program::service::STEWARD_ARGUMENT {
         name(c"steward");

@@ -23,10 +23,13 @@
 //! - `monitor`: the node's thread that waits for the supervisor, and checks for leftovers.
 //! - `supervisor`: the supervisor's side.
 //! - [`service`]: the filesystems, addresses and checks of a program.
+//! - [`Holder`], `keeper`: the same supervisor for the program of `ostrakon lock`, without confinement.
 //! - `process`, `signal`: the variables and the stop signal of a program.
 //! - `wire`: the messages between node and supervisor.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 
+mod holder;
+mod keeper;
 mod monitor;
 pub(crate) mod namespace;
 mod process;
@@ -43,6 +46,8 @@ use ostrakon_core::platform::time;
 use rustix::fs::Access;
 
 use crate::leftovers::Disks;
+pub(crate) use holder::{Holder, HolderEnd, HolderSocket};
+pub(crate) use keeper::{KEEPER_ARGUMENT, LOCK_SUPERVISOR_ARGUMENT, run_keeper, run_lock_supervisor};
 pub(crate) use process::ProcessSettings;
 pub(crate) use runner::{End, Limit, Runner, RunnerEvent};
 pub(crate) use signal::AnySignal;
@@ -134,7 +139,12 @@ pub(crate) fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
         .to_string_lossy()
         .parse()
         .unwrap_or(StopSignal::Term.into());
-    supervisor::run(&lock, block_devices, signal.signal(), arguments.collect())
+    let mode = supervisor::Mode::Service {
+        lock: &lock,
+        block_devices,
+        signal: signal.signal(),
+    };
+    supervisor::run(mode, arguments.collect())
 }
 
 /// Looks the working directory up again, because a filesystem may have been mounted over it. A

@@ -222,6 +222,7 @@ impl RunMonitor {
                     self.note_mounted(&devices);
                     summary.mounted = devices;
                 }
+                Ok(Report::Expired) => {}
                 Err(why) => log_error(why),
             }
         }
@@ -306,9 +307,12 @@ impl RunMonitor {
             stuck_address: self.remove_addresses(),
             not_stopped,
             mount_tracking: match code {
-                Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::KILLED_WITHOUT_SHARES | supervisor::STILL_OPEN) => {
-                    MountTracking::Complete
-                }
+                Some(
+                    supervisor::IN_TIME
+                    | supervisor::KILLED
+                    | supervisor::KILLED_WITHOUT_SHARES
+                    | supervisor::STILL_OPEN,
+                ) => MountTracking::Complete,
                 Some(supervisor::UNSEEN_MOUNTS) => MountTracking::Late,
                 _ => MountTracking::Killed,
             },

@@ -39,7 +39,10 @@ impl ProcessSettings {
 
         for (what, bytes) in [
             ("--environment: all variables together take", self.to_json().len()),
-            ("the service's parameters, filesystems and check together take", service_bytes),
+            (
+                "the service's parameters, filesystems and check together take",
+                service_bytes,
+            ),
             ("an argument of the program takes", longest_argument),
         ] {
             if bytes > STRING_BYTES_MAX {

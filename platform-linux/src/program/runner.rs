@@ -18,7 +18,9 @@ use rustix::net::SendFlags;
 use super::monitor::RunMonitor;
 use super::service::{Launch, STAMP_VARIABLE, StampCheck, StampOutcome};
 use super::wire::{Condition, Ending, RunDeadline, SupervisorCommand};
-use super::{OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, StopKind, WITH_BLOCK_DEVICES, process};
+use super::{
+    OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, StopKind, WITH_BLOCK_DEVICES, process,
+};
 use crate::leftovers::DiskErrors;
 use crate::runtime::MountLock;
 

@@ -5,15 +5,17 @@
 //! Where permitted, it is pid 1 of a pid namespace, so nothing in there outlives it. Otherwise it adopts
 //! the program's orphans as a *subreaper*, and kills its children until none is left.
 //!
+//! The program of `ostrakon lock` has such a supervisor too, which is always a subreaper.
+//!
 //! A hostile program can stall the supervisor with long mount tables, many children or kernel locks. So
 //! in a namespace, a second thread does nothing but enforce the kill deadline.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,7 +34,7 @@ use super::{ProcessSettings, service};
 use crate::leftovers;
 use crate::leftovers::claims::{BUSY_INTERVAL, BUSY_TIME};
 use crate::stderr_log::log_error;
-use crate::sys::{kernel, memory_lock, mounted};
+use crate::sys::{kernel, memory_lock, mounted, processes};
 use crate::{clock, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
@@ -46,13 +48,16 @@ pub(super) const STILL_OPEN: u8 = 5;
 pub(super) const KILLED_WITHOUT_SHARES: u8 = 6;
 
 /// Pause between two rounds of killing. A killed process needs about this long to end.
-const KILL_PAUSE: Duration = Duration::from_millis(1);
+pub(super) const KILL_PAUSE: Duration = Duration::from_millis(1);
 
 /// How often the thread that kills checks whether the time of the kill has changed.
 const KILL_CHECK: Duration = Duration::from_millis(200);
 
 /// Longest wait if nothing is due.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// The same for the program of a lock.
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Negative if the kernel is to kill other processes first when memory runs out.
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
@@ -67,8 +72,21 @@ const IGNORED_SIGNALS: [i32; 6] = [
     consts::SIGUSR2,
 ];
 
+/// What the program is.
+pub(super) enum Mode<'a> {
+    /// A leader's service, which is confined. Stdin is the socket to the node.
+    Service {
+        lock: &'a Path,
+        block_devices: bool,
+        signal: Signal,
+    },
+    /// The holder of a lock, which runs as if it were started directly. This is the socket to `ostrakon lock`.
+    Lock(OwnedFd),
+}
+
 struct Supervisor {
     command: Vec<OsString>,
+    is_for_lock: bool,
     /// Asks the program to end.
     signal: Signal,
     socket: OwnedFd,
@@ -91,11 +109,9 @@ struct Supervisor {
     kill_at: Arc<AtomicU64>,
 }
 
-/// Supervises one run of a program. Stdin is the socket to the node. Returns the exit code.
-pub(super) fn run(lock: &Path, block_devices: bool, signal: Signal, command: Vec<OsString>) -> u8 {
-    match Supervisor::start(lock, block_devices, signal, command)
-        .and_then(|mut supervisor| supervisor.supervise())
-    {
+/// Supervises one run of a program. Returns the exit code.
+pub(super) fn run(mode: Mode<'_>, command: Vec<OsString>) -> u8 {
+    match Supervisor::start(mode, command).and_then(|mut supervisor| supervisor.supervise()) {
         Ok(code) => code,
         Err(error) => {
             // The program may have filled the pipe that this process reports to.
@@ -112,9 +128,21 @@ fn is_pid_one() -> bool {
 }
 
 impl Supervisor {
-    fn start(lock: &Path, block_devices: bool, signal: Signal, command: Vec<OsString>) -> io::Result<Self> {
-        runtime::hold_as_supervisor(lock)?;
-        let socket = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
+    fn start(mode: Mode<'_>, command: Vec<OsString>) -> io::Result<Self> {
+        let is_for_lock = matches!(mode, Mode::Lock(_));
+        let (socket, block_devices, signal) = match mode {
+            Mode::Service {
+                lock,
+                block_devices,
+                signal,
+            } => {
+                runtime::hold_as_supervisor(lock)?;
+                let socket = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
+                (socket, block_devices, signal)
+            }
+            Mode::Lock(socket) => (socket, true, Signal::KILL),
+        };
+
         let (signals, written) = UnixStream::pair()?;
         signals.set_nonblocking(true)?;
         for signal in IGNORED_SIGNALS.into_iter().chain([consts::SIGCHLD]) {
@@ -136,6 +164,7 @@ impl Supervisor {
         }
         Ok(Self {
             command,
+            is_for_lock,
             signal,
             socket,
             lines: Lines::default(),
@@ -167,6 +196,9 @@ impl Supervisor {
             let late = now >= self.kill_at();
             if ended || late {
                 let killed = late && (ended || self.program.is_some());
+                if killed && self.is_for_lock {
+                    self.report(&Report::Expired);
+                }
                 if !late {
                     self.scan_nested_namespaces();
                 }
@@ -262,7 +294,9 @@ impl Supervisor {
             self.deadline.warn_at()
         };
         let due = if busy { now } else { self.kill_at().min(warn_at) };
-        let timeout = timespec(due.since(now).min(WAIT_MAX));
+        // The timeout does not advance while the host is suspended, and a lock expires meanwhile.
+        let wait_max = if self.is_for_lock { LOCK_WAIT_MAX } else { WAIT_MAX };
+        let timeout = timespec(due.since(now).min(wait_max));
         let mut fds = vec![
             PollFd::new(&self.signals, PollFlags::IN),
             PollFd::new(&self.socket, PollFlags::IN),
@@ -324,7 +358,11 @@ impl Supervisor {
             SupervisorCommand::Signal(signal) => {
                 if let (Some(program), Some(signal)) = (self.program, Signal::from_named_raw(signal)) {
                     // Fails if the program has ended, which the next round notices.
-                    let _ = rustix::process::kill_process(program, signal);
+                    let _ = if self.is_for_lock {
+                        rustix::process::kill_process_group(program, signal)
+                    } else {
+                        rustix::process::kill_process(program, signal)
+                    };
                 }
             }
         }
@@ -334,6 +372,33 @@ impl Supervisor {
         let Some((program, arguments)) = self.command.split_first() else {
             return;
         };
+
+        let started = if self.is_for_lock {
+            self.spawn_unconfined(program, arguments)
+        } else {
+            self.spawn_confined(program, arguments)
+        };
+        match started {
+            Ok(child) => self.program = Some(Pid::from_child(&child)),
+            Err(error) => {
+                self.report(&Report::Failed(error.to_string()));
+                self.stop_at = Instant(0);
+            }
+        }
+    }
+
+    fn spawn_unconfined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
+        let mut command = Command::new(program);
+        kernel::start_before(command.args(arguments), self.kill_at());
+        let child = kernel::kill_with_parent(kernel::in_own_session(&mut command)).spawn()?;
+
+        // Without these privileges, a busy host can delay the kill.
+        let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
+        let _ = memory_lock::lock_memory(false);
+        Ok(child)
+    }
+
+    fn spawn_confined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
         // A steward (the helper that starts a service's parts) reports to the node on our stdin.
         let (mut command, input) = if service::is_steward(&self.command) {
             (Command::new(program), Stdio::inherit())
@@ -355,13 +420,7 @@ impl Supervisor {
         let started =
             prepared.and_then(|()| kernel::kill_with_parent(kernel::in_own_session(&mut command)).spawn());
         protect(&protection);
-        match started {
-            Ok(child) => self.program = Some(Pid::from_child(&child)),
-            Err(error) => {
-                self.report(&Report::Failed(error.to_string()));
-                self.stop_at = Instant(0);
-            }
-        }
+        started
     }
 
     /// Asks the program to end, if it was not asked before.
@@ -435,7 +494,7 @@ const fn timespec(span: Duration) -> Timespec {
     }
 }
 
-/// Kills every other process of the namespace, or every child if there is no namespace.
+/// Kills every other process of the namespace, or every descendant if there is no namespace.
 fn kill_others() {
     if is_pid_one() {
         // For the system call, "group 1" means every process that the caller can see, except
@@ -443,11 +502,5 @@ fn kill_others() {
         let _ = rustix::process::kill_process_group(Pid::INIT, Signal::KILL);
         return;
     }
-    let children = fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
-    for child in children.split_whitespace().filter_map(|pid| pid.parse().ok()) {
-        // Only this thread reaps children, so the pid cannot have been reused.
-        if let Some(child) = Pid::from_raw(child) {
-            let _ = rustix::process::kill_process(child, Signal::KILL);
-        }
-    }
+    processes::kill_trees(processes::children(rustix::process::getpid()));
 }

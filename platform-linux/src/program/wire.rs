@@ -70,6 +70,8 @@ pub(super) enum Report {
     Stopped,
     /// The stop is not confirmed, so the program may still run. The text says why.
     NotStopped(String),
+    /// The program of a lock is being killed at its deadline.
+    Expired,
 }
 
 /// The health of a service.
@@ -169,6 +171,7 @@ impl fmt::Display for Report {
                 with_reason("stamp", &serde_json::to_string(outcome).map_err(|_| fmt::Error)?)
             }
             Self::Stopped => f.write_str("stopped"),
+            Self::Expired => f.write_str("expired"),
             Self::Prepared => f.write_str("prepared"),
             Self::Ended(Ending::Code(code)) => write!(f, "ended code {code}"),
             Self::Ended(Ending::Signal(signal)) => write!(f, "ended signal {signal}"),
@@ -197,6 +200,7 @@ impl FromStr for Report {
             ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
             ("launched", None) => Ok(Self::Condition(Condition::Launched)),
             ("stopped", None) => Ok(Self::Stopped),
+            ("expired", None) => Ok(Self::Expired),
             ("prepared", None) => Ok(Self::Prepared),
             ("ended", Some((how, number))) => {
                 let number = number.parse().map_err(|_| unknown())?;

@@ -5,14 +5,14 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use rustix::fd::{AsRawFd, OwnedFd};
-use rustix::io::Errno;
+use rustix::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use rustix::io::{Errno, FdFlags};
 use rustix::ioctl::{Getter, NoArg, Opcode, Updater, ioctl, opcode};
 use rustix::mm::{MapFlags, ProtFlags};
 use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketType};
@@ -249,16 +249,27 @@ pub(crate) fn start_before(command: &mut Command, until: ostrakon_core::Instant)
     unsafe { command.pre_exec(check) }
 }
 
-/// Makes the process of `command` write its pid as a line to a pipe, before its program runs.
-pub(crate) fn announce_pid(command: &mut Command, pipe: OwnedFd) -> &mut Command {
-    let announce = move || {
-        let mut line = io::Cursor::new([0; 16]);
-        writeln!(line, "{}", rustix::process::getpid().as_raw_pid())?;
-        Ok(rustix::io::write(&pipe, &line.get_ref()[..line.position() as usize]).map(drop)?)
-    };
-    // SAFETY: between fork and exec only system calls are made, and nothing is allocated: the line
-    // is on the stack, and any pid fits.
-    unsafe { command.pre_exec(announce) }
+/// Lets the process of `command` inherit a descriptor, and appends its number to the arguments.
+pub(crate) fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) -> &mut Command {
+    command.arg(descriptor.as_raw_fd().to_string());
+    let keep_open = move || Ok(rustix::io::fcntl_setfd(&descriptor, FdFlags::empty())?);
+    // SAFETY: between fork and exec only a system call is made, and nothing is allocated.
+    unsafe { command.pre_exec(keep_open) }
+}
+
+/// Takes the descriptor that [`pass_descriptor`] has named in this argument. Further programs do not inherit it.
+/// Call this once for each argument, before the process opens other files.
+pub(crate) fn take_passed_descriptor(argument: &OsStr) -> Option<OwnedFd> {
+    let number: RawFd = argument
+        .to_str()?
+        .parse()
+        .ok()
+        .filter(|&number| number > libc::STDERR_FILENO)?;
+    // SAFETY: the call takes no memory, and fails unless the descriptor is open. An open one was inherited, so
+    // nothing in this process owns it yet.
+    unsafe {
+        (libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0).then(|| OwnedFd::from_raw_fd(number))
+    }
 }
 
 /// Broadcasts an ARP packet on the Ethernet interface with this index.

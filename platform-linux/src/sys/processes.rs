@@ -1,12 +1,14 @@
 //! Inspects processes through `/proc/<pid>/stat`, mainly to verify that a process group has exited. Field
 //! numbers are those of proc_pid_stat(5).
 
+use std::{fs, io};
+
 use rustix::process::{Pid, Signal};
 
 use super::inspect::{self, entries};
 
-/// The process group and session of each live process. Zombies are excluded.
-pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
+/// The process group of each live process. Zombies are excluded.
+fn groups() -> impl Iterator<Item = i32> {
     entries("/proc".as_ref()).filter_map(|process| {
         let stat = stat_of(process.file_name()?.to_str()?.parse().ok()?)?;
         let field = |number: usize| stat.split_whitespace().nth(number - 3);
@@ -15,12 +17,12 @@ pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
         if has_ended {
             return None;
         }
-        Some((field(5)?.parse().ok()?, field(6)?.parse().ok()?))
+        field(5)?.parse().ok()
     })
 }
 
 pub(crate) fn is_group_alive(group: i32) -> bool {
-    groups_and_sessions().any(|(found, _)| found == group)
+    groups().any(|found| found == group)
 }
 
 /// Kills a process group, and waits until all members have exited. Blocks indefinitely if one hangs in
@@ -30,6 +32,42 @@ pub(crate) fn end_group(group: u32) {
         let _ =
             Pid::from_raw(group as i32).map(|group| rustix::process::kill_process_group(group, Signal::KILL));
         std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+}
+
+/// Fails unless [`children`] works. In the `/proc` of another pid namespace it would name the wrong processes.
+pub(crate) fn require_child_lists() -> io::Result<()> {
+    let own = std::process::id().to_string();
+    let is_own_namespace = fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == &*own);
+    if is_own_namespace && fs::exists("/proc/thread-self/children")? {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "/proc does not list the children of this process, so they could not be killed. Mount /proc for this pid \
+         namespace, on a kernel with CONFIG_PROC_CHILDREN",
+    ))
+}
+
+/// The children of all threads of a process, including zombies.
+pub(crate) fn children(parent: Pid) -> Vec<Pid> {
+    let threads = fs::read_dir(format!("/proc/{}/task", parent.as_raw_pid()));
+    let mut children = Vec::new();
+    for thread in threads.into_iter().flatten().flatten() {
+        let list = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        children.extend(
+            list.split_whitespace()
+                .filter_map(|pid| Pid::from_raw(pid.parse().ok()?)),
+        );
+    }
+    children
+}
+
+/// Sends SIGKILL to these processes and their descendants, parents first. That also reaches those below a process
+/// that hangs in the kernel, or belongs to another user. A subreaper repeats this until it has no child left.
+pub(crate) fn kill_trees(mut pending: Vec<Pid>) {
+    while let Some(process) = pending.pop() {
+        pending.extend(children(process));
+        let _ = rustix::process::kill_process(process, Signal::KILL);
     }
 }
 

@@ -1,26 +1,24 @@
 //! `ostrakon lock`: runs a program while holding a lock in the store.
 //!
 //! A thread keeps confirming the lock with the leader. Each confirmation yields a deadline before which
-//! the lock cannot expire, and `holder` kills the program if that deadline passes.
+//! the lock cannot expire, and the `Holder` kills the program if that deadline passes.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, ExitCode, ExitStatus};
+use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::platform::time::{Duration, Instant};
-use rustix::process::{Pid, Signal};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
 
-use super::holder::Holder;
 use super::session::{CommandError, Session, Volume};
 use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
 use crate::clock;
 use crate::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
+use crate::program::{Ending, Holder, HolderEnd, HolderSocket};
 use crate::stderr_log::log_error;
 use crate::sys::{kernel, memory_lock};
 use crate::untrusted::printable;
@@ -31,6 +29,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The longest wait between clock checks. A wait's timeout does not advance while the host is suspended.
 const WAIT_MAX: Duration = Duration::from_millis(100);
+
+const UNSUPERVISED: &str = "the process that enforces its lock's deadline has exited";
 
 const EXIT_CODES: &str = "\
 Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
@@ -45,8 +45,8 @@ Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
 /// Run a program while holding a distributed lock.
 ///
 /// The lock is the key LOCK in the store. PROGRAM receives a fencing token in OSTRAKON_LOCK_TOKEN,
-/// which increases with each holder. PROGRAM and its session are killed before the lock can expire, or
-/// when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are forwarded to its process group.
+/// which increases with each holder. PROGRAM and all its descendants are killed before the lock can expire,
+/// or when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are forwarded to its process group.
 ///
 /// A frozen host cannot kill PROGRAM, so after it resumes PROGRAM may briefly overlap with the next
 /// holder. Only a resource that checks the token is safe from that.
@@ -80,11 +80,11 @@ pub(in crate::cli) struct Args {
 #[derive(Clone, Default)]
 struct SignalTarget(Arc<Mutex<Program>>);
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 enum Program {
     #[default]
     NotStarted,
-    Running(Pid),
+    Running(HolderSocket),
     /// The command is releasing the lock. Signals are ignored, because exiting now would leave it held.
     Ended,
 }
@@ -98,14 +98,14 @@ impl SignalTarget {
     /// exit, and the program can no longer start.
     fn forward(&self, signal: i32) -> bool {
         let slot = self.slot();
-        match (*slot, Signal::from_named_raw(signal)) {
-            (Program::NotStarted, _) => {
+        match &*slot {
+            Program::NotStarted => {
                 // The mutex stays locked until the process has ended.
                 std::mem::forget(slot);
                 return false;
             }
-            (Program::Running(group), Some(signal)) => _ = rustix::process::kill_process_group(group, signal),
-            _ => {}
+            Program::Running(program) => program.signal(signal),
+            Program::Ended => {}
         }
         true
     }
@@ -114,7 +114,7 @@ impl SignalTarget {
 enum LockEvent {
     /// The result of [`Lock::confirm`].
     Confirmed(Result<Option<Instant>, Error>),
-    Ended(io::Result<ExitStatus>),
+    Ended(HolderEnd),
 }
 
 pub(in crate::cli) fn run(args: &Args) -> ExitCode {
@@ -148,7 +148,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     }
     let program = args.program[0].display();
     match ended.map_err(|error| CommandError::failed(&format!("cannot run {program}"), &error))? {
-        Ok(status) => Ok((status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8).into()),
+        Ok(ending) => Ok(ending.exit_code().into()),
         Err(why) => Err(CommandError::Because(
             Exit::LockLost,
             format!("{program} was killed: {why}"),
@@ -205,13 +205,13 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs the program, and kills what is left of its session. The inner error says why the program was killed.
+/// Runs the program, and kills its remaining descendants. The inner error says why the program was killed.
 fn run_program(
     session: &Session,
     args: &Args,
     (lock, tenure, until): (&Lock, Tenure, Instant),
     signal_target: &SignalTarget,
-) -> io::Result<Result<ExitStatus, String>> {
+) -> io::Result<Result<Ending, String>> {
     // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
         signal_hook::flag::register(signal, Arc::default())?;
@@ -221,19 +221,17 @@ fn run_program(
     let own = lock.clone();
     let confirmed = sender.clone();
     std::thread::Builder::new().spawn(move || keep_confirming(&store, &own, tenure, &confirmed))?;
-    let mut program = Command::new(&args.program[0]);
-    program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
-    program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
+
+    let token = OsString::from(lock.token().to_string());
+    let environment = [("OSTRAKON_LOCK", &*args.name), ("OSTRAKON_LOCK_TOKEN", &*token)];
     let mut slot = signal_target.slot();
-    let (mut holder, mut child) = match Holder::start(program, until) {
-        Err(_) if clock::now() >= until => {
-            return Ok(Err("its lock may have expired before it started".to_owned()));
-        }
-        started => started?,
-    };
-    *slot = Program::Running(holder.group);
+    let mut holder = Holder::start(&args.program, &environment, until)?;
+    *slot = Program::Running(holder.socket());
     drop(slot);
-    std::thread::Builder::new().spawn(move || sender.send(LockEvent::Ended(child.wait())).is_ok())?;
+
+    let program = holder.socket();
+    std::thread::Builder::new().spawn(move || sender.send(LockEvent::Ended(program.wait())).is_ok())?;
+
     // Without these privileges, a busy host can delay the kill.
     let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
     let _ = memory_lock::lock_memory(false);
@@ -253,22 +251,21 @@ fn supervise(
     holder: &mut Holder,
     mut until: Instant,
     tenure: Tenure,
-) -> io::Result<Result<ExitStatus, String>> {
+) -> io::Result<Result<Ending, String>> {
     while clock::now() < until {
         match events.recv_timeout(clock::std_duration(until.since(clock::now()).min(WAIT_MAX))) {
             // After the deadline, the exit may be the result of the kill in `holder`.
             Ok(LockEvent::Ended(_)) if clock::now() >= until => break,
-            Ok(LockEvent::Ended(status)) => return status.map(Ok),
-            Ok(LockEvent::Confirmed(_)) if !holder.has_keeper()? => {
-                return Ok(Err(
-                    "the process that enforces its lock's deadline has exited".to_owned()
-                ));
+            Ok(LockEvent::Ended(HolderEnd::Expired)) => break,
+            Ok(LockEvent::Ended(HolderEnd::Ended(ending))) => return Ok(Ok(ending)),
+            Ok(LockEvent::Ended(HolderEnd::Failed(why))) => return Err(io::Error::other(why)),
+            Ok(LockEvent::Ended(HolderEnd::Unsupervised)) => return Ok(Err(UNSUPERVISED.to_owned())),
+            Ok(LockEvent::Confirmed(_)) if holder.has_lost_keeper()? => {
+                return Ok(Err(UNSUPERVISED.to_owned()));
             }
             Ok(LockEvent::Confirmed(Ok(Some(later)))) => {
                 until = until.max(later);
-                if !holder.extend(until)? {
-                    break;
-                }
+                holder.extend(until);
             }
             Ok(LockEvent::Confirmed(Ok(None))) => {
                 return Ok(Err("its lock was deleted, or has expired".to_owned()));

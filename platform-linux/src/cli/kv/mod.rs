@@ -7,7 +7,6 @@
 
 pub(super) mod destination;
 mod export;
-mod holder;
 pub(super) mod hyphens;
 mod import;
 mod keys;

@@ -5,6 +5,7 @@ mod growth;
 mod hyphens;
 mod import;
 mod linux;
+mod lock_descendants;
 mod locks;
 mod long_keys;
 mod lost;

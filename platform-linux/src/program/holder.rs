@@ -1,0 +1,156 @@
+//! Runs the program of `ostrakon lock`, and ends it with all its descendants before the lock can expire.
+//!
+//! ```text
+//! ostrakon lock ── keeper (/bin/sh) ── supervisor ── PROGRAM ── processes that it starts
+//! ```
+//!
+//! Each of the first three is a *subreaper*, which adopts the orphans below it. So no descendant escapes by
+//! changing its session, and whichever of the three survives can still find and kill them all. Unlike namespaces,
+//! this needs no privileges, and does not restrict the program.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, BufRead, BufReader};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::process::Child;
+use std::sync::Arc;
+
+use ostrakon_core::platform::time::Instant;
+use rustix::process::{Pid, Signal, WaitOptions};
+
+use super::keeper;
+use super::runner::send_command;
+use super::supervisor::KILL_PAUSE;
+use super::wire::{Ending, Report, RunDeadline, SupervisorCommand};
+use crate::clock;
+use crate::sys::{kernel, processes};
+
+/// How the program of a lock has ended.
+#[derive(Debug)]
+pub(crate) enum HolderEnd {
+    Ended(Ending),
+    /// The program could not be started.
+    Failed(String),
+    /// The supervisor has killed the program at its deadline.
+    Expired,
+    /// The supervisor itself was killed.
+    Unsupervised,
+}
+
+/// A running program. Dropping this kills all its processes, and waits until they are gone.
+#[derive(Debug)]
+pub(crate) struct Holder {
+    supervisor: HolderSocket,
+    keeper: Child,
+    /// Children that this process has inherited from a shell's `exec`. They are not the program's.
+    strangers: Vec<Pid>,
+}
+
+/// The connection to the supervisor of a [`Holder`].
+#[derive(Clone, Debug)]
+pub(crate) struct HolderSocket(Arc<UnixStream>);
+
+impl Holder {
+    /// Starts the program, which is killed at `until`.
+    pub(crate) fn start(
+        program: &[OsString],
+        environment: &[(&str, &OsStr)],
+        until: Instant,
+    ) -> io::Result<Self> {
+        processes::require_child_lists()?;
+        let own = rustix::process::getpid();
+        rustix::process::set_child_subreaper(Some(own))?;
+        let strangers = processes::children(own);
+
+        let (socket, theirs) = UnixStream::pair()?;
+        let mut command = keeper::command(theirs, program);
+        command.envs(environment.iter().copied());
+        // The keeper must survive if ostrakon's own session is killed.
+        let keeper = kernel::in_own_session(&mut command).spawn()?;
+
+        let holder = Self {
+            supervisor: HolderSocket(Arc::new(socket)),
+            keeper,
+            strangers,
+        };
+        holder.extend(until);
+        send_command(&holder.supervisor.0, SupervisorCommand::Start);
+        Ok(holder)
+    }
+
+    pub(crate) fn socket(&self) -> HolderSocket {
+        self.supervisor.clone()
+    }
+
+    /// Whether the keeper was killed. It exits by itself only when the program is gone.
+    pub(crate) fn has_lost_keeper(&mut self) -> io::Result<bool> {
+        Ok(self.keeper.try_wait()?.is_some_and(|status| !status.success()))
+    }
+
+    /// Lets the program run until a later time, unless it was killed already.
+    pub(crate) fn extend(&self, until: Instant) {
+        let deadline = RunDeadline {
+            until,
+            ..RunDeadline::ENDLESS
+        };
+        send_command(&self.supervisor.0, SupervisorCommand::Deadline(deadline));
+    }
+
+    /// Kills the processes that were left to this one. Returns whether there were any.
+    fn kill_orphans(&self) -> bool {
+        let mut orphans = processes::children(rustix::process::getpid());
+        orphans.retain(|child| !self.strangers.contains(child));
+        processes::kill_trees(orphans.clone());
+
+        for &orphan in &orphans {
+            let _ = rustix::process::waitpid(Some(orphan), WaitOptions::NOHANG);
+        }
+        !orphans.is_empty()
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        let pause = || std::thread::sleep(clock::std_duration(KILL_PAUSE));
+        let _ = self.supervisor.0.shutdown(Shutdown::Write);
+
+        // The keeper exits when nothing is left below it. It and the supervisor may have been stopped.
+        let keeper = Pid::from_child(&self.keeper);
+        let status = loop {
+            match self.keeper.try_wait() {
+                Ok(None) => {
+                    processes::kill_trees(processes::children(keeper));
+                    let _ = rustix::process::kill_process(keeper, Signal::CONT);
+                    pause();
+                }
+                Ok(status) => break status,
+                Err(_) => break None,
+            }
+        };
+
+        if !status.is_some_and(|status| status.success()) {
+            while self.kill_orphans() {
+                pause();
+            }
+        }
+    }
+}
+
+impl HolderSocket {
+    /// Sends a signal to the program's process group.
+    pub(crate) fn signal(&self, signal: i32) {
+        send_command(&self.0, SupervisorCommand::Signal(signal));
+    }
+
+    /// Blocks until the program's first process has ended.
+    pub(crate) fn wait(&self) -> HolderEnd {
+        let lines = BufReader::new(&*self.0).lines().map_while(Result::ok);
+        let mut ends = lines.filter_map(|line| match line.parse().ok()? {
+            Report::Ended(ending) => Some(HolderEnd::Ended(ending)),
+            Report::Failed(why) => Some(HolderEnd::Failed(why)),
+            Report::Expired => Some(HolderEnd::Expired),
+            _ => None,
+        });
+        ends.next().unwrap_or(HolderEnd::Unsupervised)
+    }
+}
