@@ -11,8 +11,8 @@ use super::Exit;
 use super::show::print_text;
 use super::size::parse_size;
 pub(super) use crate::offline::format::describe;
-use crate::untrusted::printable_lines;
 use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
+use crate::untrusted::printable_lines;
 
 /// What `ostrakon_kit::kv` derives from a memory declaration: its client table, and a request that holds
 /// two keys of 128 bytes and their encoding beside two values. A test compares both formats.

@@ -20,7 +20,7 @@ use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
 use crate::stderr_log::log_error;
-use crate::untrusted::{shell_line, printable_lines, printable};
+use crate::untrusted::{printable, printable_lines, shell_line};
 
 const EXPERIMENTAL: &str = "replicated mode is experimental: each release so far has had a fault that could lose acknowledged writes in it, so keep backups";
 
@@ -163,7 +163,8 @@ impl Paths {
 
     /// What a promotion has done, and what it could not check.
     fn describe(&self, done: Promotion) -> String {
-        let [witness, copy] = [&self.witness, &self.copy].map(|path| printable(path.as_os_str().as_encoded_bytes()));
+        let [witness, copy] =
+            [&self.witness, &self.copy].map(|path| printable(path.as_os_str().as_encoded_bytes()));
         let [old, new] = done.revisions;
         let except = if done.has_lost_data {
             " except for the corrupt data,"

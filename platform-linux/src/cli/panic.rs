@@ -16,7 +16,10 @@ pub(crate) fn abort_on_panic() {
                 "a request of client {client} has failed and changed nothing, because the application {}",
                 printable(panic.to_string().replace('\n', " "))
             )),
-            _ => abort(format_args!("{}\n  Exiting. Please report this bug", panic.to_string().replace('\n', "\n  "))),
+            _ => abort(format_args!(
+                "{}\n  Exiting. Please report this bug",
+                panic.to_string().replace('\n', "\n  ")
+            )),
         }
     }));
 }

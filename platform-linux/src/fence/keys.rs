@@ -35,7 +35,16 @@ const MACHINE_KEYS: [&str; 6] = ["ip", "plug", "nodename", "uuid", "systems_uri"
 
 /// A key that contains one of these, ignoring separators, is about a secret.
 const SECRET_FRAGMENTS: [&str; 10] = [
-    "accesskey", "apikey", "authkey", "community", "credential", "passphrase", "passw", "privatekey", "secret", "token",
+    "accesskey",
+    "apikey",
+    "authkey",
+    "community",
+    "credential",
+    "passphrase",
+    "passw",
+    "privatekey",
+    "secret",
+    "token",
 ];
 
 /// The same for whole words of a key. `kg` is the key of an IPMI controller.

@@ -108,8 +108,8 @@ impl View {
 /// `--key value`.
 pub(super) fn refuse_secrets(command_line: &str) -> Result<(), String> {
     let words: Vec<&str> = command_line.split_whitespace().collect();
-    let assigned = (words.iter().flat_map(|word| word.split(',')))
-        .filter_map(|pair| Some(pair.split_once('=')?.0));
+    let assigned =
+        (words.iter().flat_map(|word| word.split(','))).filter_map(|pair| Some(pair.split_once('=')?.0));
     let options = words
         .windows(2)
         .filter(|pair| pair[0].starts_with("--") && !pair[0].contains('=') && !pair[1].starts_with('-'))
@@ -144,7 +144,10 @@ mod tests {
             (r#"-P 'it'"'"'s a\b ü%41'"#, "-P '...'"),
             (r"+ tool 'it'\''s a\b ü%41'", "+ tool '...'"),
             (r"it\'s\ a\\b\ ü%41", "..."),
-            ("https://u:it%27s%20a%5Cb%20%C3%BC%2541@bmc/", "https://u:...@bmc/"),
+            (
+                "https://u:it%27s%20a%5Cb%20%C3%BC%2541@bmc/",
+                "https://u:...@bmc/",
+            ),
             ("it is 100%ü%", "it is 100%ü%"),
         ] {
             assert_eq!(redact(&map, line), redacted);

@@ -153,7 +153,11 @@ impl<S: Service> Host<S> {
             Some(finder) => finder.clone(),
             None => device.clone(),
         };
-        let start_pool = if config.voter.is_some() { Pool::start } else { Pool::start_for_client };
+        let start_pool = if config.voter.is_some() {
+            Pool::start
+        } else {
+            Pool::start_for_client
+        };
         let mut pool = start_pool(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
         if service.backend().is_some() {
             pool.allow_more(store::DISK_REQUESTS_MAX);

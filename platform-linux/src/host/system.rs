@@ -25,11 +25,11 @@ use super::mirror::{MirrorDriver, SuperblockFinder, Wake};
 use super::rejoin::Rejoin;
 use super::waits::WaitReporter;
 use super::{Guard, HostEvent, Notice, Order, Orders};
-use crate::program::StopKind;
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
 use crate::fence::{Fenceability, Fencer, How, Trial};
 use crate::net::{NET_TOKENS, Net};
+use crate::program::StopKind;
 use crate::runtime::MountLock;
 
 pub(super) const WAKER: Token = Token(0);

@@ -28,7 +28,7 @@ use super::{
 use crate::clock;
 use crate::host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
 use crate::program::service::Service;
-use crate::program::{StopKind, Condition, RunnerEvent};
+use crate::program::{Condition, RunnerEvent, StopKind};
 use crate::untrusted::shorten;
 
 /// How often the bulletin is polled.

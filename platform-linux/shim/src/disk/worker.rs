@@ -2,7 +2,6 @@
 //! sends the result to the pool, and wakes the event loop.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 
 use ostrakon_core::bounds::BLOCK_BYTES;

@@ -195,11 +195,12 @@ impl Report<'_> {
                     ""
                 };
                 text += &format!("{wanted:<9}{mark}{}", printable(self.message(finding)));
-                text.extend(
-                    finding.advice().iter().map(|remedy| {
-                        format!("{NEXT_LINE}-> {}", printable_message(&advice::complete(remedy)).replace('\n', NEXT_LINE))
-                    }),
-                );
+                text.extend(finding.advice().iter().map(|remedy| {
+                    format!(
+                        "{NEXT_LINE}-> {}",
+                        printable_message(&advice::complete(remedy)).replace('\n', NEXT_LINE)
+                    )
+                }));
                 text.push('\n');
             }
         }

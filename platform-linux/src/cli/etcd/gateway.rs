@@ -22,7 +22,7 @@ pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
 pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
-use crate::{disk, machine, node, text_file};
+use crate::{machine, node, text_file};
 
 /// Size limit for certificate and configuration files.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
@@ -84,7 +84,10 @@ pub fn begin() -> Result<Job, Exit> {
     let parsed = cli::command()
         .try_get_matches()
         .and_then(|matches| Cli::from_arg_matches(&matches));
-    match parsed.map_err(|error| Exit::Usage.because(super::first_paragraph(&error)))?.command {
+    match parsed
+        .map_err(|error| Exit::Usage.because(super::first_paragraph(&error)))?
+        .command
+    {
         Command::Kv(kv::Command::Import(args)) => Ok(match args.source.from_etcd.clone() {
             Some(url) => Job::Copy(args.source, url),
             None => Job::Load {

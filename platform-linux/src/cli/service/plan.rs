@@ -9,7 +9,7 @@ use crate::leftovers::Disks;
 use crate::placement::Policy;
 use crate::program::service::{Health, Launch, Ready};
 use crate::program::{OnExit, ProcessSettings, ProgramOptions};
-use crate::untrusted::{shell_line, printable_lines};
+use crate::untrusted::{printable_lines, shell_line};
 
 pub(in crate::cli) fn describe(
     options: &ProgramOptions,

@@ -37,7 +37,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 impl FenceAgent {
     fn run(&self, input: &str, limit: Duration) -> Result<(), AgentError> {
-        self.run_command(self.command(), input, &Secrets::default(), limit, None).map(drop)
+        self.run_command(self.command(), input, &Secrets::default(), limit, None)
+            .map(drop)
     }
 }
 

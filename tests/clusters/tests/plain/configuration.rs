@@ -12,7 +12,7 @@ use rustix::process::Signal;
 
 const NOBODY: u32 = 65_534;
 
-fn write(fixture: &Fixture, name: &str, text: &str) -> String {
+pub(crate) fn write(fixture: &Fixture, name: &str, text: &str) -> String {
     let path = fixture.image().with_file_name(name);
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
@@ -170,4 +170,19 @@ fn seat_tolerates_new_machine_id_file_but_not_changed_id() {
             "{id}"
         );
     }
+}
+
+/// The path of a service's configuration with these further keys and tables.
+pub(crate) fn service_file(fixture: &Fixture, shared: &str, own: &str) -> String {
+    write(
+        fixture,
+        "a.host.toml",
+        &format!("server-addr = '{}'\n{own}", free_addr()),
+    );
+    let keys = "fence = 'script:true'\ndisk = ['none']\njson = true";
+    write(
+        fixture,
+        "a.toml",
+        &format!("device = {:?}\n{keys}\n{shared}", fixture.image()),
+    )
 }

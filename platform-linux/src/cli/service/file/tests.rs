@@ -280,3 +280,42 @@ fn config_keys_select_run_mount_or_etcd_daemon() {
             .ends_with("Write it as cert-file")
     );
 }
+
+#[test]
+fn tables_merge_by_name() {
+    let mut file = file(
+        "device = '/dev/v'
+         filesystem = [{ device = 'UUID=a', directory = '/srv' }, { device = '/dev/b', directory = '/srv/log' }]
+         address = [{ ip = '10.0.0.9/24', nic = 'eth0' }, { ip = 'fd00::9/64', nic = 'eth0' }]
+         program.parameters = { datadir = '/srv', id = 0 }",
+    )
+    .unwrap();
+    let own =
+        "filesystem = [{ device = '/dev/c', directory = '/opt' }, { device = '/dev/a', directory = '/srv/' }]
+               address = [{ ip = 'FD00:0::9/64', nic = 'bond0' }]
+               program.parameters = { id = 1, zone = 'a' }";
+    file.overlay(parse(&file.path, own.as_bytes()).unwrap());
+
+    let given = [
+        "--ocf-parameter=zone=b",
+        "--json",
+        "--filesystem",
+        "/dev/d=/srv/log",
+    ]
+    .map(OsString::from);
+    assert_eq!(
+        file.arguments(&given).unwrap(),
+        [
+            "/dev/v",
+            "--filesystem=/dev/a=/srv/",
+            "--filesystem=/dev/d=/srv/log",
+            "--address=10.0.0.9/24@eth0",
+            "--address=FD00:0::9/64@bond0",
+            "--ocf-parameter=datadir=/srv",
+            "--ocf-parameter=id=1",
+            "--filesystem=/dev/c=/opt",
+            "--ocf-parameter=zone=b",
+            "--json",
+        ]
+    );
+}

@@ -1,6 +1,7 @@
 //! `ostrakon run` must leave nothing behind. The programs of these tests mount a filesystem on a
 //! disk that two hosts share.
 
+mod killed;
 mod leases;
 
 use std::fs::{self, File};

@@ -1,0 +1,44 @@
+//! A path or an argument can neither control the terminal nor forge a line of the output.
+
+use ostrakon_harness::fixture::Fixture;
+
+const NAME: &str = "a\x1b[2J\nforged";
+
+#[test]
+fn control_characters_in_paths_and_arguments_are_escaped() {
+    let fixture = Fixture::empty();
+    let image = fixture.image().with_file_name(NAME);
+    let image = image.to_str().unwrap();
+    let missing = format!("{image}/missing");
+    let voter = ["--server-addr=127.0.0.1:1", "--fence=script:true"];
+
+    for line in [
+        &["format", image, "--size=8M", "--quorum-count=1", "--store"][..],
+        &["format", image, "--quorum-count=1"],
+        &["status", image],
+        &["status", &missing],
+        &[
+            "check",
+            image,
+            voter[0],
+            voter[1],
+            "--disk=none",
+            "--",
+            "echo",
+            NAME,
+        ],
+        &["check", image, voter[0], voter[1], "--fence-map", &missing],
+        &["clear-log", image],
+        &["format", "IMAGE", "--quorum-count", NAME],
+        &["status", "IMAGE", NAME],
+        &[NAME],
+    ] {
+        let output = fixture.run(line);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(printed.contains("forged"), "{line:?}: {printed}");
+        assert!(
+            !printed.contains('\x1b') && !printed.contains("\nforged"),
+            "{line:?}: {printed:?}"
+        );
+    }
+}
