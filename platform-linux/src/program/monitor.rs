@@ -46,8 +46,8 @@ const THAW_INTERVAL: Timespec = Timespec {
 pub(super) struct RunMonitor {
     /// Set once the supervisor has exited.
     pub(super) is_over: Arc<AtomicBool>,
-    /// Whether the program may use its whole stop timeout. Otherwise the step-down is overdue after a kill.
-    pub(super) has_full_stop_time: Arc<AtomicBool>,
+    /// Whether the step-down leaves time to wait for W after a kill. Otherwise this host is fenced anyway.
+    pub(super) may_wait_after_kill: Arc<AtomicBool>,
     pub(super) options: ProgramOptions,
     pub(super) stop_signal: Signal,
     pub(super) write_time_max: Duration,
@@ -256,7 +256,7 @@ impl RunMonitor {
     fn devices_that_prove_a_kill(&self, code: Option<u8>) -> Option<BTreeSet<Device>> {
         let filesystems = self.options.service.private_filesystems();
         let is_provable = code == Some(supervisor::KILLED_WITHOUT_SHARES)
-            && self.has_full_stop_time.load(Ordering::SeqCst)
+            && self.may_wait_after_kill.load(Ordering::SeqCst)
             && !filesystems.is_empty()
             && shares().is_empty();
         if !is_provable {

@@ -131,8 +131,8 @@ struct Run {
     stop_by: Option<Instant>,
     /// No process of the program is left.
     is_over: Arc<AtomicBool>,
-    /// `stop_by` is the end of the stop timeout, and not an earlier deadline of the step-down.
-    has_full_stop_time: Arc<AtomicBool>,
+    /// The step-down's deadline is at least W after the kill.
+    may_wait_after_kill: Arc<AtomicBool>,
 }
 
 pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
@@ -341,6 +341,11 @@ impl Runner {
     pub(crate) fn stop(&mut self, now: Instant, by: Instant, kind: StopKind) {
         let timeout_at = now + self.options.stop_time(kind);
         let Some(run) = &mut self.run else { return };
+
+        let kill_at = run.stop_by.unwrap_or(timeout_at);
+        let may_wait = by >= kill_at + self.write_time_max;
+        run.may_wait_after_kill.store(may_wait, Ordering::SeqCst);
+
         let by = match run.stop_by {
             Some(before) if by >= before => return,
             Some(_) => by,
@@ -349,9 +354,6 @@ impl Runner {
                 by.min(timeout_at)
             }
         };
-
-        let has_full_stop_time = run.stop_by.is_none() && by == timeout_at;
-        run.has_full_stop_time.store(has_full_stop_time, Ordering::SeqCst);
         run.stop_by = Some(by);
         send_command(&run.socket, SupervisorCommand::Stop(by.since(now)));
     }
@@ -406,9 +408,9 @@ impl Runner {
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
             .process_group(0);
         let is_over = Arc::new(AtomicBool::new(false));
-        let has_full_stop_time = Arc::new(AtomicBool::new(false));
+        let may_wait_after_kill = Arc::new(AtomicBool::new(false));
         let monitor = RunMonitor {
-            has_full_stop_time: Arc::clone(&has_full_stop_time),
+            may_wait_after_kill: Arc::clone(&may_wait_after_kill),
             is_over: Arc::clone(&is_over),
             options: self.options.clone(),
             stop_signal: stop_signal.signal(),
@@ -430,7 +432,7 @@ impl Runner {
             since: now,
             stop_by: None,
             is_over,
-            has_full_stop_time,
+            may_wait_after_kill,
         });
         Ok(())
     }
