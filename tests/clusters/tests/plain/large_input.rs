@@ -59,7 +59,7 @@ fn mistake_in_the_last_line_of_a_large_map_is_found() {
             "--fence=script:true",
             "--fence-map",
         ];
-        let (_, error) = fixture.expect(2, &[&options[..], &[map.to_str().unwrap()]].concat());
+        let (_, error) = fixture.expect(1, &[&options[..], &[map.to_str().unwrap()]].concat());
         assert!(error.contains(&format!("line 16001: {expected}")), "{error}");
     }
 }

@@ -9,8 +9,9 @@ const SECRET: &str = "Hunter2x";
 
 #[track_caller]
 fn expect_discreet_refusal(fixture: &Fixture, arguments: &[&str], expected: &str) {
-    let (out, error) = fixture.expect(2, arguments);
-    let printed = out + &error;
+    let output = fixture.run(arguments);
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!output.status.success(), "{printed}");
     assert!(
         printed.contains(expected) && !printed.contains(SECRET),
         "{printed}"

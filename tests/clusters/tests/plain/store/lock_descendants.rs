@@ -92,8 +92,8 @@ fn daemon_of_an_unprivileged_program_ends_if_every_ostrakon_is_killed() {
     std::os::unix::fs::chown(&image, Some(65_534), None).unwrap();
 
     // The build directory may be closed to that user.
-    fs::copy(binary_under_test(), directory.join("ostrakon")).unwrap();
-    let mut lock = Command::new("./ostrakon");
+    fs::copy(binary_under_test(), directory.join("program")).unwrap();
+    let mut lock = Command::new("./program");
     lock.arg("lock").arg(&image).args(["job", "--", "sh", "-c"]);
     lock.arg(format!("{DAEMON}; sleep 300"));
     let as_nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
