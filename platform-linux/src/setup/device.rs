@@ -374,6 +374,9 @@ fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
     if needed > limit {
         text += &format!("  --io-timeout-ms {} on all hosts\n", needed.as_millis_ceil());
     }
+
+    // A message continues only on an indented line.
+    text += "  ";
     if let Some(time) = disk.write_time() {
         text += &format!("or --io-timeout-ms {} on all hosts, ", time.as_millis_ceil());
     }
