@@ -120,7 +120,10 @@ fn one_host_may_have_several_addresses_and_lines() {
 #[test]
 fn map_errors_include_line_number() {
     for (text, why) in [
-        ("10.0.0.1 plug=1\nhost-7 plug=2", "line 2: \"host-7\""),
+        (
+            "10.0.0.1 plug=1\nhost-7 plug=2",
+            "line 2: its first word names no host",
+        ),
         (
             "10.0.0.1 password=a secret",
             "line 1: found a value without a key",
