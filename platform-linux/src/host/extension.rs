@@ -6,8 +6,8 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::{HeapMemory, HostEvent, Notice};
-use crate::program::service::StampCheck;
 use crate::program::StopKind;
+use crate::program::service::StampCheck;
 
 /// Whether a leader runs its hooks and its program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
