@@ -64,6 +64,8 @@ pub struct Times {
     pub reported: Option<Duration>,
     /// From the end of the fault until full recovery.
     pub recovered: Duration,
+    /// The running hosts that a fence has powered off, until the end of the drill. Host 0 is the first leader.
+    pub powered_off: Vec<usize>,
 }
 
 /// Runs the table, and prints one line for each row.
@@ -156,6 +158,7 @@ fn play_fault(pair: &Pair, row: Row) -> Result<Times> {
     let recovered = within(WAIT_TIME, "full recovery", || pair.is_recovered())?;
     pair.has_every_key()?;
     pair.drill()?;
+    let powered_off = pair.powered_off();
     let mut leader = pair::LEADER;
     within(WAIT_TIME, "a healthy verdict", || {
         pair.healthy_leader(pair::LEADER).map(|host| leader = host)
@@ -165,6 +168,7 @@ fn play_fault(pair: &Pair, row: Row) -> Result<Times> {
         served,
         reported,
         recovered,
+        powered_off,
     })
 }
 

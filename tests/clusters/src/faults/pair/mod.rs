@@ -40,10 +40,11 @@ const WITNESS_BYTES: usize = 8 << 20;
 const CLIENT_PORT: u16 = 2379;
 const ETCD_GATEWAY: &str = "127.0.0.1:2379";
 
-/// The fence agent. It kills every process in the namespace of its victim.
+/// The fence agent. It kills every process in the namespace of its victim, and records if there was one.
 const POWER_SWITCH: &str = r#"#!/bin/sh
 host=${OSTRAKON_VICTIM_PARAM#*=}
 while pids=$(ip netns pids "$host") || exit 1; [ "$pids" ]; do
+    : >"${0%/*}/powered-off.$host"
     kill -s KILL $pids 2>/dev/null
     sleep 0.01
 done

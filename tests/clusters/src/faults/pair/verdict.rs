@@ -65,6 +65,15 @@ impl Pair {
         self.set_power(leader, true)
     }
 
+    /// The hosts that the fence agent has found running.
+    pub(in crate::faults) fn powered_off(&self) -> Vec<usize> {
+        let is_recorded = |&host: &usize| {
+            let name = format!("powered-off.{}", self.site.lan.namespace(host));
+            self.site.dir.join(name).exists()
+        };
+        (0..self.site.row.voters()).filter(is_recorded).collect()
+    }
+
     pub(in crate::faults) fn leads(&self, host: usize) -> Result<()> {
         ensure(self.has_gauge(host, "ostrakon_leads{", 1), || {
             format!("host {host} does not lead")
