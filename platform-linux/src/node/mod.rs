@@ -190,7 +190,7 @@ impl Node {
             reporter.watch(program);
         }
         if options.is_voter() {
-            reporter.allow_for_writes(options.io_timeout);
+            reporter.allow_for_leaving(options.io_timeout, options.unmount_timeout);
         }
         let gateway_health = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
         handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)

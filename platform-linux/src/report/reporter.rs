@@ -14,8 +14,8 @@ use crate::clock;
 use crate::host::{Copies, HostEvent, Notice, Order, Orders};
 use crate::program::{ProgramOptions, StopKind};
 
-/// The time allowed for leaving the cluster after the service has stopped.
-const LEAVE_TIME: Duration = Duration::from_secs(65);
+/// Extra time for a stop, beyond its timeouts, in which the kernel flushes its caches.
+const STOP_MARGIN: Duration = Duration::from_secs(20);
 
 /// Reports the events of one process, through all its mounts.
 pub(crate) struct Reporter {
@@ -25,7 +25,7 @@ pub(crate) struct Reporter {
     orders: Orders,
     notify: Notify,
     names: Names,
-    /// How long the service may take to stop.
+    /// The sum of the timeouts that a stop of this node can run into.
     stop_time: Option<Duration>,
     narrator: Option<Narrator>,
     /// The last replica state that was logged, to suppress near-identical lines.
@@ -58,10 +58,11 @@ impl Reporter {
         }
     }
 
-    /// Extends the stop timeout by the waits for late writes, which a unit file cannot know. Call it after
-    /// [`watch`](Self::watch).
-    pub(crate) fn allow_for_writes(&mut self, io_timeout: Duration) {
-        self.stop_time = Some(self.stop_time.unwrap_or_default() + io_timeout.times(2));
+    /// Extends the stop timeout by a voter's own waits, which a unit file cannot know. A leader can run into
+    /// each of them twice. Call it after [`watch`](Self::watch).
+    pub(crate) fn allow_for_leaving(&mut self, io_timeout: Duration, unmount_timeout: Duration) {
+        let waits = (io_timeout + unmount_timeout).times(2);
+        self.stop_time = Some(self.stop_time.unwrap_or_default() + waits);
     }
 
     /// The connection to the service manager.
@@ -103,7 +104,7 @@ impl Reporter {
         if let (HostEvent::Mount(Event::Unmounting), true, Some(time)) = (event, is_ending, self.stop_time) {
             // If the manager killed a leader during a slow stop, the next one would fence this host.
             self.notify
-                .send(&format!("EXTEND_TIMEOUT_USEC={}", (time + LEAVE_TIME).0));
+                .send(&format!("EXTEND_TIMEOUT_USEC={}", (time + STOP_MARGIN).0));
         }
         if let Some(metrics) = &mut self.metrics {
             metrics.count(event, description.event);

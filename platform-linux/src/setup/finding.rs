@@ -41,7 +41,6 @@ pub(crate) enum Topic {
     VirtualMachine,
     Rights,
     Shares,
-    StopTime,
     Network,
     SharedDisk,
     Scheduler,

@@ -1,17 +1,10 @@
 //! Preflight checks of the service's environment on this host: privileges, tools, health checks,
-//! address conflicts, network shares and systemd's stop timeout.
+//! address conflicts and network shares.
 
-use std::time::Duration;
-
-use crate::clock::std_duration;
 use crate::fence::FenceEffect;
 use crate::program::service::Launch;
 use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, rules};
 use crate::sys::mounted;
-use crate::untrusted::shell_line;
-
-/// Extra time for a stop, beyond its timeouts, in which the kernel flushes its caches.
-const STOP_MARGIN: Duration = Duration::from_secs(20);
 
 /// Checks that the service cannot keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
@@ -224,52 +217,6 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
         }
     }
     about.otherwise("stopping the service does not depend on a network filesystem");
-}
-
-/// Warns if systemd's stop timeout is shorter than a clean stop may take.
-pub(super) fn stop_time(options: &Options, findings: &mut Findings) {
-    let Some((service, name)) = options
-        .service
-        .as_ref()
-        .and_then(|service| Some((service, service.name.as_ref()?)))
-    else {
-        return;
-    };
-    let unit = format!("ostrakon-run@{name}.service");
-    let shown = options
-        .root
-        .query(
-            "systemctl",
-            &["show", "--property=LoadState,TimeoutStopUSec", "--", &unit],
-        )
-        .unwrap_or_default();
-    // "infinity" is no duration, and is enough.
-    let ("loaded", Ok(limit)) = (
-        shown.value("LoadState"),
-        humantime::parse_duration(shown.value("TimeoutStopUSec")),
-    ) else {
-        return;
-    };
-    let writes = options
-        .io_timeout
-        .times(if options.hooks().deposed.is_some() { 2 } else { 1 });
-    let needed = std_duration(options.unmount_timeout + writes) + service.parts.stop_time + STOP_MARGIN;
-    let mut about = findings.about(Topic::StopTime);
-    let seconds = needed.as_millis().div_ceil(1000);
-    if limit < needed {
-        about.warn(
-            format!(
-                "systemd kills {unit} after {} s, but stopping may take {seconds} s. This host would then \
-                 be fenced",
-                limit.as_secs()
-            ),
-            format!(
-                "Run `{}`, and add TimeoutStopSec={seconds} under [Service]",
-                shell_line(&["systemctl", "edit", &unit])
-            ),
-        );
-    }
-    about.otherwise(format!("systemd allows {unit} enough time to stop"));
 }
 
 pub(super) fn metrics(options: &Options, findings: &mut Findings) {

@@ -89,7 +89,6 @@ pub(super) fn from_probes(setup: &Setup, findings: &mut Findings) {
         environment::commands(options, findings);
         environment::health(options, findings);
         environment::shares(options, findings);
-        environment::stop_time(options, findings);
     }
     boot_order::share(options, findings);
     environment::metrics(options, findings);

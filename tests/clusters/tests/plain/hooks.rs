@@ -287,7 +287,8 @@ fn systemd_stop_timeout_is_extended_by_a_long_io_timeout() {
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let addr = format!("--server-addr={}", free_addr());
-    let mut command = fixture.command(&["mount", "IMAGE", &addr, "--fence=lease", "--io-timeout-ms=470000"]);
+    let mut command = fixture.command(&["mount", "IMAGE", &addr, "--fence=lease"]);
+    command.args(["--io-timeout-ms=470000", "--unmount-timeout-ms=300000"]);
     command.env("NOTIFY_SOCKET", &path);
     let host = Node::start(command);
     let await_value = |key: &str| loop {
@@ -301,7 +302,7 @@ fn systemd_stop_timeout_is_extended_by_a_long_io_timeout() {
     await_value("READY=1");
     host.signal(Signal::TERM);
     let micros = await_value("EXTEND_TIMEOUT_USEC=").parse().unwrap();
-    assert!(Duration::from_micros(micros) > 2 * Duration::from_secs(470));
+    assert!(Duration::from_micros(micros) > 2 * Duration::from_secs(470 + 300));
 }
 
 /// A process that mounts again may wait for its device longer than `WatchdogSec=`.

@@ -80,11 +80,6 @@ fn checks_systemd_units() {
         "link proc/1/ns/mnt a; link proc/self/ns/mnt b",
         "link proc/self/ns/mnt a",
     );
-    host.sh("unit 'TimeoutStopUSec=1min 5s'");
-    host.differs(
-        "warning stop_time: TimeoutStopSec",
-        "--stop-timeout-ms [16001|16000] -- true",
-    );
 }
 
 #[test]
