@@ -13,6 +13,8 @@ use crate::offline::log::{self, ClearError};
 /// Use this if the voters report a full log and cannot fence. Stop the voters first. The command waits
 /// for the leases in the log to expire, and fails if any host writes meanwhile. Terms, clients and the
 /// store are unchanged. The newest entry is kept, so the next leader waits for one lease period.
+///
+/// If the command is interrupted, run it again before you start a voter.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

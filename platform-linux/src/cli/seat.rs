@@ -73,7 +73,9 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let holder = SeatHolder::new(machine::host_id(), args.server_addr);
     let old = owners[seat.index() as usize];
     let new = SeatOwner::Host(holder);
-    if old == new {
+    // An interrupted run may have torn one of its last blocks.
+    let is_unfinished = args.old_host_is_off && has_invalid_block(&volume, seat).map_err(failed)?;
+    if old == new && !is_unfinished {
         return Ok(print_line(&format!(
             "{device}: seat {seat} belongs to this host already"
         )));
@@ -119,6 +121,11 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     // Record locally that no write for this seat is in flight, so that the next voter need not wait.
     lock.end_quietly(seats.sign(seat, holder, &mut write_durably).map_err(failed)?.0);
     Ok(print_line(&format!("{device}: seat {seat} belongs to {new} now")))
+}
+
+fn has_invalid_block(volume: &Volume, seat: SeatNumber) -> Result<bool, StoreError> {
+    let blocks = Seats::read(&Source::open(volume)?)?.blocks(seat)?;
+    Ok(blocks.iter().any(|(_, block)| block.is_none()))
 }
 
 /// The error message for a missing `--old-host-is-off`.

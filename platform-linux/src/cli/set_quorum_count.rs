@@ -15,6 +15,8 @@ use crate::offline::{Volume, change};
 ///
 /// Stop all nodes first, and start none until the command finishes. It fails if a node is registered, a
 /// former leader may be alive, or corrupt blocks could hide a node.
+///
+/// If the command is interrupted, run it again before you start a node.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

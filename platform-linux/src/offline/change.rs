@@ -11,7 +11,7 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::superblock::{SuperView, SuperWriter};
 
-use super::{OfflineError, Region, Table, Volume, checksum};
+use super::{OfflineError, Region, Table, Volume, checksum, exclusive};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
 
@@ -93,7 +93,7 @@ pub(crate) fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> 
 fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, ChangeError> {
     let mut volume = Volume::on(open_locked(path)?)?;
     let region = Region::read(&volume);
-    check_idle(volume.view(), &region, &Table::read(&volume))?;
+    exclusive::check_idle(&volume, &region, &Table::read(&volume))?;
     let before = *volume.state();
     let mut view = *volume.view();
     // Randomize the sequence number. If another host's concurrent change used the same one, readers would
@@ -168,7 +168,6 @@ pub(super) fn write(
     let mut writer = SuperWriter::new(view);
     let mut buffer = AlignedBuffer::blocks(1);
     writer.start(change);
-    super::writes::note(device.path());
     let mut writes = 0;
     loop {
         let limit = ostrakon_core::platform::time::Duration::ZERO;
@@ -179,8 +178,7 @@ pub(super) fn write(
         else {
             unreachable!("a busy writer asks for a write, not for {request:?}");
         };
-        device
-            .write_at(first, buffer.bytes(), durable)
+        super::writes::write(device, first, buffer.bytes(), durable)
             .map_err(|error| io_error(device, first.0, error))?;
         writes += 1;
         if writer.handle_disk(id, DiskOutcome::Done).is_some() {

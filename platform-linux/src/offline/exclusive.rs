@@ -9,7 +9,7 @@ use std::time::Duration;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
-use ostrakon_core::superblock::Copies;
+use ostrakon_core::superblock::{Copies, SuperView};
 
 use super::change::{self, ChangeError};
 use super::{Region, Table, Volume, checksum, writes};
@@ -23,8 +23,7 @@ pub(crate) type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(),
 pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     buffer.bytes_mut().copy_from_slice(block);
-    writes::note(device.path());
-    device.write_at(at, buffer.bytes(), true)
+    writes::write(device, at, buffer.bytes(), true)
 }
 
 /// Writes blocks in order, and stops at the first error. So a crash leaves a prefix of them, and at most one
@@ -40,19 +39,26 @@ pub(super) fn write_all(
     })
 }
 
-/// Like [`change::check_idle`], but tolerates what an interrupted run leaves behind: superblock copies
-/// that differ but record the same clean stop, or one destroyed copy.
-pub(super) fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
+/// The superblock, as if an interrupted command had written both copies. Such a command leaves one copy destroyed,
+/// or two that differ but both record the last leader's clean stop.
+pub(super) fn completed_view(volume: &Volume) -> SuperView {
     let mut view = *volume.view();
     let has_same_stop = |copy: usize| {
         let decode = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
-        volume.read_with_retries(SUPER_COPIES[copy], 1, decode)[0]
-            .is_ok_and(|older| older.silent_up_to == view.state.silent_up_to)
+        volume.read_with_retries(SUPER_COPIES[copy], 1, decode)[0].is_ok_and(|older| {
+            older.silent_up_to == view.state.silent_up_to
+                || older.server == view.state.server && older.live_server().is_none()
+        })
     };
     if !matches!(view.copies, Copies::Newer(newer) if !has_same_stop(1 - newer)) {
         view.copies = Copies::Equal;
     }
-    change::check_idle(&view, region, table)
+    view
+}
+
+/// Fails unless the device shows that nobody is mounted. It tolerates what an interrupted command leaves behind.
+pub(super) fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
+    change::check_idle(&completed_view(volume), region, table)
 }
 
 /// For voters that did not stop cleanly, and that the operator confirms to be stopped: waits for their

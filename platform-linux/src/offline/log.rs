@@ -14,6 +14,7 @@ use ostrakon_core::election::rules::succession::quiet_time;
 use ostrakon_core::format::ids::{Ballot, Mark};
 
 use super::change::{self, ChangeError};
+use super::exclusive::completed_view;
 use super::{OfflineError, Region, Volume};
 use crate::{clock, entropy};
 
@@ -70,9 +71,12 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what).into());
     }
-    let mut entries = region.live_entries(view.silent_up_to());
+    // An interrupted run may have written one copy. The next leader would then fence a host that stopped cleanly.
+    let completed = completed_view(&volume);
+    let is_unfinished = completed.is_complete() && !view.is_complete() && view.live_server().is_none();
+    let mut entries = region.live_entries(completed.silent_up_to());
     let highest = match entries.pop_last() {
-        Some((highest, _)) if !entries.is_empty() => highest,
+        Some((highest, _)) if !entries.is_empty() || is_unfinished => highest,
         _ => return Ok(0),
     };
     // The leader that the superblock names must have one of these entries, or its lease is unknown.

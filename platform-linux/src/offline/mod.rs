@@ -17,7 +17,7 @@
 //! - `Region`, `Table`: the voters' election blocks, and the table of admitted nodes.
 //! - `allocation`, `exclusive`, `witness`: helpers for preallocation, ordered writes, and paths that may
 //!   hang.
-//! - `writes`: the devices that a failed command has changed.
+//! - `writes`: issues every write, and names the devices that a failed command has changed.
 
 pub(crate) mod allocation;
 pub(crate) mod archive;
@@ -31,6 +31,8 @@ pub(crate) mod first_layout;
 pub mod format;
 #[doc(hidden)]
 pub mod in_process;
+#[cfg(test)]
+pub(crate) mod interruption;
 pub(crate) mod log;
 pub(crate) mod mirror;
 mod region;

@@ -1,7 +1,13 @@
-//! Records the devices that an offline command has begun to change, so that a failure can name them.
+//! The only path by which an offline command writes to a device. It records the devices that the command has
+//! begun to change, so that a failure can name them. Tests interrupt a command here.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_mirror::blocks::place;
+
+use crate::disk::{DeviceFile, IoError};
 
 /// A replica and its witness.
 const DEVICES_MAX: usize = 2;
@@ -10,7 +16,37 @@ thread_local! {
     static WRITTEN: RefCell<Vec<PathBuf>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Call this before a write, because one that fails may still land.
+/// Writes a volume's blocks. Without `durable`, they are durable after the next flush.
+pub(super) fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
+    note(device.path());
+    let first = device.mirrored().map_or(first, |_| place(first));
+    issue(device, first, bytes, durable)
+}
+
+/// Like [`write`](fn@write), without a mirror's superblock remapping.
+pub(super) fn write_physical(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+    note(device.path());
+    issue(device, first, bytes, false)
+}
+
+/// Writes back physical blocks that were just read. This does not count as a change.
+pub(super) fn write_unchanged(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+    issue(device, first, bytes, false)
+}
+
+fn issue(device: &DeviceFile, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
+    #[cfg(test)]
+    super::interruption::before_write(device.path(), first, bytes, durable)?;
+    device.write_before(None, first, bytes, durable)
+}
+
+pub(super) fn flush(device: &DeviceFile) -> Result<(), IoError> {
+    #[cfg(test)]
+    super::interruption::before_flush(device.path())?;
+    device.flush()
+}
+
+/// Call this before a change, because one that fails may still take effect.
 pub(super) fn note(device: &Path) {
     WRITTEN.with_borrow_mut(|paths| {
         if paths.len() < DEVICES_MAX && paths.iter().all(|path| path != device) {

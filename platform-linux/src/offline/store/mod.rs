@@ -52,7 +52,7 @@ mod search;
 mod source;
 mod survey;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod unfinished;
 
 use std::fmt;

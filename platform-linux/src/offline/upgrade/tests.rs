@@ -5,14 +5,8 @@ use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
 use super::*;
-use crate::disk::{AlignedBuffer, DeviceFile};
-
-/// What becomes of the write during which the power fails.
-#[derive(Clone, Copy, Debug)]
-enum CutWrite {
-    Lost,
-    Destroyed,
-}
+use crate::disk::DeviceFile;
+use crate::offline::interruption::{Fault, Interruption, interrupt};
 
 fn image(name: &str) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
@@ -21,22 +15,11 @@ fn image(name: &str) -> NamedTempFile {
 }
 
 /// Whether the run had this many writes, and so was cut.
-fn cut(path: &Path, idle: Idle, mut writes: usize, cut_write: CutWrite) -> bool {
-    let mut is_cut = false;
-    let outcome = upgrade_by(path, idle, &mut |device, at, block| {
-        is_cut = writes == 0;
-        if !is_cut {
-            writes -= 1;
-            return write_durably(device, at, block);
-        }
-        if let CutWrite::Destroyed = cut_write {
-            write_durably(device, at, &[0x5a; BLOCK_BYTES])?;
-        }
-        // Fails, because the block is beyond the end of the image.
-        device.read_at(BlockNo(1 << 30), AlignedBuffer::blocks(1).bytes_mut())
+fn cut(path: &Path, idle: Idle, step: usize, fault: Fault) -> bool {
+    let outcome = interrupt(Interruption { step, fault, seed: 0 }, || {
+        upgrade(path, idle).unwrap()
     });
-    assert_eq!(outcome.is_err(), is_cut, "{outcome:?}");
-    is_cut
+    outcome.is_none()
 }
 
 /// Whether the first release would accept a copy of the superblock: its ring is in place.
@@ -55,26 +38,26 @@ fn upgrade_runs_again_after_a_power_cut_at_any_write() {
             ("5e30c49/clean.img", Idle::ShownByDevice),
             ("5e30c49/killed.img", Idle::Confirmed),
         ] {
-            for cut_write in [CutWrite::Lost, CutWrite::Destroyed] {
-                scope.spawn(move || cut_at_each_write(name, idle, cut_write));
+            for fault in Fault::CRASHES {
+                scope.spawn(move || cut_at_each_write(name, idle, fault));
             }
         }
     });
 }
 
-fn cut_at_each_write(name: &str, idle: Idle, cut_write: CutWrite) {
+fn cut_at_each_write(name: &str, idle: Idle, fault: Fault) {
     let original = image(name);
     let device = DeviceFile::open(original.path(), Access::Read).unwrap();
     let old = Volume::translated(device, first_layout::translate_superblock).unwrap();
     for writes in 0..=6 {
         let file = image(name);
-        let case = format!("{name}, {cut_write:?} after {writes} writes");
-        assert_eq!(cut(file.path(), idle, writes, cut_write), writes < 6, "{case}");
+        let case = format!("{name}, {fault:?} after {writes} writes");
+        assert_eq!(cut(file.path(), idle, writes, fault), writes < 6, "{case}");
         let is_open_to_both =
             is_open_to_old_hosts(file.path()) && Volume::open(file.path(), Access::Read).is_ok();
         assert!(!is_open_to_both, "{case}");
         // The first write of the next run must spare the only valid copy.
-        cut(file.path(), idle, 0, cut_write);
+        cut(file.path(), idle, 0, fault);
         upgrade(file.path(), idle).expect(&case);
         let new = Volume::open(file.path(), Access::Read).expect(&case);
         assert_eq!(new.state(), old.state(), "{case}");

@@ -15,9 +15,10 @@ use ostrakon_store_tests::world::World;
 use tempfile::NamedTempFile;
 
 use super::{Map, pick};
-use crate::disk::{Access, DeviceFile, IoError};
-use crate::offline::exclusive::{Write, write_durably};
+use crate::disk::Access;
+use crate::offline::exclusive::write_durably;
 use crate::offline::format::{Leaders, StoreOptions};
+use crate::offline::interruption::{Fault, Interruption, interrupt, record};
 use crate::offline::store::draft::{DraftPage, pack};
 use crate::offline::store::rewrite::{
     GrowOptions, Skip, Unreadable, Voters, advance_counters, grow, repair, upgrade,
@@ -33,15 +34,6 @@ enum Tool {
     Grow(GrowOptions),
     /// What a promotion does to the store.
     Promote,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fault {
-    /// One write fails, and the device works again.
-    FailedWrite,
-    PowerCut,
-    /// The power cut also destroys the block that was being written.
-    TornWrite,
 }
 
 /// What the repairs have reported.
@@ -65,7 +57,8 @@ impl Report {
 }
 
 impl Tool {
-    fn run(self, path: &Path, report: &mut Report, write: &mut Write<'_>) -> Result<()> {
+    fn run(self, path: &Path, report: &mut Report) -> Result<()> {
+        let write = &mut write_durably;
         match self {
             Self::Repair => {
                 let record = |flaws: &[Flaw], losses: &[Loss]| {
@@ -190,9 +183,7 @@ impl Image {
         }
         let mut report = Report::default();
         self.interrupt(rng, Tool::Repair, &mut report);
-        Tool::Repair
-            .run(self.file.path(), &mut report, &mut write_durably)
-            .unwrap();
+        Tool::Repair.run(self.file.path(), &mut report).unwrap();
         let found = self.export();
         assert!(found.iter().all(|(key, value)| keys.get(key) == Some(value)));
         assert!(
@@ -237,9 +228,7 @@ impl Image {
 
     pub(super) fn repair(&self) {
         let report = &mut Report::default();
-        Tool::Repair
-            .run(self.file.path(), report, &mut write_durably)
-            .unwrap();
+        Tool::Repair.run(self.file.path(), report).unwrap();
         assert_eq!(report.losses, []);
     }
 
@@ -268,9 +257,9 @@ impl Image {
         let report = &mut Report::default();
         let fault = self.interrupt(rng, tool, report);
         let is_closed = self.with_source(|source| source.open_layout().is_err());
-        assert!(!is_closed || fault != Some(Fault::FailedWrite), "{tool:?}");
+        assert!(!is_closed || fault != Some(Fault::Error), "{tool:?}");
         if fault.is_none() || is_closed || matches!(tool, Tool::Promote) {
-            tool.run(self.file.path(), report, &mut write_durably)
+            tool.run(self.file.path(), report)
                 .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
         }
         assert!(report.losses.is_empty(), "{tool:?}: {:?}", report.losses);
@@ -278,31 +267,19 @@ impl Image {
 
     /// May run a tool up to a fault at one of its writes.
     fn interrupt(&self, rng: &mut Rng, tool: Tool, report: &mut Report) -> Option<Fault> {
-        let faults = [Fault::FailedWrite, Fault::PowerCut, Fault::TornWrite];
+        let faults = [Fault::Error, Fault::LostDevice, Fault::PowerCut];
         let fault = *faults.get(rng.usize(..5))?;
         let copy = image(&fs::read(&self.file).unwrap());
-        let mut writes: usize = 0;
-        let mut count = |device: &DeviceFile, at: BlockNo, block: &[u8]| {
-            writes += 1;
-            write_durably(device, at, block)
-        };
-        tool.run(copy.path(), &mut Report::default(), &mut count)
-            .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
+        let (outcome, steps) = record(|| tool.run(copy.path(), &mut Report::default()));
+        outcome.unwrap_or_else(|error| panic!("{tool:?}: {error}"));
+        let writes = steps.len();
         // The labels come last, and would seldom be hit otherwise.
         let tail = pick(rng, &[writes, writes, writes.min(16)]);
-        let cut = rng.choice(writes - tail..writes)?;
-        let mut index: usize = 0;
-        let mut write = |device: &DeviceFile, at: BlockNo, block: &[u8]| {
-            let order = index.cmp(&cut);
-            index += 1;
-            if order.is_lt() || order.is_gt() && fault == Fault::FailedWrite {
-                return write_durably(device, at, block);
-            } else if order.is_eq() && fault == Fault::TornWrite {
-                write_durably(device, at, &[0x5a; BLOCK_BYTES])?;
-            }
-            Err(IoError::Medium)
-        };
-        assert!(tool.run(self.file.path(), report, &mut write).is_err());
+        let step = rng.choice(writes - tail..writes)?;
+        let outcome = interrupt(Interruption { step, fault, seed: 0 }, || {
+            tool.run(self.file.path(), report)
+        });
+        assert!(!matches!(outcome, Some(Ok(()))));
         Some(fault)
     }
 }

@@ -3,6 +3,7 @@ mod slow;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -12,8 +13,9 @@ use tempfile::NamedTempFile;
 
 use super::rewrite::{GrowOptions, Unreadable, Voters, grow, rekey, repair};
 use super::*;
-use crate::disk::{Access, IoError};
+use crate::disk::Access;
 use crate::offline::exclusive::{Write, write_durably};
+use crate::offline::interruption::{Fault, Interruption, interrupt, record};
 use crate::offline::{Volume, checksum};
 
 /// Each key with its value and its numbers.
@@ -42,7 +44,7 @@ fn upgraded() -> NamedTempFile {
     file
 }
 
-pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
+pub(crate) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     let volume = Volume::open(path, Access::Read).unwrap();
     let mut source = Source::open(&volume).unwrap();
     let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
@@ -62,6 +64,10 @@ pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     (content, survey.flaws, draft)
 }
 
+pub(crate) fn counters(draft: &Draft) -> impl std::fmt::Debug {
+    draft.checkpoint.counters
+}
+
 fn run_repair(path: &Path, write: &mut Write<'_>) -> Result<bool> {
     repair(
         path,
@@ -74,20 +80,22 @@ fn run_repair(path: &Path, write: &mut Write<'_>) -> Result<bool> {
     .map(|repaired| repaired.was_damaged)
 }
 
-pub(super) fn flip(path: &Path, at: usize) {
+pub(crate) fn flip(path: &Path, at: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[at * BLOCK_BYTES + 100] ^= 1;
     fs::write(path, bytes).unwrap();
 }
 
 /// The layouts that a leader could take, if one copy of the label were lost.
-fn open_layouts(path: &Path) -> Vec<ostrakon_core::store::Layout> {
+pub(crate) fn open_layouts(path: &Path) -> Vec<ostrakon_core::store::Layout> {
     let state = *Volume::open(path, Access::Read).unwrap().state();
-    let bytes = fs::read(path).unwrap();
-    let copies = bytes
-        .chunks(BLOCK_BYTES)
-        .skip(state.geometry.reserved.0 as usize)
-        .zip(0..22);
+    let mut bytes = vec![0; 22 * BLOCK_BYTES];
+    let offset = state.geometry.reserved.0 * BLOCK_BYTES as u64;
+    fs::File::open(path)
+        .unwrap()
+        .read_exact_at(&mut bytes, offset)
+        .unwrap();
+    let copies = bytes.chunks(BLOCK_BYTES).zip(0..);
     let labels = copies
         .filter_map(|(block, at)| ostrakon_core::store::tools::Codec::of_label(&state, checksum, block, at));
     labels
@@ -96,77 +104,7 @@ fn open_layouts(path: &Path) -> Vec<ostrakon_core::store::Layout> {
         .collect()
 }
 
-/// Cuts the power at each write of a command, and reruns it. The result must match an uninterrupted run.
-fn survives_power_cuts<T: std::fmt::Debug>(
-    original: &NamedTempFile,
-    command: impl Fn(&Path, &mut Write<'_>) -> Result<T> + Sync,
-) {
-    let before = fs::read(original).unwrap();
-    let mut writes = 0;
-    let mut count = |device: &_, at, block: &[u8]| write_durably(device, at, block).inspect(|()| writes += 1);
-    command(original.path(), &mut count).unwrap();
-    let (content, flaws, draft) = read(original.path());
-    let layouts = open_layouts(original.path());
-    assert!(writes > 8 && flaws.is_empty(), "{writes} {flaws:?}");
-    let cut_at = |cut: usize, destroys: bool| {
-        let file = image(&before);
-        let mut left = 0..cut;
-        let outcome = command(file.path(), &mut |device, at, block| match left.next() {
-            Some(_) => write_durably(device, at, block),
-            None if destroys => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
-            None => Err(IoError::Medium),
-        });
-        assert!(
-            outcome.is_err()
-                && open_layouts(file.path())
-                    .windows(2)
-                    .all(|both| both[0] == both[1]),
-            "{cut}"
-        );
-        command(file.path(), &mut write_durably).unwrap_or_else(|error| panic!("{cut}: {error}"));
-        let (found, flaws, again) = read(file.path());
-        assert!(found == content && flaws.is_empty(), "{cut}: {flaws:?}");
-        assert_eq!(
-            (again.checkpoint.counters, &open_layouts(file.path())),
-            (draft.checkpoint.counters, &layouts),
-            "{cut}"
-        );
-        assert!(
-            Volume::open(file.path(), Access::Read)
-                .unwrap()
-                .view()
-                .is_complete(),
-            "{cut}"
-        );
-    };
-    std::thread::scope(|scope| {
-        for destroys in [false, true] {
-            scope.spawn(move || {
-                for cut in 0..writes {
-                    cut_at(cut, destroys);
-                }
-            });
-        }
-    });
-}
-
-#[test]
-fn store_creation_survives_power_cut_at_any_write() {
-    let file = stored("c2783ba9/clean");
-    file.as_file().set_len(4 << 20).unwrap();
-    survives_power_cuts(&file, |path, write| {
-        grow(
-            path,
-            GrowOptions {
-                adds_store: true,
-                ..GrowOptions::default()
-            },
-            write,
-        )
-    });
-}
-
-fn blocks_with(path: &Path, kind: u8, bytes: &[u8]) -> Vec<usize> {
+pub(crate) fn blocks_with(path: &Path, kind: u8, bytes: &[u8]) -> Vec<usize> {
     let has = |block: &[u8]| block[10] == kind && block.windows(bytes.len()).any(|part| part == bytes);
     fs::read(path)
         .unwrap()
@@ -178,7 +116,7 @@ fn blocks_with(path: &Path, kind: u8, bytes: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn repair_survives_a_power_cut_at_any_write() {
+fn corrupt_chunk_loses_its_value_and_the_history() {
     let file = stored("c2783ba9/store");
     for at in blocks_with(file.path(), 10, b"\n2000\n") {
         flip(file.path(), at);
@@ -187,7 +125,6 @@ fn repair_survives_a_power_cut_at_any_write() {
         read(file.path()).2.losses,
         [Loss::Value(b"long".to_vec()), Loss::History]
     );
-    survives_power_cuts(&file, run_repair);
 }
 
 #[test]
@@ -362,7 +299,7 @@ fn growth_keeps_firmware_layout() {
 
 /// The store as its leader left it at the kill, on a volume that all have left since. Also returns
 /// the first block of the store.
-fn killed(release: &str) -> (Vec<u8>, usize) {
+pub(crate) fn killed(release: &str) -> (Vec<u8>, usize) {
     let clean = released::stored(&format!("{release}/store.img")).unwrap();
     let mut killed = released::stored(&format!("{release}/store-killed.img")).unwrap();
     let volume = Volume::open(image(&clean).path(), Access::Read).unwrap();
@@ -516,21 +453,18 @@ fn failed_write_leaves_the_store_open_with_its_old_layout() {
     let content = read(image(&before).path()).0;
     let layouts = open_layouts(image(&before).path());
     for command in commands {
-        let mut writes: usize = 0;
-        let mut count =
-            |device: &_, at, block: &[u8]| write_durably(device, at, block).inspect(|()| writes += 1);
-        command(image(&before).path(), &mut count).unwrap();
+        let (outcome, steps) = record(|| command(image(&before).path(), &mut write_durably));
+        outcome.unwrap();
         // These close the labels, write the map and the checkpoint record, and open the labels.
-        for failing in writes - 10..writes {
+        for failing in steps.len() - 10..steps.len() {
             let file = image(&before);
-            let mut indexes = 0..;
-            let outcome = command(file.path(), &mut |device, at, block| {
-                write_durably(device, at, block)?;
-                (indexes.next() != Some(failing))
-                    .then_some(())
-                    .ok_or(IoError::Medium)
-            });
-            assert!(matches!(outcome, Err(StoreError::Change(_))), "{failing}");
+            let error = Interruption {
+                step: failing,
+                fault: Fault::ErrorAfterWrite,
+                seed: 0,
+            };
+            let outcome = interrupt(error, || command(file.path(), &mut write_durably));
+            assert!(matches!(outcome, Some(Err(StoreError::Change(_)))), "{failing}");
             let (found, flaws, _) = read(file.path());
             let is_closed = flaws.iter().any(|flaw| flaw.kind == FlawKind::ClosedLabel);
             assert!(

@@ -1,14 +1,14 @@
-//! Each write of the long rewrites is cut in turn, and each block corrupted.
+//! Corrupts each block in turn, and checks what the rewrites of old stores keep.
 
 use super::*;
 
 #[test]
 #[ignore = "slow"]
-fn upgrade_of_format_2_or_3_survives_power_cut_at_any_write() {
+fn upgrade_of_format_2_or_3_keeps_keys_and_counters() {
     for release in ["0.2.0", "0.3.0", "0.4.0"] {
         let file = image(&killed(release).0);
         let (content, _, draft) = read(file.path());
-        survives_power_cuts(&file, |path, write| upgrade(path, Voters::Stopped, write));
+        upgrade(file.path(), Voters::Stopped, &mut write_durably).unwrap();
         let (found, _, after) = read(file.path());
         assert!(found == content && after.checkpoint.counters == draft.checkpoint.counters);
         assert_eq!(open_layouts(file.path())[0].version(), 4);
@@ -34,14 +34,14 @@ fn bit_flip_loses_at_most_reported_keys_of_one_leaf() {
 
 #[test]
 #[ignore = "slow"]
-fn growth_survives_a_power_cut_at_any_write() {
+fn repeated_growth_adds_capacity_and_keeps_keys() {
     let file = upgraded();
     let content = read(file.path()).0;
     // The second growth writes its map into the rings of the first.
     for mib in [12, 14] {
         let before = open_layouts(file.path())[0];
         file.as_file().set_len(mib << 20).unwrap();
-        survives_power_cuts(&file, |path, write| grow(path, GrowOptions::default(), write));
+        grow(file.path(), GrowOptions::default(), &mut write_durably).unwrap();
         assert!(open_layouts(file.path())[0].capacity_bytes() > before.capacity_bytes());
         assert!(read(file.path()).0 == content);
     }
@@ -73,7 +73,7 @@ fn corrupt_64_kib_run_loses_only_affected_keys() {
 
 #[test]
 #[ignore = "slow"]
-fn rekey_survives_power_cut_at_any_write_and_changes_only_secrets() {
+fn rekey_changes_only_secrets() {
     const TOKENS_SLOT: u8 = 2;
     let secrets = |path: &Path| {
         let volume = Volume::open(path, Access::Read).unwrap();
@@ -87,9 +87,7 @@ fn rekey_survives_power_cut_at_any_write_and_changes_only_secrets() {
     let (content, _, before) = read(file.path());
     let (old_key, mut private) = secrets(file.path());
     assert!(private.remove(&TOKENS_SLOT).is_some());
-    survives_power_cuts(&file, |path, write| {
-        rekey(path, Voters::Unknown, TOKENS_SLOT, write)
-    });
+    rekey(file.path(), Voters::Unknown, TOKENS_SLOT, &mut write_durably).unwrap();
     let (found, _, after) = read(file.path());
     let (new_key, kept) = secrets(file.path());
     assert!(found == content && kept == private && new_key != old_key);
@@ -100,11 +98,11 @@ fn rekey_survives_power_cut_at_any_write_and_changes_only_secrets() {
 
 #[test]
 #[ignore = "slow"]
-fn upgrade_survives_a_power_cut_at_any_write() {
+fn upgrade_of_format_1_keeps_keys_and_counters() {
     let file = stored("c2783ba9/store");
     let (content, _, draft) = read(file.path());
     assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");
-    survives_power_cuts(&file, |path, write| upgrade(path, Voters::Unknown, write));
+    upgrade(file.path(), Voters::Unknown, &mut write_durably).unwrap();
     let (found, _, after) = read(file.path());
     assert!(found == content && after.checkpoint.counters == draft.checkpoint.counters);
     assert_eq!(open_layouts(file.path())[0].version(), 4);
