@@ -27,6 +27,8 @@ const KV_VALUE_BYTES_DEFAULT: u64 = 256;
 ///
 /// The volume contains the cluster's key, so any host that can read the device, or a backup or snapshot
 /// of it, can join. A new image file gets mode 0600.
+///
+/// If the command is interrupted, run it again with --force, and omit --size if the file exists by then.
 #[derive(clap::Args, Debug)]
 #[command(mut_group("StoreArgs", |limits| limits.requires("store")))]
 pub(super) struct Args {
@@ -44,7 +46,7 @@ pub(super) struct Args {
     /// Create an image file of this size, such as 64M. Fails if the file exists
     #[arg(long, value_name = "S", value_parser = parse_size)]
     size: Option<u64>,
-    /// Overwrite the device even if it contains data or is in use
+    /// Overwrite the device even if it contains data or is in use. Most of its old data stays readable
     #[arg(long)]
     force: bool,
     /// Add a key-value store, for `ostrakon kv`, `lock` and `etcd`

@@ -31,6 +31,8 @@ const EXPERIMENTAL: &str = "replicated mode is experimental: each release so far
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
     /// Create a new store with its first replica and its witness. Run this once, on one host.
+    ///
+    /// If the command is interrupted, run it again with --force, and omit --size if the file exists by then.
     Create {
         #[command(flatten)]
         paths: Paths,
@@ -45,7 +47,7 @@ pub(super) enum Command {
     },
     /// Convert a `format --no-fence` volume to a replicated one. Stop all its nodes first.
     ///
-    /// If WITNESS is that volume, its store moves to the replica, and is erased on WITNESS. If the replica is
+    /// If WITNESS is that volume, its store moves to the replica, and is zeroed on WITNESS. If the replica is
     /// that volume, it stays in place. If the command is interrupted, run it again.
     Convert {
         #[command(flatten)]
@@ -58,17 +60,20 @@ pub(super) enum Command {
     },
     /// Convert the replica back to an ordinary volume. Stop the other host first, and then this one.
     ///
-    /// The command refuses a corrupt replica, whose data the other one may still have.
+    /// The command refuses a corrupt replica, whose data the other one may still have. Once the ordinary volume is
+    /// durable, it overwrites the whole other device with zeros. If the command is interrupted, run it again.
     Undo {
         #[command(flatten)]
         paths: Paths,
         #[command(flatten)]
         stopped: Stopped,
-        /// Move the volume to the witness device, and erase the replica
+        /// Move the volume to the witness device, and zero the replica
         #[arg(long)]
         onto_witness: bool,
     },
     /// Create a new witness while the store stays online. Run this once, on one host.
+    ///
+    /// If the command is interrupted, run it again.
     Witness {
         #[command(flatten)]
         paths: Paths,
@@ -88,6 +93,8 @@ pub(super) enum Command {
     /// Corrupt data is listed and discarded, and the exit code is then 10.
     ///
     /// The command also lets a standalone replica start once without the witness and the other host.
+    ///
+    /// If the command is interrupted, run it again.
     Promote {
         #[command(flatten)]
         paths: Paths,
@@ -178,7 +185,7 @@ impl Paths {
         if done.has_lost_data {
             lines.push(String::from(
         "Warning: corrupt data was discarded, as listed above or by an interrupted run of this command. The \
-         other replica may still have it, so do not erase that replica. Its host exports its keys \
+         other replica may still have it, so do not discard that replica. Its host exports its keys \
          before the resync: see docs/two-copies.md#abandoned-writes",
     ));
         }
@@ -207,31 +214,49 @@ impl Paths {
                  earlier. Revisions then keep rising only if this host's clock is right, and \
                  after such a promotion they and the terms may go backwards. In both cases the hosts report \
                  split brain when they reconnect. To avoid split brain, save the other host's keys with `kv export \
-                 --salvage`, and erase its replica before its voter starts: on that host, run {ERASE_REPLICA}"
+                 --salvage`, and discard its replica before its voter starts: on that host, run {ERASE_REPLICA}"
             )
         });
         printable_lines(lines)
     }
 
     /// What `undo` has done, and what remains to do.
-    fn describe_undone(&self, undone: Undone, onto_witness: bool) -> String {
+    fn describe_undone(&self, undone: &Undone, onto_witness: bool) -> String {
         let [witness, copy] = [&self.witness, &self.copy].map(|path| path.display());
-        let done = match (onto_witness, undone.had_witness) {
-            (true, _) => {
-                format!("{witness} is now an ordinary volume with unassigned seats, and {copy} is erased")
-            }
-            (false, true) => {
-                format!("{copy} is now an ordinary volume with unassigned seats, and {witness} is erased")
-            }
-            (false, false) => format!(
-                "{copy} is now an ordinary volume with unassigned seats. Delete the witness, which holds no keys"
-            ),
+        let (plain, other) = if onto_witness {
+            (witness, copy)
+        } else {
+            (copy, witness)
+        };
+        let mut text = if undone.was_plain {
+            format!("{plain} is already an ordinary volume")
+        } else {
+            format!("{plain} is now an ordinary volume with unassigned seats")
+        };
+        if undone.is_other_erased {
+            text += &format!(", and {other} is erased");
+        } else if !undone.was_plain {
+            text += ". Delete the witness, which holds no keys";
+        }
+
+        text += if undone.was_plain {
+            ". If this command has converted it, the"
+        } else {
+            ". The"
         };
         // An earlier `undo` and `convert` leave no trace of a promotion.
-        format!(
-            "{done}. The other host's replica is obsolete, but may have data that a promotion gave up. On that \
-             host, save its keys with `ostrakon kv export REPLICA --salvage`, and erase it with {ERASE_REPLICA}"
-        )
+        text += &format!(
+            " other host's replica is obsolete, but may have data that a promotion gave up. On that host, save \
+             its keys with `ostrakon kv export REPLICA --salvage`, and discard it with {ERASE_REPLICA}. Its undo \
+             file and exports hold keys too: see docs/two-copies.md#converting-a-volume"
+        );
+        for export in &undone.exports {
+            text += &format!(
+                "\nThe export {} still holds keys. Delete it once you no longer need them",
+                export.display()
+            );
+        }
+        text
     }
 
     fn promote(&self, accepts_loss: bool) -> Result<(Exit, String), MirrorError> {
@@ -330,7 +355,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
         } => {
             paths.require_stopped(stopped)?;
             paths.describe_undone(
-                mirror::undo(&paths.witness, &paths.copy, *onto_witness)?,
+                &mirror::undo(&paths.witness, &paths.copy, *onto_witness)?,
                 *onto_witness,
             )
         }

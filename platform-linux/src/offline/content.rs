@@ -1,6 +1,5 @@
-//! Checks whether a device is blank before it is formatted, and erases other software's signatures.
-//!
-//! Both cover only the first and the last 2 MiB.
+//! Checks whether a device is blank before it is formatted, and clears other software's signatures. Both cover
+//! only the first and the last 2 MiB. `zero` erases any range of blocks.
 
 use std::ops::Range;
 use std::path::Path;
@@ -11,6 +10,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::BlockNo;
 
+use super::{OfflineError, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};
 use crate::sys::child;
 
@@ -19,6 +19,9 @@ const WIPEFS_TIME: Duration = Duration::from_secs(5);
 /// Blocks at each end of a device (2 MiB). File systems, volume managers, partition tables and
 /// cluster software all have their signatures there.
 const END_BLOCKS: u64 = 512;
+
+/// Blocks per transfer when a range is zeroed: 1 MiB.
+const ZERO_BLOCKS: u64 = 256;
 
 /// Position of the first byte at either end of the device that is not zero. `None` if both ends are all
 /// zeros. Data between them goes unnoticed.
@@ -49,18 +52,55 @@ pub(crate) fn names(path: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Erases both ends of a device. The superblocks go first, so that an interruption leaves no half-erased
-/// volume.
-pub(crate) fn erase(device: &DeviceFile) -> Result<(), IoError> {
-    super::writes::note(device.path());
+/// Zeroes both ends of a device, and leaves the data between them. The superblocks go first, so that an
+/// interruption leaves no volume with missing blocks.
+pub(crate) fn clear_ends(device: &DeviceFile) -> Result<(), IoError> {
     let buffer = AlignedBuffer::blocks(END_BLOCKS as usize);
     for at in SUPER_COPIES {
-        device.write_at(at, &buffer.bytes()[..BLOCK_BYTES], true)?;
+        writes::write(device, at, &buffer.bytes()[..BLOCK_BYTES], true)?;
     }
     for end in ends(device)? {
-        device.write_at(BlockNo(end.start), &buffer.bytes()[..bytes_of(&end)], true)?;
+        writes::write(
+            device,
+            BlockNo(end.start),
+            &buffer.bytes()[..bytes_of(&end)],
+            true,
+        )?;
     }
     Ok(())
+}
+
+/// Zeroes physical blocks, which is durable after the next flush. It skips chunks that read as zeros, so a sparse
+/// image keeps its holes, and a rerun continues where an interrupted one has stopped.
+pub(super) fn zero(device: &DeviceFile, blocks: Range<u64>) -> Result<(), OfflineError> {
+    let zeros = AlignedBuffer::blocks(ZERO_BLOCKS as usize);
+    for chunk in used_chunks(device, blocks) {
+        writes::write_physical(device, BlockNo(chunk.start), &zeros.bytes()[..bytes_of(&chunk)]).map_err(
+            |error| OfflineError::Io {
+                path: device.path().to_owned(),
+                block: chunk.start,
+                error,
+            },
+        )?;
+    }
+    Ok(())
+}
+
+/// Whether all these physical blocks read as zeros.
+pub(super) fn is_zero(device: &DeviceFile, blocks: Range<u64>) -> bool {
+    used_chunks(device, blocks).next().is_none()
+}
+
+/// The chunks of a range that have data. An unreadable one may have some.
+fn used_chunks(device: &DeviceFile, blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let mut buffer = AlignedBuffer::blocks(ZERO_BLOCKS as usize);
+    let firsts = blocks.clone().step_by(ZERO_BLOCKS as usize);
+    let chunks = firsts.map(move |first| first..blocks.end.min(first + ZERO_BLOCKS));
+    chunks.filter(move |chunk| {
+        let bytes = &mut buffer.bytes_mut()[..bytes_of(chunk)];
+        device.read_physical(BlockNo(chunk.start), bytes).is_err()
+            || bytes.chunks(BLOCK_BYTES).any(|block| block != [0; BLOCK_BYTES])
+    })
 }
 
 /// The blocks at both ends. A partial block at the end of an image does not count.
@@ -82,7 +122,7 @@ mod tests {
     use crate::disk::Access;
 
     #[test]
-    fn detects_and_erases_data_at_both_device_ends() {
+    fn detects_and_clears_data_at_both_device_ends() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let end = END_BLOCKS * BLOCK_BYTES as u64;
         for size in [end / 2, end + 8192, 3 * end] {
@@ -95,7 +135,7 @@ mod tests {
                 file.as_file().write_all_at(&[1], at.min(size - 1)).unwrap();
                 file.as_file().sync_data().unwrap();
                 assert_eq!(first_byte(&device).unwrap(), Some(at.min(size - 1)), "of {size}");
-                erase(&device).unwrap();
+                clear_ends(&device).unwrap();
             }
         }
     }

@@ -19,7 +19,7 @@ use super::allocation::{allocate, disable_copy_on_write};
 use super::error::is_foreign;
 use super::reserved::erase_application_area;
 use super::volume::size_blocks;
-use super::{OfflineError, Table, Volume, checksum, content};
+use super::{OfflineError, Table, Volume, checksum, content, writes};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
 use crate::sys::durable;
@@ -217,7 +217,7 @@ impl fmt::Display for FormatError {
             Self::Create { path, error } if error.kind() == std::io::ErrorKind::AlreadyExists => write!(
                 f,
                 "{} already exists, and --size creates a new file: omit --size to format the existing one, \
-                 or choose another name",
+                 and add --force if an interrupted command has left it. Or choose another name",
                 path.display()
             ),
             Self::Create { path, error } => write!(
@@ -388,10 +388,10 @@ fn format_existing(
         geometry,
     );
     if !found.is_empty() {
-        content::erase(&device).map_err(|error| io_error(&device, error))?;
+        content::clear_ends(&device).map_err(|error| io_error(&device, error))?;
     }
     if options.force && store.is_none() {
-        erase_application_area(&device, &geometry).map_err(|error| io_error(&device, error))?;
+        erase_application_area(&device, &geometry)?;
     }
     lay_out(&device, &state, store).map_err(|error| io_error(&device, error))?;
     Ok(Formatted {
@@ -487,7 +487,6 @@ fn describe_volume(device: &DeviceFile) -> String {
 
 /// Writes the superblock last, so that an interrupted format leaves no valid volume.
 fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Result<(), IoError> {
-    super::writes::note(device.path());
     if let Some(layout) = store {
         lay_out_store(device, &NewStore::new(state, layout, checksum))?;
     }
@@ -496,16 +495,16 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Re
     let volume = state.volume;
     for at in geometry.region.0..geometry.region.0 + REGION_BLOCKS as u64 {
         encode_empty(BlockNo(at), volume, checksum, buffer.bytes_mut());
-        device.write_at(BlockNo(at), buffer.bytes(), false)?;
+        writes::write(device, BlockNo(at), buffer.bytes(), false)?;
     }
     lay_out_doorbell(device, geometry.doorbell, volume, &mut buffer)?;
     lay_out_table(device, &geometry, volume)?;
-    device.flush()?;
+    writes::flush(device)?;
     for at in SUPER_COPIES {
         state.encode(at, checksum, buffer.bytes_mut());
-        device.write_at(at, buffer.bytes(), true)?;
+        writes::write(device, at, buffer.bytes(), true)?;
     }
-    device.flush()
+    writes::flush(device)
 }
 
 /// These writes need no ordering, because a flush precedes the superblock.
@@ -513,7 +512,7 @@ fn lay_out_store(device: &DeviceFile, store: &NewStore) -> Result<(), IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| {
         buffer.bytes_mut().copy_from_slice(bytes);
-        device.write_at(at, buffer.bytes(), false)
+        writes::write(device, at, buffer.bytes(), false)
     })
 }
 
@@ -530,7 +529,7 @@ fn lay_out_doorbell(
         term: Term(0),
     };
     doorbell.encode(at, volume, checksum, buffer.bytes_mut());
-    device.write_at(at, buffer.bytes(), false)
+    writes::write(device, at, buffer.bytes(), false)
 }
 
 /// Gives the two copies different sequence numbers, so that one is always the newer.
@@ -545,7 +544,7 @@ fn lay_out_table(device: &DeviceFile, geometry: &Geometry, volume: VolumeId) -> 
             for (at, block) in (first..).zip(bytes.chunks_mut(BLOCK_BYTES)) {
                 encode_table_block(seq, std::iter::empty(), BlockNo(at), volume, checksum, block);
             }
-            device.write_at(BlockNo(first), bytes, false)?;
+            writes::write(device, BlockNo(first), bytes, false)?;
         }
     }
     Ok(())

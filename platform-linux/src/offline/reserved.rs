@@ -9,8 +9,8 @@ use ostrakon_core::format::Geometry;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::server::stream::Transfer;
 
-use super::{OfflineError, StoreHead, Volume, checksum};
-use crate::disk::{AlignedBuffer, DeviceFile, IoError};
+use super::{OfflineError, StoreHead, Volume, checksum, content};
+use crate::disk::{AlignedBuffer, DeviceFile};
 
 /// The application with the highest limits.
 pub(super) const LARGEST: Spec =
@@ -134,21 +134,10 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
 }
 
 /// Erases the blocks that the largest durable application would use. A sparse image keeps its holes.
-pub(super) fn erase_application_area(device: &DeviceFile, geometry: &Geometry) -> Result<(), IoError> {
+pub(super) fn erase_application_area(device: &DeviceFile, geometry: &Geometry) -> Result<(), OfflineError> {
     let end = geometry.reserved.0
         + LARGEST
             .disk_blocks(geometry.clients_max)
             .min(geometry.reserved_blocks);
-    let mut buffer = AlignedBuffer::blocks(STEP_BLOCKS as usize);
-    for first in (geometry.reserved.0..end).step_by(STEP_BLOCKS as usize) {
-        let bytes = &mut buffer.bytes_mut()[..STEP_BLOCKS.min(end - first) as usize * BLOCK_BYTES];
-        if device.read_at(BlockNo(first), bytes).is_err()
-            || bytes.chunks(BLOCK_BYTES).any(|block| block != [0; BLOCK_BYTES])
-        {
-            bytes.fill(0);
-            super::writes::note(device.path());
-            device.write_at(BlockNo(first), bytes, false)?;
-        }
-    }
-    Ok(())
+    content::zero(device, geometry.reserved.0..end)
 }

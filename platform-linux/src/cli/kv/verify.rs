@@ -113,7 +113,7 @@ fn replica_advice(volume: &Volume) -> String {
     } else {
         format!(
             " If the other host's replica is intact and in sync, a resync is faster: on this host, stop the voter, \
-             run {ERASE_REPLICA}, and restart the voter. This erases this host's replica, so the other host has \
+             run {ERASE_REPLICA}, and restart the voter. This discards this host's replica, so the other host has \
              the only copy until the resync ends."
         )
     };

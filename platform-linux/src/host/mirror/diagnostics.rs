@@ -176,7 +176,7 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &Expor
         (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
         (ReplicaTrouble::Foreign, _) => {
             format!(
-                "the replica {path} was overwritten. If the other replica is up to date, erase the \
+                "the replica {path} was overwritten. If the other replica is up to date, discard the \
                  overwritten replica: on its host, stop the voter, run {ERASE_REPLICA}, and start the voter"
             )
         }

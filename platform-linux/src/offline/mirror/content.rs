@@ -12,9 +12,10 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock, is_whole};
 use ostrakon_core::store::SeatNumber;
-use ostrakon_mirror::blocks::{CopyLabel, Identity, Label, place};
+use ostrakon_mirror::blocks::{CopyLabel, Identity, LABELS, Label, place};
 use ostrakon_mirror::rules::WitnessId;
 
+use super::erase::is_zero_around_labels;
 use super::{Location, MirrorError, Result, creation_error, device_error, identify, read};
 use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
 use crate::offline::allocation::{allocate, disable_copy_on_write};
@@ -23,7 +24,8 @@ use crate::offline::{OfflineError, checksum, content, writes};
 use crate::stderr_log::log_error;
 use crate::sys::durable;
 
-/// The command in all advice to erase a replica. Unlike `blkdiscard -f`, it refuses a mounted device.
+/// The command in all advice to discard a replica. Unlike `blkdiscard -f`, it refuses a mounted device. It does not
+/// zero a file, so no message calls that erased.
 pub(crate) const ERASE_REPLICA: &str =
     "`rm REPLICA` (block device: `wipefs -a REPLICA && blkdiscard -z REPLICA`)";
 
@@ -35,7 +37,7 @@ pub(crate) enum Content {
     /// An ordinary volume.
     Volume(VolumeId),
     Replica(Identity, CopyLabel),
-    /// A witness. It has no id while it is being formatted or dismantled.
+    /// A witness. Without an id, it is any device that a command has not finished filling or erasing.
     Witness(Identity, Option<WitnessId>),
     /// Unrecognized data.
     Other,
@@ -68,6 +70,7 @@ impl Content {
             return Ok(Self::Other);
         }
         let ends = content::ends(&device).map_err(|error| device_error(&device, BlockNo(0), error))?;
+        let mut foreign: Vec<BlockNo> = Vec::new();
         for end in ends.into_iter().filter(|end| !end.is_empty()) {
             let first = BlockNo(end.start);
             let bytes = read(&device, first, end.end - end.start)
@@ -77,11 +80,18 @@ impl Content {
                 block == [0; BLOCK_BYTES]
                     || own.is_some_and(|own| is_whole(block, moved.unwrap_or(BlockNo(at)), &own, checksum))
             };
-            if !end.zip(bytes.chunks(BLOCK_BYTES)).all(is_harmless) {
-                return Ok(Self::Other);
-            }
+            let blocks = end.zip(bytes.chunks(BLOCK_BYTES));
+            foreign.extend(
+                blocks
+                    .filter(|&block| !is_harmless(block))
+                    .map(|(at, _)| BlockNo(at)),
+            );
         }
-        Ok(Self::Blank)
+
+        // Filesystems keep their superblock where a label belongs, so only the whole device shows a torn label.
+        let is_blank = foreign.is_empty()
+            || foreign.iter().all(|at| LABELS.contains(at)) && is_zero_around_labels(&device)?;
+        Ok(if is_blank { Self::Blank } else { Self::Other })
     }
 
     /// Whether a new replica may be created here.
@@ -100,6 +110,10 @@ impl Content {
             Self::Blank => "blank".to_owned(),
             Self::Volume(id) => format!("the ordinary volume {id}"),
             Self::Replica(identity, _) => format!("a replica of the volume {}", identity.volume),
+            Self::Witness(identity, None) => format!(
+                "a device of the volume {} that an interrupted `mirror` command has left unfinished",
+                identity.volume
+            ),
             Self::Witness(identity, _) => format!("a witness of the volume {}", identity.volume),
             Self::Other => "not empty, and not part of an ostrakon volume".to_owned(),
         }
@@ -109,7 +123,7 @@ impl Content {
     pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
         // Other hosts show these texts too, so they must not say "this host".
         let replace = format!(
-            "Check --copy. If the path is correct and its data is not needed, erase it on its host: stop \
+            "Check --copy. If the path is correct and its data is not needed, discard it on its host: stop \
              that voter, and run {ERASE_REPLICA}. At its next start, the voter creates a new replica there"
         );
         let path = path.display();
@@ -128,7 +142,7 @@ impl Content {
             Self::Replica(found, _) if found.volume == identity.volume => Some(format!(
                 "the replica {path} and the witness come from different runs of `mirror convert`. {replace}"
             )),
-            Self::Witness(found, _) if found.volume == identity.volume => Some(format!(
+            Self::Witness(found, Some(_)) if found.volume == identity.volume => Some(format!(
                 "{path} is {}; expected a replica, a blank device or no file. Set --copy to a path on a \
                  local disk",
                 self.description()

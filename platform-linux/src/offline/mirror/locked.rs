@@ -3,6 +3,7 @@
 //! The replica header (`Head`) says whether it is standalone, paired or out of date. Its *history* says
 //! what it contains. Each host publishes both on the witness, the header in its status record.
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
@@ -22,9 +23,9 @@ use super::make::{new_id, not_a_replica};
 use super::rollback::roll_back;
 use super::{Content, MirrorError, Result, codec, device_error, flush, read, write, write_labels};
 use crate::disk::{AlignedBuffer, DeviceFile, SavedBlocks, UndoFile};
-use crate::offline::Volume;
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Inspection, Source};
+use crate::offline::{Volume, writes};
 
 /// The address in a status record whose host has not written one yet.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1);
@@ -209,7 +210,7 @@ impl LockedReplica {
         let at = status_record_block(self.seat());
         let mut buffer = AlignedBuffer::blocks(1);
         (witness.read_physical(at, buffer.bytes_mut()))
-            .and_then(|()| witness.write_physical(at, buffer.bytes()))
+            .and_then(|()| writes::write_unchanged(witness, at, buffer.bytes()))
             .map_err(|error| device_error(witness, at, error))?;
         flush(witness)
     }
@@ -231,19 +232,31 @@ impl LockedReplica {
     /// Restores the state from before an interrupted resync.
     pub(super) fn roll_back(mut self, saved: &SavedBlocks) -> Result<Self> {
         roll_back(&self.volume, saved)?;
-        // The label drops the undo file only once the restored blocks are durable, and the file is deleted
-        // only after that (C12). So a crash leaves either a consistent replica, or the means to repeat the
-        // rollback.
+        // The label drops the undo file only once the restored blocks are durable (C12). So a crash leaves either
+        // a consistent replica, or the means to repeat the rollback.
         self.label.is_consistent = true;
         self.label.undo = None;
         self.write_head(self.label.head)?;
-        if let Some(seat) = self.label.seat {
-            // If this fails, the voter deletes the file when it starts.
-            let _ = UndoFile::of(self.volume.device().path(), codec(self.identity), seat).remove();
-        }
         // Reopened, because the old `Volume` still reads through the undo file.
         self.volume = Volume::on(self.volume.into_device())?;
         Ok(self)
+    }
+
+    /// Deletes an undo file that the label no longer names. It still holds keys.
+    pub(super) fn remove_unused_undo_file(&self) -> Result<()> {
+        let (Some(seat), None) = (self.label.seat, self.label.undo) else {
+            return Ok(());
+        };
+        let file = UndoFile::of(self.volume.device().path(), codec(self.identity), seat);
+        match file.remove() {
+            // An unrelated file may have that name.
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(MirrorError::Refused(format!(
+                "cannot delete the unused undo file {}, which may hold keys: {error}. Delete it, and repeat this \
+                 command",
+                file.path().display()
+            ))),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn position(&self) -> Position {

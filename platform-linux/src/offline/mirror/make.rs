@@ -1,8 +1,8 @@
 //! Implements `ostrakon mirror create`, `convert` and `witness`.
 //!
 //! They turn a plain volume into the first replica, and format a witness for it. The *labels*, which
-//! identify a device as a replica or witness, come last. Until then the device keeps its old role, or
-//! every voter refuses it.
+//! identify a device as a replica or witness, come last. Until then the device keeps its old role, or is
+//! labeled as unfinished, so that every voter refuses it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -17,9 +17,10 @@ use ostrakon_mirror::rules::WitnessId;
 
 use super::content::{create_if_missing, open_exclusive, open_locked, preallocate, record_mount};
 use super::currency::Currency;
+use super::erase::UNFINISHED;
 use super::{
-    Content, ERASE_REPLICA, Location, MirrorError, Result, codec, creation_error, device_error, flush, read,
-    write, write_labels,
+    Content, ERASE_REPLICA, Location, MirrorError, Result, codec, complete_labels, creation_error,
+    device_error, flush, label_order, read, write, write_labels,
 };
 use crate::disk::{Access, DeviceFile, DeviceKind};
 use crate::entropy;
@@ -76,11 +77,26 @@ pub(super) fn idle_superblock(state: &SuperBlock, layout: &Layout) -> SuperBlock
     }
 }
 
-/// Writes empty election blocks, with the superblocks at a mirror's locations.
-pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<()> {
+/// Empties the election blocks. The superblocks stay, because a rerun needs them.
+pub(super) fn clear_election(device: &DeviceFile, state: SuperBlock) -> Result<()> {
     NewVolume { state }.lay_out(checksum, &mut [0; BLOCK_BYTES], |at, block| {
-        write(device, place(at), block)
+        if SUPER_COPIES.contains(&at) {
+            Ok(())
+        } else {
+            write(device, at, block)
+        }
     })
+}
+
+/// Writes empty election blocks, and the superblocks at a mirror's locations. Its labels make them valid.
+fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<()> {
+    clear_election(device, state)?;
+    for at in SUPER_COPIES {
+        let mut block = [0; BLOCK_BYTES];
+        state.encode(at, checksum, &mut block);
+        write(device, place(at), &block)?;
+    }
+    Ok(())
 }
 
 /// Makes a device a plain volume by writing superblocks over its labels. The store and the election
@@ -88,12 +104,14 @@ pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<(
 pub(super) fn write_superblocks(device: &DeviceFile, state: &SuperBlock) -> Result<()> {
     // Otherwise a power cut could leave valid superblocks in front of a partly copied store.
     flush(device)?;
-    for at in SUPER_COPIES {
+    // One copy at a time. The device keeps its role until the second label is gone.
+    for at in label_order(device) {
         let mut block = [0; BLOCK_BYTES];
         state.encode(at, checksum, &mut block);
         write(device, at, &block)?;
+        flush(device)?;
     }
-    flush(device)
+    Ok(())
 }
 
 /// The store's layout. Fails if the volume cannot be replicated.
@@ -121,7 +139,7 @@ fn convert_in_place(volume: Volume) -> Result<(Volume, WitnessId)> {
     // A crash before the labels leaves a plain volume whose seats belong to no real host. Voters refuse it,
     // and a rerun converts it.
     assign_seats(&volume)?;
-    label_first_replica(volume.into_device(), state)
+    label_first_replica(volume.into_device(), state, new_identity(&state))
 }
 
 /// Assigns both seats (leader slots) to fixed placeholder hosts. In a mirror, a seat belongs to whichever
@@ -131,9 +149,18 @@ fn assign_seats(volume: &Volume) -> Result<()> {
         .reassign_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?)
 }
 
-fn label_first_replica(device: DeviceFile, state: SuperBlock) -> Result<(Volume, WitnessId)> {
-    let volume = state.volume;
-    let mirror = entropy::bytes();
+fn new_identity(state: &SuperBlock) -> Identity {
+    Identity {
+        volume: state.volume,
+        mirror: entropy::bytes(),
+    }
+}
+
+fn label_first_replica(
+    device: DeviceFile,
+    state: SuperBlock,
+    identity: Identity,
+) -> Result<(Volume, WitnessId)> {
     let witness = new_id();
     // A replica's superblocks lie beside the usual ones, so a plain volume keeps its own until the labels
     // overwrite them.
@@ -143,7 +170,7 @@ fn label_first_replica(device: DeviceFile, state: SuperBlock) -> Result<(Volume,
         is_confirmed: true,
         ..CopyLabel::first(witness)
     };
-    write_labels(&device, Identity { volume, mirror }, Label::Copy(label))?;
+    write_labels(&device, identity, Label::Copy(label))?;
     Ok((Volume::on(device)?, witness))
 }
 
@@ -181,7 +208,7 @@ fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bo
         _ => open_exclusive(path)?,
     };
     if matches!(content, Content::Other) {
-        content::erase(&device).map_err(|error| device_error(&device, BlockNo(0), error))?;
+        content::clear_ends(&device).map_err(|error| device_error(&device, BlockNo(0), error))?;
     }
     Ok(device)
 }
@@ -199,18 +226,13 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
     let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
     // The label without an id comes first, and the one with the id last. A crash in between leaves a device
     // that no voter uses, and that `mirror convert` or `mirror witness` can complete.
-    write_labels(device, identity, Label::Witness(None))?;
+    write_labels(device, identity, UNFINISHED)?;
     let size = device
         .size()
         .map_err(|error| device_error(device, BlockNo(0), error))?
         / BLOCK_BYTES as u64;
     if had_store {
-        for (first, count) in chunks(geometry.reserved.0..size.min(geometry.total_blocks())) {
-            let zeros = vec![0; count as usize * BLOCK_BYTES];
-            if read(device, first, count).is_ok_and(|found| found != zeros) {
-                write(device, first, &zeros)?;
-            }
-        }
+        content::zero(device, geometry.reserved.0..size.min(geometry.total_blocks()))?;
     }
     write_election(device, *replica.state())?;
     // Clients read the limits of the store.
@@ -286,8 +308,10 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
         Content::Volume(id) => Some(id),
         _ => None,
     };
+    let may_become_witness =
+        on_witness.is_vacant() || matches!(on_witness, Content::Witness(_, None)) || force && own.is_none();
     let (replica, id, device) = match (on_witness, Content::of(replica, own)?) {
-        // The conversion is complete, except perhaps for truncating the witness.
+        // The conversion is complete, except perhaps for the witness's second label and its truncation.
         (Content::Witness(of, Some(_)), Content::Replica(own, _)) if of == own => {
             // After a conversion, the manual tells the operator to delete the other replica. Here that may be
             // the only up-to-date one, so the command must not report success.
@@ -305,24 +329,27 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
                 )));
             }
             let state = *volume.state();
-            return shrink(&open_exclusive(witness)?, &state).map(|()| state);
+            let device = open_exclusive(witness)?;
+            complete_labels(&device)?;
+            return shrink(&device, &state).map(|()| state);
         }
         // The volume is on the future witness, and its store moves to the replica.
         (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, replica)?,
+        // An earlier run stopped while it copied the store.
+        (Content::Volume(id), Content::Witness(of, None)) if of.volume == id => move_store(witness, replica)?,
         // An earlier run stopped before the volume became the witness. The volume may have served since, so
         // it is copied again. A replica without a seat was never used by a voter, so nothing is lost.
         (Content::Volume(id), Content::Replica(of, label)) if of.volume == id && label.seat.is_none() => {
             move_store(witness, replica)?
         }
         // An earlier run labeled the replica, and stopped before the witness was complete.
-        (Content::Missing | Content::Blank | Content::Witness(_, None), Content::Replica(of, label))
-            if label.seat.is_none() =>
-        {
-            (
-                Volume::on(open_locked(replica)?)?,
-                label.head.witness.unwrap_or_else(new_id),
-                open_witness(witness, replica, Some(of.volume), force)?,
-            )
+        (_, Content::Replica(of, label)) if label.seat.is_none() && may_become_witness => {
+            let volume = Volume::on(open_locked(replica)?)?;
+            let device = open_witness(witness, replica, Some(of.volume), force)?;
+            complete_labels(volume.device())?;
+            // An interrupted `mirror undo` may have freed them.
+            assign_seats(&volume)?;
+            (volume, label.head.witness.unwrap_or_else(new_id), device)
         }
         // The volume becomes the replica in place. The witness is checked and allocated first, so that a
         // refusal leaves the volume unchanged.
@@ -369,14 +396,12 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
     create_if_missing(to)?;
     let device = open_locked(to)?;
     preallocate(&device, state.geometry.total_blocks())?;
-    // Erase an earlier attempt's labels first, so that a partial copy is never a valid replica.
-    for at in SUPER_COPIES {
-        write(&device, at, &[0; BLOCK_BYTES])?;
-    }
-    flush(&device)?;
+    // This label comes first, so that a partial copy is never a valid replica, and a rerun recognizes it.
+    let identity = new_identity(&state);
+    write_labels(&device, identity, UNFINISHED)?;
     copy_store(volume.device(), &device, &state.geometry)?;
     // The new device is never an ordinary volume, so no interruption leaves two of them.
-    let (replica, id) = label_first_replica(device, state)?;
+    let (replica, id) = label_first_replica(device, state, identity)?;
     assign_seats(&replica)?;
     Ok((replica, id, volume.into_device()))
 }
@@ -390,8 +415,14 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     // The witness gets the store's label, so a replica without one must fail before `--force` erases anything.
     Source::open(&volume)?;
     witness::probe(witness)?;
-    let why = match Content::of(witness, None)? {
-        Content::Witness(found, Some(_)) if found == identity => Some(String::from(
+    let on_witness = Content::of(witness, None)?;
+    let is_own = matches!(on_witness, Content::Witness(found, Some(_)) if found == identity);
+    if is_own && !force && complete_labels(&open_exclusive(witness)?)? {
+        return Ok(());
+    }
+
+    let why = match on_witness {
+        _ if is_own => Some(String::from(
             "is already a witness of this replica. If `ostrakon status` reports it as corrupt, add --force \
              to recreate it",
         )),

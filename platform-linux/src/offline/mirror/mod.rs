@@ -5,6 +5,7 @@
 //!
 //! - `content`: identifies, locks and allocates a device.
 //! - `currency`: whether a replica has every acknowledged write.
+//! - `erase`: zeroes a device that the mirror no longer needs.
 //! - `export`: saves the writes that a promotion or corruption has lost.
 //! - `growth`: updates the devices during online growth.
 //! - `histories`: reads what each replica contains.
@@ -19,6 +20,7 @@
 
 mod content;
 mod currency;
+mod erase;
 mod export;
 mod growth;
 mod histories;
@@ -55,7 +57,7 @@ pub(crate) use upgrade::{upgrade, upgrade_stopped};
 use super::change::{ChangeError, io_error};
 use super::format::FormatError;
 use super::store::StoreError;
-use super::{OfflineError, Volume, checksum};
+use super::{OfflineError, Volume, checksum, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError, OpenError};
 
 /// Why a command has failed.
@@ -136,15 +138,12 @@ pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::resu
 fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
     let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
     buffer.bytes_mut().copy_from_slice(bytes);
-    super::writes::note(device.path());
-    let written = device.write_physical(first, buffer.bytes());
+    let written = writes::write_physical(device, first, buffer.bytes());
     written.map_err(|error| device_error(device, first, error))
 }
 
 fn flush(device: &DeviceFile) -> Result<()> {
-    device
-        .flush()
-        .map_err(|error| device_error(device, BlockNo(0), error))
+    writes::flush(device).map_err(|error| device_error(device, BlockNo(0), error))
 }
 
 fn device_error(device: &DeviceFile, at: BlockNo, error: IoError) -> MirrorError {
@@ -157,11 +156,49 @@ fn write_labels(device: &DeviceFile, identity: Identity, label: Label) -> Result
     // and lose those writes.
     flush(device)?;
     // One copy at a time, so that a power cut can tear only one of them.
-    for at in LABELS {
+    for at in label_order(device) {
         write(device, at, &codec(identity).label(at, &label))?;
         flush(device)?;
     }
     Ok(())
+}
+
+/// The label in one of the two copies, whose bytes these are.
+fn label_in(at: BlockNo, bytes: &[u8]) -> Option<(Identity, Label)> {
+    let copies = LABELS.map(|copy| if copy == at { bytes } else { &[] });
+    ostrakon_mirror::blocks::identify(copies, checksum)
+}
+
+/// The order in which to overwrite a device's labels, or a plain volume's superblocks. The copy that says what the
+/// device is comes last. After an interruption it may be the only valid one, which a torn write would destroy.
+fn label_order(device: &DeviceFile) -> [BlockNo; 2] {
+    let current = identify(device);
+    let mut copies = LABELS;
+    copies.sort_by_cached_key(|&at| {
+        let bytes = read(device, at, 1).unwrap_or_default();
+        let is_superblock =
+            !bytes.is_empty() && ostrakon_core::format::identify(&bytes, at, checksum).is_ok();
+        (
+            label_in(at, &bytes).map(|label| Some(label) == current),
+            is_superblock,
+        )
+    });
+    copies
+}
+
+/// Writes the second copy of a label, if an interrupted command has left only one. Returns whether it has.
+fn complete_labels(device: &DeviceFile) -> Result<bool> {
+    let Some((identity, label)) = identify(device) else {
+        return Ok(false);
+    };
+    let [at, _] = label_order(device);
+    let bytes = read(device, at, 1).unwrap_or_default();
+    if label_in(at, &bytes) == Some((identity, label)) {
+        return Ok(false);
+    }
+
+    write(device, at, &codec(identity).label(at, &label))?;
+    flush(device).map(|()| true)
 }
 
 fn creation_error(path: &Path) -> impl Fn(io::Error) -> MirrorError {

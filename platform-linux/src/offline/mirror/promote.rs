@@ -333,6 +333,8 @@ fn promote_locked(
     if let Some(saved) = saved_blocks(locked.volume.device(), locked.identity, &locked.label) {
         locked = locked.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
     }
+    // If this fails, the voter deletes the file when it starts.
+    let _ = locked.remove_unused_undo_file();
     let mut epoch: u64 = 0;
     let plan = |store: StorePosition| {
         let skip: Skip;

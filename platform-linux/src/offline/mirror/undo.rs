@@ -1,64 +1,105 @@
 //! Implements `ostrakon mirror undo`, which converts a replica back to a plain volume.
+//!
+//! The superblocks that replace the target's labels are the commit point. Before it, the replica is whole, and a
+//! rerun starts again. After it, a rerun only completes the superblocks, and erases the other device.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_mirror::blocks::{self, Label};
+use ostrakon_core::format::ids::{BlockNo, VolumeId};
+use ostrakon_core::store::SeatNumber;
+use ostrakon_core::superblock::Copies;
+use ostrakon_mirror::blocks::{self, Identity};
 
 use super::content::{open_locked, preallocate};
+use super::erase::{UNFINISHED, erase, erase_labels, is_zero_around_labels};
 use super::locked::LockedReplica;
-use super::make::{chunks, copy_store, idle_superblock, write_election, write_superblocks};
-use super::{Content, ERASE_REPLICA, MirrorError, Result, device_error, read, write_labels};
-use crate::disk::DeviceFile;
-use crate::offline::exclusive::write_durably;
-use crate::offline::seats::Seats;
-use crate::offline::store::Source;
-use crate::offline::{content, witness};
+use super::make::{chunks, clear_election, copy_store, idle_superblock, not_a_replica, write_superblocks};
+use super::{
+    Content, ERASE_REPLICA, Exports, MirrorError, Result, codec, device_error, flush, read, write_labels,
+};
+use crate::disk::{DeviceFile, UndoFile};
+use crate::offline::exclusive::{superblock_copies, write_all, write_durably};
+use crate::offline::seats::{SeatOwner, Seats};
+use crate::offline::store::{Inspection, Source};
+use crate::offline::{Volume, witness};
 
 /// A completed conversion.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Undone {
-    pub(crate) had_witness: bool,
+    /// Whether the volume was a plain one already.
+    pub(crate) was_plain: bool,
+    /// Whether the device that does not hold the volume is zeroed.
+    pub(crate) is_other_erased: bool,
+    /// The replica's exports, which hold keys, and which only the operator deletes.
+    pub(crate) exports: Vec<PathBuf>,
 }
 
-fn erase(mut device: DeviceFile) -> Result<()> {
-    device.set_mirrored(None);
-    content::erase(&device).map_err(|error| device_error(&device, BlockNo(0), error))
-}
-
-/// The advice for a witness device that holds a plain volume with the replica's id.
-fn refuse_plain_witness(path: &Path, locked: &LockedReplica) -> MirrorError {
-    let position = witness::open(path, witness::TIMEOUT).map(|plain| plain.log_position());
-    let advice = if position.is_ok_and(|position| position.logged >= locked.position().logged) {
-        format!(
-            "If an interrupted `mirror undo` wrote it, the only remaining step is to erase this obsolete \
-             replica, with {ERASE_REPLICA}. Save the other host's replica with `kv export --salvage` before \
-             you erase it too"
-        )
-    } else {
-        "But it lacks writes that the replica has, so keep the replica. `ostrakon mirror witness --force` \
-         overwrites the older volume with a new witness"
-            .to_owned()
-    };
-    MirrorError::Refused(format!(
-        "{} already holds this volume in unreplicated form. {advice}",
-        path.display()
-    ))
+/// The device that the plain volume does not need.
+enum Spare {
+    /// It belongs to this mirror.
+    Labeled(DeviceFile, Identity),
+    /// It is zero, except perhaps for a torn label.
+    Zeroed(DeviceFile),
+    /// The witness is lost, or its path holds something else.
+    Absent,
 }
 
 /// Makes the replica a plain volume with free seats, and erases the witness. With `onto_witness`, the
 /// volume moves to the witness device, and the replica is erased.
 pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result<Undone> {
+    let on_replica = Content::of(replica, None)?;
+    let on_witness = witness::probe(witness)
+        .ok()
+        .and_then(|()| Content::of(witness, None).ok());
+
+    let committed = match (on_replica, on_witness) {
+        (Content::Volume(id), _) if !onto_witness => Some(resume_in_place(witness, on_witness, replica, id)?),
+        (Content::Replica(of, _) | Content::Witness(of, None), Some(Content::Volume(id)))
+            if of.volume == id =>
+        {
+            Some(resume_move(witness, replica, on_replica, onto_witness)?)
+        }
+        (Content::Blank, Some(Content::Volume(_))) if onto_witness => {
+            Some(resume_move(witness, replica, on_replica, onto_witness)?)
+        }
+        _ => None,
+    };
+    let was_plain = committed.is_some();
+    let (plain, spare) = match committed {
+        Some(devices) => devices,
+        None => commit(witness, on_witness, replica, onto_witness)?,
+    };
+
+    complete_superblocks(&plain)?;
+    match &spare {
+        Spare::Labeled(device, identity) => {
+            if onto_witness {
+                require_intact(&plain)?;
+            }
+            erase(device, *identity)?;
+        }
+        Spare::Zeroed(device) => erase_labels(device)?,
+        Spare::Absent => {}
+    }
+    Ok(Undone {
+        was_plain,
+        is_other_erased: !matches!(spare, Spare::Absent),
+        exports: exports(replica, plain.state().volume),
+    })
+}
+
+/// Everything up to the commit point.
+fn commit(
+    witness: &Path,
+    on_witness: Option<Content>,
+    replica: &Path,
+    onto_witness: bool,
+) -> Result<(Volume, Spare)> {
     let mut locked = LockedReplica::open(witness, replica)?;
     // Any other replica may lack acknowledged writes, which the plain volume would lose permanently.
     locked.require_standalone()?;
-    let found = witness::probe(witness)
-        .ok()
-        .and_then(|()| Content::of(witness, None).ok());
-    let is_own = matches!(found, Some(Content::Witness(found, _)) if found == locked.identity);
-    if found == Some(Content::Volume(locked.identity.volume)) {
-        return Err(refuse_plain_witness(witness, &locked));
-    } else if onto_witness && !is_own {
+    let is_own = matches!(on_witness, Some(Content::Witness(found, _)) if found == locked.identity);
+    if onto_witness && !is_own {
         return Err(MirrorError::Refused(format!(
             "{} is not the witness of this replica. Omit --onto-witness, or run `ostrakon mirror witness` \
              first",
@@ -67,7 +108,6 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
     }
     locked.require_intact()?;
     let head = locked.label.head;
-    let undone = Undone { had_witness: is_own };
     let source = Source::open(&locked.volume)?;
     let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
     let mut free_seats: Vec<(BlockNo, Vec<u8>)> = Vec::new();
@@ -89,13 +129,14 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
         }
         preallocate(device, state.geometry.total_blocks())?;
     }
+    // No voter will open this replica again, and delete the file.
+    locked.remove_unused_undo_file()?;
 
     // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
     // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(head)?;
     if let Some(device) = &witness {
-        // No voter uses a witness without an id, but a rerun of this command still recognizes it.
-        write_labels(device, locked.identity, Label::Witness(None))?;
+        write_labels(device, locked.identity, UNFINISHED)?;
     }
     let own = locked.volume.device();
     if let Some(device) = target {
@@ -108,14 +149,141 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
             write_durably(device, *at, block).map_err(|error| device_error(device, *at, error))?;
         }
     }
-    write_election(target.unwrap_or(own), state)?;
-    // The commit point: the target is now a plain volume. The other device is erased only afterwards, so a
-    // crash never leaves the data without a usable device.
+    clear_election(target.unwrap_or(own), state)?;
     write_superblocks(target.unwrap_or(own), &state)?;
-    match witness {
-        Some(_) if onto_witness => erase(locked.volume.into_device())?,
-        Some(device) => erase(device)?,
-        None => {}
+
+    let own = locked.volume.into_device();
+    let (plain, spare) = match witness {
+        Some(witness) if onto_witness => (witness, Spare::Labeled(own, locked.identity)),
+        Some(witness) => (own, Spare::Labeled(witness, locked.identity)),
+        None => (own, Spare::Absent),
+    };
+    Ok((Volume::on(plain)?, spare))
+}
+
+/// Opens a plain volume that this command may have made.
+fn open_plain(path: &Path, replica: &Path) -> Result<Volume> {
+    let plain = Volume::on(open_locked(path)?)?;
+    if plain.state().geometry.has_seats() {
+        Ok(plain)
+    } else {
+        Err(not_a_replica(replica))
     }
-    Ok(undone)
+}
+
+/// The replica's path holds the plain volume `id`.
+fn resume_in_place(
+    witness: &Path,
+    on_witness: Option<Content>,
+    replica: &Path,
+    id: VolumeId,
+) -> Result<(Volume, Spare)> {
+    let spare = match on_witness {
+        Some(Content::Witness(of, None)) if of.volume == id => Spare::Labeled(open_locked(witness)?, of),
+        // The volume lives on elsewhere, so this one is an old copy of it.
+        Some(Content::Witness(..) | Content::Replica(..) | Content::Volume(_)) => {
+            return Err(not_a_replica(replica));
+        }
+        Some(Content::Blank) => open_zeroed(witness)?.unwrap_or(Spare::Absent),
+        Some(Content::Missing | Content::Other) | None => Spare::Absent,
+    };
+    Ok((open_plain(replica, replica)?, spare))
+}
+
+/// The witness's path holds a plain volume, which is the replica's unless that is blank.
+fn resume_move(
+    witness: &Path,
+    replica: &Path,
+    on_replica: Content,
+    onto_witness: bool,
+) -> Result<(Volume, Spare)> {
+    let refuse = |advice: &str| {
+        MirrorError::Refused(format!(
+            "{} already holds this volume in unreplicated form. {advice}",
+            witness.display()
+        ))
+    };
+    let plain = open_plain(witness, replica)?;
+
+    let spare = match on_replica {
+        Content::Replica(identity, _) => {
+            let old = Volume::on(open_locked(replica)?)?;
+            if plain.log_position().logged < old.log_position().logged {
+                return Err(refuse(
+                    "But it lacks writes that the replica has, so keep the replica. `ostrakon mirror witness --force` \
+                     overwrites the older volume with a new witness",
+                ));
+            }
+            // This command frees them before its commit, so this replica is not the one that it has moved.
+            if !has_free_seats(&old)? {
+                return Err(refuse(&format!(
+                    "If `mirror undo` on the other host wrote it, this replica is obsolete. Save its keys with \
+                     `ostrakon kv export REPLICA --salvage`, and discard it with {ERASE_REPLICA}"
+                )));
+            }
+            Spare::Labeled(old.into_device(), identity)
+        }
+        Content::Witness(identity, _) => Spare::Labeled(open_locked(replica)?, identity),
+        _ => open_zeroed(replica)?.ok_or_else(|| {
+            refuse(&format!(
+                "{} has no label, but is not erased. If it was the replica, zero it with `shred -n 0 -z REPLICA`",
+                replica.display()
+            ))
+        })?,
+    };
+    if !onto_witness {
+        return Err(refuse(
+            "To finish an interrupted `mirror undo`, which erases the replica, add --onto-witness",
+        ));
+    }
+    Ok((plain, spare))
+}
+
+fn open_zeroed(path: &Path) -> Result<Option<Spare>> {
+    let device = open_locked(path)?;
+    Ok(is_zero_around_labels(&device)?.then_some(Spare::Zeroed(device)))
+}
+
+fn has_free_seats(replica: &Volume) -> Result<bool> {
+    let source = Source::open(replica)?;
+    let seats = Seats::read(&source)?;
+    let [one, two] = SeatNumber::ALL.map(|seat| seats.owner(seat));
+    Ok([one?, two?] == [SeatOwner::Nobody; 2])
+}
+
+/// Makes the plain volume durable, with both superblocks. An interrupted run may have torn the second.
+fn complete_superblocks(plain: &Volume) -> Result<()> {
+    let view = plain.view();
+    if matches!(view.copies, Copies::Only(_)) && !view.is_complete() && view.live_server().is_none() {
+        let [missing, _] = superblock_copies(plain, plain.state());
+        write_all(plain, [missing], &mut write_durably)?;
+    }
+    flush(plain.device())
+}
+
+/// Reads the moved store back, before its original is erased.
+fn require_intact(plain: &Volume) -> Result<()> {
+    let inspection = Inspection::of(&mut Source::open(plain)?, &mut |_, _| {})?;
+    let Some(flaw) = inspection.lost_blocks().next() else {
+        return Ok(());
+    };
+    Err(MirrorError::Refused(format!(
+        "block {} of the moved volume {} is corrupt, so the replica is not erased. Check that device, and save the \
+         replica's keys with `ostrakon kv export REPLICA --salvage`",
+        flaw.block,
+        plain.device().path().display()
+    )))
+}
+
+/// An erased replica no longer shows its seat or its mirror, so this looks for the exports of both seats.
+fn exports(replica: &Path, volume: VolumeId) -> Vec<PathBuf> {
+    let any_mirror = codec(Identity {
+        volume,
+        mirror: [0; 16],
+    });
+    let of_seat = |seat| Exports::of(replica, &UndoFile::of(replica, any_mirror, seat)).list();
+    let mut paths = SeatNumber::ALL.map(of_seat).concat();
+    paths.sort();
+    paths.dedup();
+    paths
 }

@@ -19,7 +19,7 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
             json!({}),
             "no copy of this volume's superblock can be read; check the path to the device. If the device \
              was reformatted, restart this node. For a replicated volume, see `ostrakon status`. If both \
-             copies are lost on a shared disk, the volume must be reformatted, which erases all keys and \
+             copies are lost on a shared disk, the volume must be reformatted, which discards all keys and \
              application state: stop all nodes, and on one host run `ostrakon format DEVICE --force \
              --quorum-count 1`, adjusted to your original quorum count and options, such as --store"
                 .to_owned(),

@@ -1,13 +1,13 @@
 use std::fs;
 use std::path::PathBuf;
 
-use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_harness::released;
 use tempfile::TempDir;
 
 use super::*;
-use crate::disk::{Access, IoError};
+use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
+use crate::offline::interruption::{Fault, Interruption, interrupt};
 use crate::offline::store::{Draft, Scope, Survey};
 
 const NAMES: [&str; 3] = ["witness", "copy1", "copy2"];
@@ -68,18 +68,18 @@ mod slow {
         let expected = revision(&unpack(&images).1[1]);
         let completes = |&cut: &usize| {
             let (_directory, [witness, ours, theirs]) = unpack(&images);
-            let mut left = 0..cut;
-            let outcome = upgrade(
-                &witness,
-                &ours,
-                Voters::Stopped,
-                &mut |device, at, block| match left.next() {
-                    Some(_) => write_durably(device, at, block),
-                    None => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
-                },
-            );
-            assert!(!matches!(run(&witness, &theirs), Ok(true)), "{cut}");
-            assert_eq!(run(&witness, &ours).unwrap(), outcome.is_err(), "{cut}");
+            let power_cut = Interruption {
+                step: cut,
+                fault: Fault::PowerCut,
+                seed: cut as u64,
+            };
+            let outcome = interrupt(power_cut, || run(&witness, &ours).unwrap());
+            if matches!(run(&witness, &theirs), Ok(true)) {
+                // The cut came before the claim, so the other replica has won it.
+                assert!(cut < 4 && !matches!(run(&witness, &ours), Ok(true)), "{cut}");
+                return false;
+            }
+            assert_eq!(run(&witness, &ours).unwrap(), outcome.is_none(), "{cut}");
             assert_eq!(
                 (version(&witness), version(&ours), revision(&ours)),
                 (4, 4, expected),
@@ -89,7 +89,7 @@ mod slow {
                 !run(&witness, &theirs).unwrap() && fs::read(theirs).unwrap() == images[2],
                 "{cut}"
             );
-            outcome.is_ok()
+            outcome.is_some()
         };
         assert!((0..200).find(completes) > Some(10));
     }
