@@ -17,6 +17,8 @@ mod grow;
 mod help;
 mod host_name;
 mod hung_devices;
+#[cfg(test)]
+mod interruption;
 mod kv;
 mod metadata;
 mod mirror;
