@@ -250,13 +250,13 @@ impl Paths {
              its keys with `ostrakon kv export REPLICA --salvage`, and discard it with {ERASE_REPLICA}. Its undo \
              file and exports hold keys too: see docs/two-copies.md#converting-a-volume"
         );
-        for export in &undone.exports {
-            text += &format!(
-                "\nThe export {} still holds keys. Delete it once you no longer need them",
+        let exports = undone.exports.iter().map(|export| {
+            format!(
+                "The export {} still holds keys. Delete it once you no longer need them",
                 export.display()
-            );
-        }
-        text
+            )
+        });
+        printable_lines(std::iter::once(text).chain(exports))
     }
 
     fn promote(&self, accepts_loss: bool) -> Result<(Exit, String), MirrorError> {
