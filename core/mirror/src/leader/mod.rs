@@ -26,7 +26,7 @@ use self::branch::WitnessWait;
 use self::sync::Synchronizer;
 use self::task::{Context, Peer, TaskKind};
 use self::tasks::Tasks;
-use self::verification::{NextStep, PeerUndo, Scope};
+use self::verification::{NextStep, PeerUndo, Scope, Verifications};
 use crate::history::History;
 use crate::io::Io;
 use crate::message::{Body, Command, Reply, SessionRequest, Ticket, UndoPolicy};
@@ -106,6 +106,7 @@ pub(crate) struct Leader {
     /// it (C16).
     last_invitation: Option<(PairId, Lineage)>,
     peer_undo: PeerUndo,
+    verifications: Verifications,
     /// Since when the leader has been trying to go standalone.
     blocked_since: Option<Instant>,
     /// The earliest times for the next consent request, claim and invitation.
@@ -135,6 +136,7 @@ impl Leader {
             progress: Progress::default(),
             last_invitation: None,
             peer_undo: PeerUndo::Untried,
+            verifications: Verifications::default(),
             blocked_since: None,
             request_consent_at: now,
             claim_at: now,
@@ -458,7 +460,7 @@ impl Leader {
                             session: session.id,
                             shares_history: sync.shares_history,
                         };
-                        verification::after_resync(node, scope, header)
+                        verification::after_resync(node, &mut self.verifications, scope, header)
                     }
                     _ => NextStep::Wait,
                 };
@@ -517,7 +519,7 @@ impl Leader {
         let is_same_size = node.peer_extent() == node.replica.extent();
         let may_pair = is_peer_ready && is_same_size && !node.is_peer_shutting_down();
         if !may_pair {
-            // A verification would be outdated when the peer returns.
+            // The undo file may work again when the peer returns.
             self.peer_undo = PeerUndo::Untried;
         }
         // The peer checks the invitation against the last status that it has received (C10).
@@ -526,7 +528,7 @@ impl Leader {
             && node.link.has_announced(header, node.replica.history())
             && now >= self.invite_at
             && (self.has_recovered || cannot_open)
-            && let Some(policy) = self.peer_undo.policy(now, node)
+            && let Some(policy) = self.peer_undo.policy(now, node, &mut self.verifications)
         {
             let random = node.io.random_id();
             // A removed replica may have left a higher rank on the witness, to which a replica without a history yields.

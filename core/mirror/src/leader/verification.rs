@@ -52,27 +52,71 @@ fn unsaved_branch(node: &Node) -> Option<BranchId> {
         .then_some(theirs.tip)
 }
 
-/// Starts a verification, or returns its result.
-fn poll(node: &mut Node, scope: Scope) -> Option<Verification> {
-    match node.verifier {
-        Verifier::Ended(session, verification) if session == scope.session => {
-            if let Verification::Corrupt(block) = verification {
-                node.replica.note_corrupt(block);
+/// A verification that this leadership has requested.
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    id: Ticket,
+    session: Ticket,
+    peer_branch: BranchId,
+    /// Together with the verifications that it continues, it covers the pages from this checkpoint on.
+    first_checkpoint: u64,
+    /// The newest checkpoint when it began. That one may not have been durable yet.
+    newest_checkpoint: u64,
+}
+
+/// The verifications of one leadership. A link may break more often than a large one takes, so each continues
+/// where the last one began.
+#[derive(Debug, Default)]
+pub(super) struct Verifications {
+    latest: Option<Request>,
+}
+
+impl Verifications {
+    /// Starts a verification, or returns its result.
+    fn poll(&mut self, node: &mut Node, scope: Scope, peer_branch: BranchId) -> Option<Verification> {
+        let ended = match node.verifier {
+            Verifier::Running(_) => return None,
+            Verifier::Ended(id, verification) => (self.latest)
+                .filter(|latest| latest.id == id && latest.peer_branch == peer_branch)
+                .map(|latest| (latest, verification)),
+            Verifier::Idle => None,
+        };
+        // The peer has the older pages, and repairs them (C9, C13).
+        let first_checkpoint = match node.replica.intent.shared_checkpoint() {
+            Some(shared) if scope.shares_history => shared + 1,
+            _ => 0,
+        };
+
+        let unverified_from = match ended {
+            Some((latest, verification)) if latest.session == scope.session => {
+                if let Verification::Corrupt(block) = verification {
+                    node.replica.note_corrupt(block);
+                }
+                return Some(verification);
             }
-            return Some(verification);
-        }
-        Verifier::Running(_) => {}
-        Verifier::Idle | Verifier::Ended(..) => {
-            // The peer has the older pages, and repairs them (C9, C13).
-            let first_checkpoint = match node.replica.intent.shared_checkpoint() {
-                Some(shared) if scope.shares_history => shared + 1,
-                _ => 0,
-            };
-            node.io.outputs.push_back(Output::Verify { first_checkpoint });
-            node.verifier = Verifier::Running(scope.session);
-        }
+            // The store has continued without the peer since that session.
+            Some((latest, Verification::Intact))
+                if latest.first_checkpoint <= first_checkpoint && node.replica.corrupt.is_empty() =>
+            {
+                latest.newest_checkpoint.max(first_checkpoint)
+            }
+            _ => first_checkpoint,
+        };
+
+        let id = node.io.ticket();
+        self.latest = Some(Request {
+            id,
+            session: scope.session,
+            peer_branch,
+            first_checkpoint,
+            newest_checkpoint: node.replica.newest_checkpoint,
+        });
+        node.verifier = Verifier::Running(id);
+        node.io.outputs.push_back(Output::Verify {
+            first_checkpoint: unverified_from,
+        });
+        None
     }
-    None
 }
 
 /// Makes the peer, which is in `branch`, export its keys before it accepts another session.
@@ -100,21 +144,26 @@ impl PeerUndo {
     }
 
     /// The policy of the next invitation, or `None` while that must wait.
-    pub(super) fn policy(&mut self, now: Instant, node: &mut Node) -> Option<UndoPolicy> {
+    pub(super) fn policy(
+        &mut self,
+        now: Instant,
+        node: &mut Node,
+        verifications: &mut Verifications,
+    ) -> Option<UndoPolicy> {
         if matches!(*self, Self::RetryAt(at) if now < at) {
             return None;
         }
         if node.io.settings.undo_policy == UndoPolicy::Required {
             return Some(UndoPolicy::Required);
         }
-        if unsaved_branch(node).is_none() {
+        let Some(branch) = unsaved_branch(node) else {
             return Some(UndoPolicy::Optional);
-        }
+        };
         let Self::Unreliable(scope) = *self else {
             return Some(UndoPolicy::Required);
         };
 
-        match poll(node, scope)? {
+        match verifications.poll(node, scope, branch)? {
             Verification::Intact => return Some(UndoPolicy::Optional),
             // The resync may still repair the page, so it is too early for an export.
             Verification::Corrupt(_) | Verification::Failed => *self = Self::retry(now, node),
@@ -123,11 +172,16 @@ impl PeerUndo {
     }
 }
 
-pub(super) fn after_resync(node: &mut Node, scope: Scope, header: Head) -> NextStep {
+pub(super) fn after_resync(
+    node: &mut Node,
+    verifications: &mut Verifications,
+    scope: Scope,
+    header: Head,
+) -> NextStep {
     let Some(branch) = unsaved_branch(node) else {
         return NextStep::Pair;
     };
-    match poll(node, scope) {
+    match verifications.poll(node, scope, branch) {
         None => NextStep::Wait,
         Some(Verification::Intact) => NextStep::Pair,
         Some(Verification::Corrupt(_) | Verification::Failed) => {

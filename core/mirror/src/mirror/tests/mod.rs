@@ -9,6 +9,7 @@ mod promotion;
 mod refusal;
 mod resync;
 mod rig;
+mod verification;
 
 use alloc::vec::Vec;
 

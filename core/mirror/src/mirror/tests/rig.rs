@@ -171,6 +171,8 @@ pub(super) struct Host {
     pub(super) can_export: bool,
     /// The result of each verification. `None` holds it back.
     pub(super) verification: Option<Verification>,
+    /// The first checkpoint of each verification.
+    pub(super) verified_from: Vec<u64>,
     /// Each export, with the test block at that time.
     pub(super) exports: Vec<(ExportName, Block)>,
     transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
@@ -223,6 +225,7 @@ impl Rig {
                 holds_messages: false,
                 can_export: true,
                 verification: Some(Verification::Intact),
+                verified_from: Vec::new(),
                 exports: Vec::new(),
                 transfers: Vec::new(),
                 outbox: Vec::new(),
@@ -265,7 +268,8 @@ impl Rig {
                             .extend(host.can_export.then(|| (name, host.replica.block(test_block()))));
                         host.mirror.handle_exported(now, host.can_export);
                     }
-                    Output::Verify { .. } | Output::Connect(_) => {}
+                    Output::Verify { first_checkpoint } => host.verified_from.push(first_checkpoint),
+                    Output::Connect(_) => {}
                     Output::Reopen if !host.undo.timeouts.is_empty() => {}
                     Output::Disconnect | Output::Reopen => panic!("host {index}: {output:?}"),
                 }
