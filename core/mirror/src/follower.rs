@@ -214,6 +214,8 @@ impl Follower {
                     replica.write_header_and_history(io, paired, self.history.take(), Occasion::Pair);
                 } else if paired != header {
                     replica.write_header(io, paired, Occasion::Other);
+                } else {
+                    replica.note_durable_end();
                 }
             }
         }

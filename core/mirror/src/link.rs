@@ -28,6 +28,7 @@ const REFUSAL_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 struct Connection {
+    since: Instant,
     received_at: Instant,
     peer: Option<Status>,
     peer_history: Option<History>,
@@ -110,6 +111,11 @@ impl Link {
         })
     }
 
+    /// For how long the connection has been open.
+    pub(crate) fn age(&self, now: Instant) -> Option<Duration> {
+        Some(now.since(self.connection.as_ref()?.since))
+    }
+
     fn silence(&self, now: Instant) -> Option<Duration> {
         Some(now.since(self.connection.as_ref()?.received_at))
     }
@@ -128,6 +134,7 @@ impl Link {
 
     pub(crate) fn begin(&mut self, now: Instant) {
         self.connection = Some(Connection {
+            since: now,
             received_at: now,
             peer: None,
             peer_history: None,
@@ -181,14 +188,16 @@ impl Link {
         match (&mut self.connection, to) {
             (Some(Connection { last_sent, .. }), _) => {
                 let tip = history.map(|history| history.tip);
-                let is_same_tip = last_sent.is_some_and(|(_, sent, _)| sent == tip);
-                if !is_same_tip
+                // A replica that has lost records lowers its ancestors' ends, and changes only its header.
+                let is_known =
+                    last_sent.is_some_and(|(status, sent, _)| sent == tip && status.header == own.header);
+                if !is_known
                     || last_sent
                         .is_none_or(|(status, _, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL)
                 {
                     let update = match history {
                         None => HistoryUpdate::Absent,
-                        Some(history) if is_same_tip => HistoryUpdate::Advanced(history.position),
+                        Some(history) if is_known => HistoryUpdate::Advanced(history.position),
                         Some(history) => HistoryUpdate::Changed(history.clone()),
                     };
                     *last_sent = Some((own, tip, now));

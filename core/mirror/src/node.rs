@@ -47,6 +47,8 @@ pub(crate) struct Node {
     pub(crate) highest_rank: Rank,
     /// The platform reports that this host has lost its network.
     pub(crate) is_network_down: bool,
+    /// When the platform last opened the replica.
+    pub(crate) opened_at: Instant,
     /// The number of blocks that this host has repaired as the leader.
     pub(crate) repaired_blocks: u64,
 }
@@ -249,6 +251,26 @@ impl Node {
         self.is_network_down
             && !self.link.is_up()
             && now.since(self.link.lost_at) < TAKEOVER_GRACE_TIME + delay
+    }
+
+    /// Whether a reopened, paired replica leaves the lead to its peer for now. It cannot tell whether its disk
+    /// has lost the last writes, but a peer with a longer log has them (C10).
+    pub(crate) fn defers_to_longer_log(&self, now: Instant) -> bool {
+        let (Some(Standing::Paired), Some(own)) = (self.replica.state(), self.replica.history()) else {
+            return false;
+        };
+        if self.replica.has_paired || !self.io.rules().hold(Rule::LogEnd) {
+            return false;
+        }
+
+        let Some(peer) = self.peer() else {
+            // A peer that still runs reconnects once its old link has timed out.
+            return now.since(self.opened_at) < self.io.settings.link_timeout().times(2);
+        };
+        let is_longer = peer
+            .history
+            .is_some_and(|theirs| theirs.tip == own.tip && theirs.position.logged > own.position.logged);
+        is_longer && self.is_in_sync() && self.link.age(now).is_some_and(|age| age < TAKEOVER_GRACE_TIME)
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {

@@ -116,6 +116,8 @@ pub enum ReplicaTrouble {
     Vanished,
     /// It has writes that a promotion gave up, and their export fails (C21).
     Unsaved,
+    /// Its log has lost acknowledged writes, so it is out of date (C10).
+    LostWrites,
 }
 
 /// What is wrong with a witness.

@@ -20,6 +20,7 @@ use core::num::NonZeroU64;
 use ostrakon_core::Duration;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::position::LogEnd;
 pub use self::position::{LogTracker, Position};
 use crate::rules::{EPOCHS_PER_LEAP, Head, Invitation, Rank, Rule, Rules, Standing, checked_counter};
 
@@ -193,6 +194,18 @@ impl History {
             end,
         });
         next
+    }
+
+    /// Takes the position from the log on the disk. Records beyond its end are lost, even those of an earlier
+    /// branch, so the history no longer covers a replica that has committed them.
+    pub fn end_at(&mut self, position: Position) {
+        self.position = position;
+        // No replica is left in a branch that has ended with a pairing.
+        let is_forked =
+            |ancestor: &&mut Ancestor| ancestor.kind != BranchKind::Abandoned && ancestor.end != ENTIRE;
+        for ancestor in self.ancestors.iter_mut().filter(is_forked) {
+            ancestor.end = ancestor.end.min(position.logged);
+        }
     }
 
     fn add(&mut self, ancestor: Ancestor) {

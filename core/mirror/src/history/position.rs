@@ -15,7 +15,7 @@ use crate::rules::REVISIONS_PER_LEAP;
 /// How far a replica has got. The first two fields are indexes of log records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
-    /// A later write proves that the log was durable up to here, on both replicas if they were paired.
+    /// The log is known to have been durable up to here, on both replicas if they were paired.
     pub committed: u64,
     /// The last record that begins on the replica.
     pub logged: u64,
@@ -42,6 +42,12 @@ impl Position {
         }
     }
 
+    /// Whether this result of a scan lacks a record that was durable at the position `known`. A crash alone
+    /// can lose the later ones.
+    pub fn falls_short_of(self, known: Self) -> bool {
+        self.or_recorded(known).logged < known.committed
+    }
+
     /// The result of a scan, or the recorded position if the scan has found no checkpoint. Such a store
     /// cannot serve before its peer repairs it. Any other one serves what the scan has found.
     #[must_use]
@@ -57,13 +63,38 @@ impl Position {
     }
 }
 
+/// Where a log ends. Unlike a [`Position`], it also counts the blocks that only continue a record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct LogEnd {
+    generation: u64,
+    next_block: u64,
+}
+
+impl LogEnd {
+    /// Block numbers of different generations are not comparable.
+    pub(crate) const fn falls_short_of(self, known: Self) -> bool {
+        self.generation == known.generation && self.next_block < known.next_block
+    }
+
+    const fn before(name: LogName) -> Self {
+        Self {
+            generation: name.generation.number,
+            next_block: name.number,
+        }
+    }
+}
+
 /// Follows the position through a replica's log blocks and [checkpoint records](Root).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogTracker {
     /// `None` until the store's label was seen.
     codec: Option<Codec>,
-    /// The generation of the newest block seen, and the next block number in its log.
-    next: (u64, u64),
+    /// The end of the newest log seen.
+    pub(crate) end: LogEnd,
+    /// The generation of the newest checkpoint. `None` if a resync may have hidden it.
+    settled_generation: Option<u64>,
+    /// The scan has missed a block that is known to have been durable, and the store has not recovered since.
+    pub(crate) has_gap: bool,
     /// The last block with a complete record header, and that record's index.
     last_header: Option<(LogName, u64)>,
     /// The position so far.
@@ -101,6 +132,9 @@ impl LogTracker {
         if let Some(checkpoint) = newest {
             tracker.observe_checkpoint(&checkpoint);
             tracker.scan_log(&codec, &checkpoint, read)?;
+            tracker.settled_generation = Some(checkpoint.name.generation.number);
+            tracker.doubt_last_record();
+            tracker.position.committed = tracker.position.committed.max(checkpoint.counters.applied);
         }
         Ok(tracker)
     }
@@ -124,12 +158,32 @@ impl LogTracker {
                     && (number == end || durable.max(checkpoint.log_until) > end)
                 {
                     self.observe_log_block(name, durable, codec.read_records(bytes.as_ref(), at).last());
+                    self.has_gap |= number != end;
                     end = number + 1;
                     break;
                 }
             }
         }
+        self.has_gap |= end < checkpoint.log_until;
+        self.end.next_block = end;
         Ok(())
+    }
+
+    /// The last record may be half-written. The store's recovery then drops it, which is no loss.
+    pub(crate) fn doubt_last_record(&mut self) {
+        let Position {
+            committed, logged, ..
+        } = &mut self.position;
+        *committed = logged.saturating_sub(1).min(*committed);
+    }
+
+    /// Counts all that the running store has appended as committed.
+    pub(crate) fn commit_appended(&mut self) {
+        if let Some((name, index)) = self.last_header
+            && name.generation.number == self.end.generation
+        {
+            self.position.committed = self.position.committed.max(index);
+        }
     }
 
     /// Notes a block that is written at this block number within the store.
@@ -143,14 +197,20 @@ impl LogTracker {
                     self.observe_checkpoint(checkpoint);
                 }
             }
-            // This skips second copies, and repairs of older blocks.
-            (Some(codec), Some(Origin::Log(name))) if (name.generation.number, name.number) >= self.next => {
+            (Some(codec), Some(Origin::Log(name))) if self.is_appended(name) => {
                 if let Some((_, durable)) = codec.read_log(block, at) {
                     self.observe_log_block(name, durable, codec.read_records(block, at).last());
                 }
             }
             _ => {}
         }
+    }
+
+    /// False for second copies, for repairs of older blocks, and for the copy of the log that a generation
+    /// makes before its first checkpoint.
+    fn is_appended(&self, name: LogName) -> bool {
+        let is_settled = |settled| name.generation.number <= settled;
+        LogEnd::before(name) >= self.end && self.settled_generation.is_none_or(is_settled)
     }
 
     /// Forgets the position, because a resync replaces the log.
@@ -162,7 +222,13 @@ impl LogTracker {
     }
 
     fn observe_checkpoint(&mut self, checkpoint: &Root) {
-        self.next = self.next.max((checkpoint.name.generation.number, 0));
+        let generation = checkpoint.name.generation.number;
+        self.end = self.end.max(LogEnd {
+            generation,
+            next_block: 0,
+        });
+        self.has_gap &= Some(generation) <= self.settled_generation;
+        self.settled_generation = self.settled_generation.map(|settled| settled.max(generation));
         self.position = self.position.merged(Position {
             committed: checkpoint.counters.applied,
             logged: checkpoint.counters.applied,
@@ -185,7 +251,10 @@ impl LogTracker {
             logged: last.map_or(0, |record| record.index),
             revision: last.map_or(0, |record| record.revision),
         });
-        self.next = (name.generation.number, name.number.saturating_add(1));
+        self.end = LogEnd {
+            generation: name.generation.number,
+            next_block: name.number.saturating_add(1),
+        };
         self.last_header = last.map(|record| (name, record.index)).or(previous);
     }
 }

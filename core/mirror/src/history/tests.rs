@@ -54,6 +54,27 @@ fn label_does_not_hide_that_the_log_was_rolled_back() {
 }
 
 #[test]
+fn only_a_missing_committed_record_is_a_lost_write() {
+    let known = in_sync(10).position;
+    let is_lost = [8, 9, 10].map(|logged| in_sync(logged).position.falls_short_of(known));
+    assert_eq!(is_lost, [true, false, false]);
+}
+
+#[test]
+fn history_does_not_cover_records_that_its_log_has_lost() {
+    let peer = in_sync(30);
+    let mut own = written(&standalone(&peer, 2), 31);
+    assert_eq!(own.relation(Rules::ALL, &peer), Relation::Covers);
+
+    own.end_at(in_sync(2).position);
+    assert_eq!(own.relation(Rules::ALL, &peer), Relation::Diverged);
+
+    let mut chosen = promoted(&own, 3);
+    chosen.abandon(&peer);
+    assert!(chosen.covers(Rules::ALL, &peer) && chosen.discards(&peer));
+}
+
+#[test]
 fn promotion_does_not_discard_writes_made_after_it() {
     let lost = written(&standalone(&in_sync(10), 2), 20);
     for is_open in [false, true] {

@@ -84,8 +84,10 @@ pub(crate) struct MustResign;
 /// A leader passes through these in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum RoleStage {
-    /// It has yet to request the flush that begins a role (C1).
+    /// It has yet to request a scan of the log (C10).
     Beginning,
+    /// It has yet to request the flush that begins a role (C1).
+    Scanning,
     /// The replica has not been standalone in this role (C2).
     GoingStandalone,
     /// Requests may run.
@@ -107,6 +109,8 @@ pub(crate) struct Leader {
     last_invitation: Option<(PairId, Lineage)>,
     peer_undo: PeerUndo,
     verifications: Verifications,
+    /// Whether the log's end was read since this role began or last paired.
+    has_scanned_log: bool,
     /// Since when the leader has been trying to go standalone.
     blocked_since: Option<Instant>,
     /// The earliest times for the next consent request, claim and invitation.
@@ -121,6 +125,8 @@ pub(crate) struct Leader {
     /// host. The peer may hold such a record, and a resync would copy it back, so invitations wait for
     /// this.
     pub(crate) has_recovered: bool,
+    /// Whether that recovery has succeeded.
+    pub(crate) is_store_running: bool,
 }
 
 impl Leader {
@@ -137,6 +143,7 @@ impl Leader {
             last_invitation: None,
             peer_undo: PeerUndo::Untried,
             verifications: Verifications::default(),
+            has_scanned_log: false,
             blocked_since: None,
             request_consent_at: now,
             claim_at: now,
@@ -145,6 +152,7 @@ impl Leader {
             requested_at: now,
             has_written: false,
             has_recovered: false,
+            is_store_running: false,
         }
     }
 
@@ -337,18 +345,26 @@ impl Leader {
         if self.tasks.has_peer_timed_out(now, &node.io) {
             self.abort_session(now, node, Stall::Peer);
         }
-        if self.stage == RoleStage::Beginning {
+        // The replica may have consented to its peer while this leadership began, or have lost writes (C2).
+        if (node.replica.settled_header()).is_some_and(|header| !node.io.rules().may_lead(&header)) {
+            return Err(MustResign);
+        }
+        if self.stage == RoleStage::Beginning && node.replica.settled_header().is_some() {
+            node.replica.cancel_queued_writes();
+            node.replica.scan_log(&node.io);
+            self.has_scanned_log = true;
+            self.stage = RoleStage::Scanning;
+        }
+        if matches!(self.stage, RoleStage::Beginning | RoleStage::Scanning) {
             let Some(header) = node.replica.settled_header() else {
                 return Ok(());
             };
-            // The replica may have consented to its peer while this leadership began (C2).
-            if !node.io.rules().may_lead(&header) {
-                return Err(MustResign);
-            }
             match header.standing {
                 // The disk may be a snapshot from the middle of its last branch. Extending that branch would
                 // give different writes the same position in it, so begin a new one (C10).
-                Standing::Alone => node.replica.begin_branch(&mut node.io, header, Occasion::Role),
+                Standing::Alone => node
+                    .replica
+                    .begin_first_branch(&mut node.io, header, Occasion::Role),
                 _ => node.replica.write_header(&mut node.io, header, Occasion::Role),
             }
             node.replica.forget_versions();
@@ -390,6 +406,10 @@ impl Leader {
         };
         if self.tasks.poll(&mut context).is_err() {
             self.abort_session(now, node, Stall::OwnDisk);
+        }
+        if self.is_store_running && !self.tasks.has_store_writes() && node.replica.settled_header().is_some()
+        {
+            node.replica.note_acknowledged();
         }
     }
 
@@ -435,7 +455,7 @@ impl Leader {
             // C5: the peer is durably out of date, so it can no longer lead. A crash before the new header
             // is durable leaves this replica paired, and it can ask again.
             SessionStage::Consented => {
-                node.replica.begin_branch(&mut node.io, header, Occasion::Other);
+                self.go_standalone(node, header);
                 self.close(now, &mut node.io);
             }
             SessionStage::AwaitingConsent if age > ATTEMPT_TIMEOUT && node.could_claim(&header) => {
@@ -477,6 +497,7 @@ impl Leader {
                             Occasion::Other,
                         );
                         session.stage = SessionStage::Pairing(invitation);
+                        self.has_scanned_log = false;
                     }
                 }
             }

@@ -33,6 +33,20 @@ impl Leader {
         }
     }
 
+    /// Begins the standalone branch, once the peer is excluded.
+    pub(super) fn go_standalone(&self, node: &mut Node, header: Head) {
+        if !self.is_serving() {
+            return node
+                .replica
+                .begin_first_branch(&mut node.io, header, Occasion::Other);
+        }
+        // The scan has waited for the local writes, and the new branch lets them be acknowledged.
+        if self.is_store_running {
+            node.replica.note_acknowledged();
+        }
+        node.replica.begin_branch(&mut node.io, header, Occasion::Other);
+    }
+
     /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
     pub(super) fn try_standalone(
         &mut self,
@@ -40,6 +54,12 @@ impl Leader {
         node: &mut Node,
         header: Head,
     ) -> Result<(), MustResign> {
+        // The branch will begin where the log on the disk ends (C10).
+        if !core::mem::replace(&mut self.has_scanned_log, true) {
+            node.replica.scan_log(&node.io);
+            return Ok(());
+        }
+
         let blocked_since = *self.blocked_since.get_or_insert(now);
         // The pairing for which to ask the peer's consent, if that could succeed now.
         let consent_pair = if let Some(pair) = header.pair
@@ -56,7 +76,7 @@ impl Leader {
             // before its new header is durable.
             (ClaimState::Ended(ClaimOutcome::Won), _) => {
                 self.claim = None;
-                node.replica.begin_branch(&mut node.io, header, Occasion::Other);
+                self.go_standalone(node, header);
             }
             // After a lost claim, the peer may be standalone, and only its consent can show that it is not.
             // A claim that has merely failed is tried again.

@@ -36,6 +36,11 @@ impl Tasks {
         self.0.values().all(Task::only_reads)
     }
 
+    /// Whether a write or flush of the store has yet to be acknowledged.
+    pub(super) fn has_store_writes(&self) -> bool {
+        (self.0.values()).any(|task| task.request_id().is_some() && !task.only_reads())
+    }
+
     pub(super) fn has_sync_point(&self) -> bool {
         self.0.values().any(Task::is_sync_point)
     }

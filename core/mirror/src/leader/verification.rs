@@ -74,6 +74,11 @@ pub(super) struct Verifications {
 impl Verifications {
     /// Starts a verification, or returns its result.
     fn poll(&mut self, node: &mut Node, scope: Scope, peer_branch: BranchId) -> Option<Verification> {
+        // The platform verifies only pages. The peer may have the missing records, and a resync would replace them.
+        if node.replica.has_log_gap() && node.io.rules().hold(Rule::LogEnd) {
+            return Some(Verification::Failed);
+        }
+
         let ended = match node.verifier {
             Verifier::Running(_) => return None,
             Verifier::Ended(id, verification) => (self.latest)

@@ -29,7 +29,7 @@ use crate::message::{Body, Command, Message, Operation, Reply, SessionRequest, S
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::report::{Refusal, ReplicaTrouble, Report, Stall};
-use crate::rules::{Occasion, Rank, Standing};
+use crate::rules::{Occasion, Rank, Rule, Standing};
 use crate::shadow::Shadow;
 use crate::stall::ResyncFailures;
 use crate::witness::{Activity, ProbeInput, Witness};
@@ -70,7 +70,10 @@ pub struct Mirror {
 impl Mirror {
     /// Creates a mirror with both devices closed. `first_blocks` is the start of the witness or of the
     /// replica. `seed` must be fresh and random.
-    pub fn new(now: Instant, settings: Settings, first_blocks: &[u8], seed: [u8; SEED_BYTES]) -> Self {
+    pub fn new(now: Instant, mut settings: Settings, first_blocks: &[u8], seed: [u8; SEED_BYTES]) -> Self {
+        if !settings.rules.hold(Rule::RequireUndo) {
+            settings.undo_policy = UndoPolicy::Optional;
+        }
         let mut io = Io::new(settings, Entropy::new(seed));
         Self {
             shadow: Shadow::new(&settings, first_blocks),
@@ -87,6 +90,7 @@ impl Mirror {
                 is_shutting_down: false,
                 highest_rank: Rank::default(),
                 is_network_down: false,
+                opened_at: now,
                 repaired_blocks: 0,
             },
             role: Role::Idle,
@@ -136,8 +140,8 @@ impl Mirror {
 
     /// Handles the end of an [`Output::Verify`].
     pub const fn handle_verified(&mut self, verification: Verification) {
-        if let Verifier::Running(session) = self.node.verifier {
-            self.node.verifier = Verifier::Ended(session, verification);
+        if let Verifier::Running(id) = self.node.verifier {
+            self.node.verifier = Verifier::Ended(id, verification);
         }
     }
 
@@ -148,6 +152,7 @@ impl Mirror {
         match device {
             Device::Copy => {
                 self.node.replica.opened();
+                self.node.opened_at = now;
                 self.shadow.replica_opened(&self.node.io);
             }
             Device::Witness => self.witness_changed(now, true),
@@ -266,6 +271,11 @@ impl Mirror {
             (Body::Command(session, Command::End), _) => {
                 self.pending_session.take_if(|(open, ..)| *open == session);
             }
+            (Body::Status(..), Role::Follower(_)) => {
+                if let Some(leader) = link.peer_history() {
+                    replica.adopt_committed(leader);
+                }
+            }
             // The rest belongs to a session that has ended here.
             (Body::Status(..) | Body::Command(..) | Body::Reply(..), _) => {}
         }
@@ -278,6 +288,7 @@ impl Mirror {
             return;
         };
         leader.has_recovered |= matches!(notice, Notice::Recovered { .. } | Notice::Stuck { .. });
+        leader.is_store_running |= matches!(notice, Notice::Recovered { .. });
         if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice
             && block != Failure::NO_FREE_PAGE
         {
@@ -328,7 +339,7 @@ impl Mirror {
         // shared.
         mount.skip_seat_wait();
         mount.trust_disk();
-        let is_eligible = self.node.obstacle(now).is_none();
+        let is_eligible = self.node.obstacle(now).is_none() && !self.node.defers_to_longer_log(now);
         if is_eligible && let Some(header) = self.node.replica.header() {
             mount.raise_term(self.node.io.rules().term_floor(&header));
         }

@@ -1,27 +1,13 @@
 //! Keeps the replica's [history](crate::history) in step with its label and its log. The history decides
 //! whether a resync may overwrite the replica (C10), so it must describe what is really on the disk.
 //!
-//! Its branches are stored with each label. The stored position lags behind the store's writes, so opening
-//! a replica scans the log for its end, and later writes advance the position in memory.
-
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-
-use ostrakon_core::{DiskError, Instant};
+//! Its branches are stored with each label. The stored position lags behind the store's writes, so `scan`
+//! reads the log's end, and later writes advance the position in memory.
 
 use super::Replica;
-use super::reads::{ReadPolicy, Reader};
-use crate::history::{BranchId, History, LogTracker};
+use crate::history::{BranchId, History};
 use crate::io::{ExportName, Io};
-use crate::message::Blocks;
-use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
-
-/// The blocks of one read of the scan.
-const SCAN_BLOCKS: u64 = 16;
-
-/// The blocks that the scan for the log's end has read. An unreadable one has no bytes.
-pub(super) type Scanned = BTreeMap<u64, Vec<u8>>;
 
 impl Replica {
     /// The durable history, with the current position. `None` while the replica is unusable.
@@ -51,6 +37,41 @@ impl Replica {
         let at = self.log.position;
         let next = History::standalone(before, &header, at, io.random_id(), header.epoch);
         self.write_header_and_history(io, header.with(Standing::Alone), Some(next), reason);
+    }
+
+    /// Like `begin_branch`, for a leader whose store has yet to recover.
+    pub(crate) fn begin_first_branch(&mut self, io: &mut Io, header: Head, reason: Occasion) {
+        self.log.doubt_last_record();
+        self.update_position();
+        self.begin_branch(io, header, reason);
+    }
+
+    /// All writes of the running store are durable, on both replicas if they are paired. So even the last group
+    /// commit counts, which no later block proves.
+    pub(crate) fn note_acknowledged(&mut self) {
+        self.log.commit_appended();
+        self.note_durable_end();
+        self.update_position();
+    }
+
+    /// Remembers how far the disk has acknowledged the log, unless a write is outstanding.
+    pub(crate) fn note_durable_end(&mut self) {
+        if !self.has_writes_in_flight() && self.queue.is_empty() {
+            self.durable_end = self.log.end;
+        }
+    }
+
+    /// A standby learns only from its leader that the last group commit is durable on both replicas.
+    pub(crate) fn adopt_committed(&mut self, leader: &History) {
+        if self.state() == Some(Standing::Paired) && self.history().is_some_and(|own| own.tip == leader.tip) {
+            let position = &mut self.log.position;
+            position.committed = leader
+                .position
+                .committed
+                .min(position.logged)
+                .max(position.committed);
+            self.update_position();
+        }
     }
 
     /// Adds [`History::note_loss_of`] to the label that is about to be written.
@@ -100,58 +121,5 @@ impl Replica {
         {
             history.position = self.log.position;
         }
-    }
-
-    /// Reads the next blocks that the scan needs. After the last, the label is written for the first time.
-    pub(super) fn continue_scan(&mut self, now: Instant, io: &mut Io) {
-        let (Some(scanned), Some(label)) = (&self.scanned, self.label) else {
-            return;
-        };
-        let state = io.settings.state;
-        let checksum = io.settings.codec.checksum;
-        let end = state.geometry.total_blocks().max(label.extent);
-        let read = |offset: u64| match state.geometry.reserved.0 + offset {
-            at if at >= end => Ok(&[][..]),
-            at => scanned.get(&at).map(Vec::as_slice).ok_or(at),
-        };
-        match LogTracker::scan(&state, checksum, read) {
-            Err(at) => self.begin_read(
-                now,
-                io,
-                Reader::Scan,
-                at..end.min(at + SCAN_BLOCKS),
-                ReadPolicy::SkipKnownBad,
-            ),
-            Ok(log) => {
-                let recorded = self
-                    .histories
-                    .own
-                    .as_ref()
-                    .map(|history| history.position)
-                    .unwrap_or_default();
-                self.log = log;
-                self.scanned = None;
-                self.log.position = log.position.or_recorded(recorded);
-                self.update_position();
-                // An earlier process may have crashed with unflushed writes, or between the label's two
-                // copies. So flush and rewrite both before the replica is used (C1).
-                self.write_header(io, label.head, Occasion::Role);
-            }
-        }
-    }
-
-    pub(super) fn scan_read(
-        &mut self,
-        now: Instant,
-        io: &mut Io,
-        first: u64,
-        result: Result<Blocks, DiskError>,
-    ) {
-        let (Ok(blocks), Some(scanned)) = (result, &mut self.scanned) else {
-            return self.fail(io, ReplicaTrouble::Fails);
-        };
-        let bytes = (0..blocks.count()).map(|index| blocks.get(index).unwrap_or_default().to_vec());
-        scanned.extend((first..).zip(bytes));
-        self.continue_scan(now, io);
     }
 }

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, Duration, Instant};
 
-use super::history::Scanned;
 use super::intent::IntentBitmap;
+use super::scan::Scan;
 use super::{DeviceState, IoPurpose, Replica};
 use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, ReplicaHistories, history_blocks, undo_id};
 use crate::io::{Device, Io, Settings};
@@ -148,7 +148,7 @@ impl Replica {
         if let Some(update) = self.update.take_if(|update| update.in_flight == 0) {
             self.end_step(now, io, &update);
         }
-        if self.update.is_some() || self.device == DeviceState::Closed || self.scanned.is_some() {
+        if self.update.is_some() || self.device == DeviceState::Closed || self.scan.is_some() {
             return;
         }
         // Queued writes wait until the label drops a failed undo file (C12), and online growth waits until
@@ -258,6 +258,14 @@ impl Replica {
                     && head.pair != before.head.pair
                 {
                     self.log.reset();
+                    self.durable_end = self.log.end;
+                }
+                if let Some((before, after)) = before.zip(self.label)
+                    && before.head.standing != Standing::Paired
+                    && after.head.standing == Standing::Paired
+                {
+                    self.has_paired = true;
+                    self.has_lost_writes = false;
                 }
                 self.histories = core::mem::take(&mut self.pending_histories);
                 self.update_position();
@@ -295,8 +303,7 @@ impl Replica {
                     || found.is_confirmed
                     || (self.histories.own.as_ref()).is_some_and(|own| Some(own.tip) == self.confirmed_tip);
                 self.diverged_peer = self.histories.rival.clone();
-                self.scanned = Some(Scanned::new());
-                self.continue_scan(now, io);
+                self.scan = Some(Scan::default());
             }
             (_, None, None) => self.fail(io, ReplicaTrouble::Foreign),
             // A new label would hide that the replica was wiped or replaced.
@@ -307,7 +314,7 @@ impl Replica {
             (Step::Check, ..) => self.begin_step(now, io, Step::Write),
             (Step::Probe, Some(label), _) => {
                 self.probed_at = Some(now);
-                if self.pending_label.is_none()
+                if self.settled_header().is_some()
                     && self.written_at.is_none_or(|at| now.since(at) >= REWRITE_INTERVAL)
                 {
                     self.write_header(io, label.head, Occasion::Other);

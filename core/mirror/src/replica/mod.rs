@@ -6,12 +6,14 @@
 //! - `history`: what the replica contains (C10).
 //! - `label`: verifies and updates the label.
 //! - `reads`: reads, which isolate unreadable blocks.
+//! - `scan`: reads the log's end, and detects lost writes (C10).
 //! - `writes`: writes, which wait for `intent` (C11) and `undo` (C12).
 
 mod history;
 mod intent;
 mod label;
 mod reads;
+mod scan;
 mod undo;
 mod writes;
 
@@ -26,14 +28,14 @@ use ostrakon_core::{BlockNo, DiskError, DiskOutcome, Duration, Instant, IoId};
 pub(crate) use self::reads::ReadPolicy;
 pub(crate) use self::undo::UNDO_RETRY_DELAY;
 
-use self::history::Scanned;
 use self::intent::IntentBitmap;
 use self::label::LabelUpdate;
 use self::reads::Read;
+use self::scan::Scan;
 use self::undo::{Undo, UndoStep};
 use self::writes::QueuedWrite;
 use crate::blocks::{CopyLabel, ReplicaHistories};
-use crate::history::{BranchId, History, LogTracker};
+use crate::history::{BranchId, History, LogEnd, LogTracker};
 use crate::io::{Device, Io, Output};
 use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::rank;
@@ -96,8 +98,13 @@ pub(crate) struct Replica {
     /// The branch of a confirmed standalone replica that was closed. Another disk has another one.
     confirmed_tip: Option<BranchId>,
     log: LogTracker,
-    /// Set while the log's end is searched, between the first read and write of the label.
-    scanned: Option<Scanned>,
+    /// How far this process has seen the disk acknowledge the log.
+    durable_end: LogEnd,
+    /// The log has ended before that, or before a committed record, and no resync has ended since.
+    has_lost_writes: bool,
+    /// Whether this process has recorded a pairing, and so knows what the replica has acknowledged in it.
+    pub(crate) has_paired: bool,
+    scan: Option<Scan>,
     update: Option<LabelUpdate>,
     /// When the label was last probed, and last written.
     probed_at: Option<Instant>,
@@ -183,10 +190,10 @@ impl Replica {
         self.device == DeviceState::Ready
     }
 
-    /// The header, or `None` while an update is pending. Every state change waits for this, because a crash
+    /// The header, or `None` while an update or a scan is pending. Every state change waits for this, because a crash
     /// during the update may leave either header.
     pub(crate) fn settled_header(&self) -> Option<Head> {
-        if self.pending_label.is_some() {
+        if self.pending_label.is_some() || self.scan.is_some() {
             return None;
         }
         self.header()
@@ -244,6 +251,7 @@ impl Replica {
         let vanished = self.is_file_removed.then_some(ReplicaTrouble::Vanished);
         self.fault
             .or(vanished)
+            .or(self.has_lost_writes.then_some(ReplicaTrouble::LostWrites))
             .or(self.is_slow().then_some(ReplicaTrouble::Slow))
     }
 
@@ -354,6 +362,7 @@ impl Replica {
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io) {
         self.slow.take_if(|(_, last)| now.since(*last) >= SLOW_COOLDOWN);
         self.poll_label(now, io);
+        self.poll_scan(now, io);
         self.poll_writes(now, io);
     }
 }

@@ -218,6 +218,8 @@ rules! {
     Ancestry,
     /// C10: a history covers a branch only up to the position at which it left it.
     ForkPosition,
+    /// C10: a history claims only what the log on the disk holds, and a replica that has lost more is out of date.
+    LogEnd,
     /// C11: a write waits until its region is durably marked.
     MarkFirst,
     /// C11: a resync also compares what only the peer has marked.
@@ -238,6 +240,8 @@ rules! {
     SaveOnce,
     /// C12: a resumed resync keeps the undo file of the first attempt.
     KeepUndo,
+    /// C12: a resync waits for an undo file that fails, unless the operator has given that up.
+    RequireUndo,
     /// C13: after a lost write, the newer block wins.
     NewerWins,
     /// C13: in a resync, the peer's block wins only if both disks had acknowledged it.

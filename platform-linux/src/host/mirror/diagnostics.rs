@@ -165,6 +165,10 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &Expor
              it",
             export.error.as_deref().unwrap_or("a file")
         ),
+        (ReplicaTrouble::LostWrites, _) => format!(
+            "the log of the replica {path} ends before writes that it has acknowledged, so it is out of date. \
+             Check its disk, and start the other host's voter"
+        ),
         (ReplicaTrouble::Slow, _) => {
             format!("the replica {path} takes more than a second per request. Check its disk")
         }

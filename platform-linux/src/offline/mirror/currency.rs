@@ -77,7 +77,9 @@ impl Volume {
         let own = self.histories().own;
         if has_diverged(&label, own.as_ref(), &view) {
             Currency::Diverged
-        } else if !view.is_current(label.seat.unwrap_or(SeatNumber::One), &label.head, own.as_ref()) {
+        } else if self.has_lost_writes()
+            || !view.is_current(label.seat.unwrap_or(SeatNumber::One), &label.head, own.as_ref())
+        {
             Currency::OutOfDate
         } else if label.head.standing == Standing::Alone
             || view.newest().is_some()

@@ -79,20 +79,37 @@ impl Volume {
         log.position
     }
 
-    /// A replica's histories, with its current position. Any other device has none.
-    pub(crate) fn histories(&self) -> ReplicaHistories {
+    /// A replica's histories as of its label. Any other device has none.
+    fn recorded_histories(&self) -> ReplicaHistories {
         let (Some((identity, _)), Some(label)) = (self.mirror(), self.replica_label()) else {
             return ReplicaHistories::default();
         };
         let [first, second] =
             history_blocks(label.seq).map(|at| read(self.device(), at, 1).unwrap_or_default());
-        let mut histories = codec(identity).read_replica_histories(&label, [&first, &second], new_id());
+        codec(identity).read_replica_histories(&label, [&first, &second], new_id())
+    }
+
+    fn is_marked_current(&self) -> bool {
+        self.replica_label()
+            .is_some_and(|label| label.head.standing != Standing::Behind)
+    }
+
+    /// Whether the log ends before a record that the label lists as committed. The replica is then out of date,
+    /// although no voter has marked it yet (C10).
+    pub(crate) fn has_lost_writes(&self) -> bool {
+        let own = self.recorded_histories().own;
+        self.is_marked_current() && own.is_some_and(|own| self.log_position().falls_short_of(own.position))
+    }
+
+    /// A replica's histories, with its current position. Any other device has none.
+    pub(crate) fn histories(&self) -> ReplicaHistories {
+        let mut histories = self.recorded_histories();
         // The recorded position dates from the last label write, so the store's log has the current one
         // (C10). But the log of an out-of-date replica may hold blocks of an unfinished resync.
         if let Some(own) = &mut histories.own
-            && label.head.standing != Standing::Behind
+            && self.is_marked_current()
         {
-            own.position = self.log_position().or_recorded(own.position);
+            own.end_at(self.log_position().or_recorded(own.position));
         }
         histories
     }

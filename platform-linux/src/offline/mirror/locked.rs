@@ -43,6 +43,8 @@ pub(super) struct LockedReplica {
     pub(super) view: WitnessView,
     /// Whether the witness would show a promotion of the other replica. A new one may have missed it.
     pub(super) is_informed: bool,
+    /// See [`Volume::has_lost_writes`].
+    has_lost_writes: bool,
 }
 
 impl LockedReplica {
@@ -65,6 +67,7 @@ impl LockedReplica {
             has_witness: view.is_some(),
             view: view.unwrap_or_default(),
             histories: volume.histories(),
+            has_lost_writes: volume.has_lost_writes(),
             volume,
             identity,
             label,
@@ -153,11 +156,12 @@ impl LockedReplica {
         self.label.seat.unwrap_or(SeatNumber::One)
     }
 
-    /// Whether the replica is marked out of date, or the witness shows a newer one.
+    /// Whether the replica is marked out of date or has lost writes, or the witness shows a newer one.
     pub(super) fn is_stale(&self) -> bool {
-        !self
-            .view
-            .is_current(self.seat(), &self.label.head, self.histories.own.as_ref())
+        self.has_lost_writes
+            || !self
+                .view
+                .is_current(self.seat(), &self.label.head, self.histories.own.as_ref())
     }
 
     pub(super) fn is_standalone(&self) -> bool {
@@ -168,6 +172,9 @@ impl LockedReplica {
         if !self.is_standalone() {
             let remedy = if self.has_diverged() {
                 "Resolve the split brain first: see docs/two-copies.md#split-brain"
+            } else if self.has_lost_writes {
+                "Its log ends before writes that it has acknowledged, which the other replica may still have. \
+                 Start both voters, and follow the advice of `ostrakon status`"
             } else if self.label.head.standing == Standing::Paired && !self.is_stale() {
                 "Start only this host's voter, wait until it is the leader, and stop it again"
             } else {

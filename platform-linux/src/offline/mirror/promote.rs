@@ -261,13 +261,31 @@ fn note_contents(locked: &mut LockedReplica, inspection: &Inspection) -> (u64, b
     // The recorded position of an out-of-date replica does not show that its log has lost its end since. Any other
     // position is the log's own, and includes the records of a half-written request, which the peer counts too.
     if locked.label.head.standing == Standing::Behind && !is_rerun {
-        own.position.logged = own.position.logged.min(inspection.kept_record());
-        own.position.committed = own.position.committed.min(own.position.logged);
+        let logged = own.position.logged.min(inspection.kept_record());
+        own.end_at(Position {
+            committed: own.position.committed.min(logged),
+            logged,
+            ..own.position
+        });
     }
     if loses_data {
         own.note_corruption();
     }
     (own.position.revision, own.is_corrupt())
+}
+
+/// This replica's history on the witness, if its log has lost committed records since. The other replica may have
+/// more of them than it has published.
+fn history_before_loss(locked: &LockedReplica) -> Option<History> {
+    let own = locked.histories.own.as_ref()?;
+    let served = locked.view.of(locked.seat())?.served.as_ref()?;
+    if served.tip != own.tip || served.position.committed <= own.position.logged {
+        return None;
+    }
+
+    let mut before = served.clone();
+    before.is_open = false;
+    Some(before)
 }
 
 /// The other replica's revisions, and those of this one before a restore.
@@ -304,6 +322,7 @@ fn promote_locked(
         .iter()
         .chain(locked.view.latest(other(locked.seat())))
         .cloned())
+    .chain(history_before_loss(&locked))
     .collect();
     let ranks = abandoned
         .iter()

@@ -116,6 +116,8 @@ fn scenario(rule: Rule) -> Option<Scenario> {
         Rule::OneRole | Rule::ForgetClaim | Rule::AlwaysResync | Rule::LeaderFirst => return None,
         // It takes an election, so the simulator tests it.
         Rule::TermLeap => return None,
+        // These take a real log or a promotion, so the simulator tests them too.
+        Rule::LogEnd | Rule::RequireUndo => return None,
         Rule::OwnWritesEnd => |rules| {
             let mut rig = paired(rules);
             rig.hosts[1].holds_io = writes_store;
@@ -334,7 +336,10 @@ fn each_replication_safety_rule_is_necessary() {
 #[test]
 fn leader_fails_requests_after_yielding_to_successor() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[0].holds_io = reads_store;
+    // Only the store's read hangs. The scan of the log reads more blocks.
+    rig.hosts[0].holds_io = |device, request| {
+        reads_store(device, request) && matches!(request, DiskRequest::Read { count: 1, .. })
+    };
     let open = rig.read(0);
     let theirs = rig.elect(1, 2);
     assert!(rig.succeeds(1, theirs));

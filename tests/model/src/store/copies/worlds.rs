@@ -95,7 +95,9 @@ fn without(rule: Rule) -> Option<(World, Violation)> {
         Rule::Ancestry | Rule::ForkPosition | Rule::BranchLease => {
             return Some((World::Operator(Operator { rules, steps: 6 }), Lost));
         }
-        Rule::LateWrites
+        Rule::LogEnd
+        | Rule::RequireUndo
+        | Rule::LateWrites
         | Rule::TermLeap
         | Rule::ConfirmStart
         | Rule::KeepLeader
