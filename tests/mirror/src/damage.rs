@@ -9,7 +9,6 @@ use std::path::Path;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_linux::offline::in_process::{self, Promoted};
-use ostrakon_mirror::rules::Standing;
 use ostrakon_mirror::{Device, Redundancy, UndoPolicy, Verification};
 
 use crate::disk::PathState;
@@ -45,8 +44,11 @@ impl Keys {
 
 pub(crate) struct Damage {
     before: Keys,
-    /// The last group commit is destroyed, which no disk can tell from a crash during its write.
+    /// The last group commit is destroyed, which this disk cannot tell from a crash during its write. `losses`
+    /// checks that a peer which has it is exported.
     looks_like_crash: bool,
+    /// False for a last group commit that no other replica had, or whose hosts have both crashed.
+    is_detectable: bool,
 }
 
 impl World {
@@ -101,13 +103,15 @@ impl World {
             _ if !has_lost_keys => {}
             Some(last) => {
                 contents.lose(|generation, commit| (generation, commit) == last);
-                // A standalone replica needs no promotion, and its history still lists the commit.
-                self.losses.has_restored_disk |= self.header(host).standing == Standing::Alone;
+                self.note_lost_commit(host, last);
             }
             None => contents.lose(|_, _| true),
         }
+        let peer = &self.hosts[1 - host];
         Some(Damage {
             before,
+            is_detectable: last_commit
+                .is_none_or(|last| peer.process.is_some() && peer.replica.contents.has(last)),
             looks_like_crash: last_commit.is_some(),
         })
     }
@@ -221,7 +225,7 @@ impl World {
             let is_unchanged = fs::read(&replica).ok() == fs::read(&images.replica).ok();
             let has_all_keys = || Keys::of(&replica).is_some_and(|keys| keys.lines == damage.before.lines);
             match outcome {
-                Ok(true) if !damage.looks_like_crash && !has_all_keys() => {
+                Ok(true) if damage.is_detectable && !has_all_keys() => {
                     Some("accepts a corrupt replica".to_owned())
                 }
                 Err(failure) if !is_unchanged => Some(format!("changes the replica, and fails: {failure:?}")),

@@ -7,6 +7,7 @@
 //! - `histories`: what a promotion may lose, and what it must not.
 //! - `operator`, `losses`: a careless operator, and what a resync must not destroy even then.
 //! - `damage`: what the tools must report if that operator's replica is corrupt.
+//! - `tails`: a replica loses the end of its log.
 //! - `clients`: what the clients at each host must see even then.
 //! - `world`: time, the hosts, and the checks after each step.
 //! - `process`: a node with its mirror, and their platform.
@@ -30,7 +31,10 @@ mod process;
 mod promotion;
 mod resync;
 mod run;
+mod stats;
+mod tails;
 mod volume;
 mod world;
 
-pub use run::{Episode, RunConfig, Stats, run};
+pub use run::{Episode, RunConfig, run};
+pub use stats::Stats;

@@ -77,11 +77,25 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
+    pub(crate) fn has(&self, commit: (u64, u64)) -> bool {
+        (self.writes.iter()).any(|write| (write.generation, write.group_commit) == commit)
+    }
+
     /// Corruption has cost the writes for which `is_lost` holds, given their generation and group commit.
     pub(crate) fn lose(&mut self, is_lost: impl Fn(u64, u64) -> bool) {
         self.writes
             .retain(|write| !is_lost(write.generation, write.group_commit));
     }
+}
+
+/// The last group commit of a stopped replica, which its disk has lost.
+#[derive(Clone, Copy)]
+struct LostCommit {
+    /// Its generation and group commit.
+    commit: (u64, u64),
+    peer: usize,
+    /// The incarnation of the peer's process, if that was running.
+    peer_process: Option<u64>,
 }
 
 #[derive(Default)]
@@ -94,6 +108,7 @@ pub(crate) struct Losses {
     pairings: BTreeMap<PairId, Contents>,
     /// A restored disk may cost one group commit.
     pub(crate) has_restored_disk: bool,
+    lost_commits: Vec<LostCommit>,
     /// A replica was corrupted while its peer was down.
     pub(crate) has_corrupt_source: bool,
     /// The blocks that a store has reported as corrupt since then.
@@ -101,6 +116,10 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
+    pub(crate) fn is_acknowledged(&self, commit: (u64, u64)) -> bool {
+        (self.acknowledged.iter()).any(|write| (write.generation, write.group_commit) == commit)
+    }
+
     pub(crate) fn note_request(&mut self, host: usize, id: IoId, bytes: &[u8]) {
         let writes = log_writes(bytes).filter(|write| write.generation == self.serving[host]);
         self.in_flight[host].insert(id, writes.collect());
@@ -116,6 +135,27 @@ impl Losses {
 }
 
 impl World {
+    /// This host is down, and its disk has lost the last group commit, but no other.
+    pub(crate) fn note_lost_commit(&mut self, host: usize, commit: (u64, u64)) {
+        let peer = &self.hosts[1 - host];
+        self.losses.lost_commits.push(LostCommit {
+            commit,
+            peer: 1 - host,
+            peer_process: peer.process.is_some().then_some(peer.incarnation),
+        });
+    }
+
+    /// The commits whose loss no host can detect, because the other one has crashed too.
+    fn undetectable_losses(&self) -> BTreeSet<(u64, u64)> {
+        let has_peer_crashed =
+            |lost: &&LostCommit| lost.peer_process != Some(self.hosts[lost.peer].incarnation);
+        let lost_commits = self.losses.lost_commits.iter();
+        lost_commits
+            .filter(has_peer_crashed)
+            .map(|lost| lost.commit)
+            .collect()
+    }
+
     /// A write has reached this host's replica.
     pub(crate) fn note_replica_write(&mut self, host: usize, first: BlockNo, bytes: &[u8]) {
         if LABELS.contains(&first) {
@@ -133,6 +173,7 @@ impl World {
         let Some(label) = volume::replica_label(&self.hosts[host].replica) else {
             return;
         };
+        let undetectable = self.undetectable_losses();
         let contents = &mut self.hosts[host].replica.contents;
         let was_standalone = std::mem::replace(
             &mut contents.is_standalone,
@@ -159,6 +200,7 @@ impl World {
                 let lost: BTreeSet<(u64, u64)> = (contents.writes.difference(&next.writes))
                     .filter(|write| self.losses.acknowledged.contains(write) && !is_abandoned(write))
                     .map(|write| (write.generation, write.group_commit))
+                    .filter(|commit| !undetectable.contains(commit))
                     .collect();
                 *contents = next;
                 self.stats.commits_lost_to_restores += lost.len() as u64;

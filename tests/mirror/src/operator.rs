@@ -110,6 +110,11 @@ impl World {
         self.follow_advice(&mut operator);
     }
 
+    /// Starts both voters, and does what `status` advises.
+    pub(crate) fn recover_as_advised(&mut self) {
+        self.follow_advice(&mut Operator::default());
+    }
+
     fn take_snapshots(&self, operator: &mut Operator) {
         operator.witnesses.push(self.witness.clone());
         for (disks, host) in operator.disks.iter_mut().zip(&self.hosts) {
@@ -304,7 +309,7 @@ impl World {
         }
     }
 
-    fn power_off(&mut self, host: usize) {
+    pub(crate) fn power_off(&mut self, host: usize) {
         self.hosts[host].is_disabled = true;
         self.inject(Fault::Crash {
             host,

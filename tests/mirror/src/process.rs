@@ -35,6 +35,7 @@ impl Release {
         match self {
             Self::V0_7 => &[
                 Rule::Ancestry,
+                Rule::LogEnd,
                 Rule::TermLeap,
                 Rule::ConfirmStart,
                 Rule::KeepLeader,

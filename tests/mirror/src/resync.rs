@@ -6,7 +6,7 @@ use ostrakon_core::format::is_whole;
 use ostrakon_core::store::Block;
 use ostrakon_mirror::blocks::{Label, UNDO_HEADER, store};
 use ostrakon_mirror::rules::Standing;
-use ostrakon_mirror::{Device, Obstacle, Redundancy};
+use ostrakon_mirror::{Device, Obstacle, Redundancy, UndoPolicy};
 
 use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
@@ -25,7 +25,7 @@ fn intact_or_empty(at: u64, block: Block) -> Block {
 }
 
 impl World {
-    fn cut_power(&mut self, host: usize) -> Fault {
+    pub(crate) fn cut_power(&mut self, host: usize) -> Fault {
         let fault = Fault::Crash {
             host,
             loses_power: true,
@@ -115,6 +115,33 @@ impl World {
             self.run_for(SECOND);
         }
         self.clear_fault(outage);
+    }
+
+    /// The target's undo disk is full, or fills up during the resync. Then the source's disk is lost, and the
+    /// target must still have all that it had acknowledged.
+    pub(crate) fn lose_source_with_full_undo_disk(&mut self, host: usize) {
+        self.track_histories();
+        let outage = self.cut_power(host);
+        self.hosts[host].undo_policy = UndoPolicy::Required;
+        let epoch = self.header(host).epoch;
+        self.expect_failover();
+        let time = self.dice.scattered(100 * MS, 3 * SECOND);
+        self.run_for(time);
+
+        self.clear_fault(outage);
+        if self.dice.one_in(2) {
+            self.run_into_resync(1 - host, |world| world.header(host).epoch > epoch);
+        }
+        let full_disk = Fault::Path(host, Device::Undo, PathState::Fails);
+        self.inject(full_disk);
+        let time = self.dice.scattered(500 * MS, 8 * SECOND);
+        self.run_until(time, |world| !world.is_promotable(host));
+
+        self.replace_replica(1 - host, volume::blank());
+        self.clear_fault(full_disk);
+        if !self.recover_from_permanent_loss(host) {
+            self.report_violation("a resync without its undo file leaves no usable replica".to_owned());
+        }
     }
 
     /// One disk drops a write. The leader may change before the scrub finds that.

@@ -1,8 +1,6 @@
 //! A run is one or two *episodes*, or fault scenarios. Each begins and ends with in-sync replicas and an
 //! available store.
 
-use std::ops::AddAssign;
-
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::is_whole;
 use ostrakon_mirror::blocks::{LABELS, store};
@@ -10,12 +8,12 @@ use ostrakon_mirror::rules::{Rules, WitnessId};
 use ostrakon_mirror::{Device, Redundancy, Report};
 use ostrakon_simulator::store::Operation;
 use ostrakon_simulator::store::ledger::KEYS;
-use ostrakon_simulator::terms::TermCounts;
 
 use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
 use crate::histories::Histories;
 use crate::process::{Process, Release};
+use crate::stats::Stats;
 use crate::volume::{self, CODEC};
 use crate::world::{HOSTS, MS, SECOND, SimEvent, Time, World, trace};
 
@@ -71,6 +69,10 @@ pub enum Episode {
     CarelessOperator,
     /// Pages of a standalone replica are corrupted before its peer returns. The run ends with that resync.
     CorruptSource,
+    /// One replica loses the end of its log, and one or both hosts crash.
+    LostLogTail,
+    /// The source of a resync is lost while the target's undo disk is full.
+    FullUndoDisk,
 }
 
 /// The parameters of a run.
@@ -94,80 +96,12 @@ impl RunConfig {
     }
 }
 
-/// Statistics over several runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Stats {
-    /// Steps of the simulator.
-    pub steps: u64,
-    /// Faults and losses.
-    pub faults: u64,
-    /// Leaders whose store has recovered.
-    pub leaders: u64,
-    /// Successful responses to clients.
-    pub responses: u64,
-    /// Blocks repaired from the other replica.
-    pub repaired_blocks: u64,
-    /// Writes that a disk has dropped.
-    pub lost_writes: u64,
-    /// Replicas that were checked for a promotion in the middle of a resync.
-    pub interrupted_resyncs: u64,
-    /// Acknowledged puts.
-    pub puts: u64,
-    /// Completed promotions.
-    pub promotions: u64,
-    /// Offline upgrades that have changed the format.
-    pub upgrades: u64,
-    /// Offline repairs that have found corruption.
-    pub repairs: u64,
-    /// Offline growths.
-    pub growths: u64,
-    /// Offline commands that were interrupted.
-    pub interrupted_commands: u64,
-    /// Split brains that a careless operator has caused and resolved.
-    pub split_brains: u64,
-    /// Single group commits that a restored disk has cost.
-    pub commits_lost_to_restores: u64,
-    /// Exports of a replica that a promotion gave up.
-    pub exports: u64,
-    /// Promotions that have lost keys to corruption.
-    pub corrupt_promotions: u64,
-    /// The elections.
-    pub terms: TermCounts,
-}
-
-impl AddAssign for Stats {
-    fn add_assign(&mut self, other: Self) {
-        self.steps += other.steps;
-        self.faults += other.faults;
-        self.leaders += other.leaders;
-        self.responses += other.responses;
-        self.repaired_blocks += other.repaired_blocks;
-        self.lost_writes += other.lost_writes;
-        self.interrupted_resyncs += other.interrupted_resyncs;
-        self.puts += other.puts;
-        self.promotions += other.promotions;
-        self.upgrades += other.upgrades;
-        self.repairs += other.repairs;
-        self.growths += other.growths;
-        self.interrupted_commands += other.interrupted_commands;
-        self.split_brains += other.split_brains;
-        self.commits_lost_to_restores += other.commits_lost_to_restores;
-        self.exports += other.exports;
-        self.corrupt_promotions += other.corrupt_promotions;
-        self.terms += other.terms;
-    }
-}
-
 /// Executes one run.
 ///
 /// # Errors
 /// The first incorrect response or violated guarantee.
 pub fn run(config: &RunConfig) -> Result<Stats, String> {
-    use Episode::{
-        CarelessOperator, CorruptSource, Corruption, FaultBurst, Growth, InterruptedResync, LostHost,
-        LostReplica, LostWitness, LostWrite, Maintenance, MixedReleases, NetworkFailure, PermanentLoss,
-        Promotion, RollingRestart, SplitBrain,
-    };
+    use Episode::*;
     let mut world = World::new(config);
     world.expect_healthy();
     let snapshot = |world: &World| {
@@ -200,6 +134,9 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             CarelessOperator,
             CarelessOperator,
             CorruptSource,
+            LostLogTail,
+            LostLogTail,
+            FullUndoDisk,
         ]);
         let episode = config
             .grows()
@@ -230,6 +167,12 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             }
             CorruptSource => {
                 world.resync_from_corrupt(host);
+                return world.violation.map_or(Ok(world.stats), Err);
+            }
+            FullUndoDisk => world.lose_source_with_full_undo_disk(host),
+            LostLogTail if world.dice.one_in(2) => world.lose_log_tail(host),
+            LostLogTail => {
+                world.lose_log_tail_in_outage(host);
                 return world.violation.map_or(Ok(world.stats), Err);
             }
             PermanentLoss => {

@@ -21,7 +21,8 @@ use crate::histories::Histories;
 use crate::losses::Losses;
 use crate::net::{Endpoint, EndpointId, Packet};
 use crate::process::{BUFFER_BYTES, Input, Process, Release};
-use crate::run::{RunConfig, Stats};
+use crate::run::RunConfig;
+use crate::stats::Stats;
 use crate::volume;
 
 /// Microseconds.

@@ -8,7 +8,7 @@ use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 
 /// Each rule with an episode and a seed that fail without it. The search starts at that seed and
 /// wraps around, so an outdated seed only costs time.
-const RULES: [(Rule, Episode, u64); 22] = [
+const RULES: [(Rule, Episode, u64); 24] = [
     (Rule::NamedWitness, Episode::PermanentLoss, 5),
     (Rule::Consent, Episode::LostWitness, 0),
     (Rule::ConsentDurable, Episode::FaultBurst, 1_533),
@@ -25,6 +25,8 @@ const RULES: [(Rule, Episode, u64); 22] = [
     (Rule::OwnHistory, Episode::Promotion, 2),
     (Rule::Ancestry, Episode::CarelessOperator, 0),
     (Rule::ForkPosition, Episode::CarelessOperator, 12),
+    (Rule::LogEnd, Episode::LostLogTail, 0),
+    (Rule::RequireUndo, Episode::FullUndoDisk, 0),
     (Rule::BranchLease, Episode::CarelessOperator, 711),
     (Rule::LateWrites, Episode::CarelessOperator, 6),
     (Rule::TermLeap, Episode::CarelessOperator, 362),
@@ -130,6 +132,7 @@ mod slow {
                 && stats.responses > 5_000
                 && stats.repaired_blocks > 0
                 && stats.lost_writes > 0
+                && stats.lost_log_tails > 0
                 && stats.interrupted_resyncs > 0
                 && stats.promotions > 0
                 && stats.exports > 0
