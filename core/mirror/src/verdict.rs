@@ -118,6 +118,19 @@ impl WitnessView {
 
     /// Whether the witness shows split brain that no promotion has resolved.
     pub fn shows_split_brain(&self) -> bool {
+        // After a replica has lost writes, its earlier history on the witness covers both, but no disk has it.
+        let diverged = |seat| {
+            self.of(seat)
+                .filter(|histories| histories.has_diverged)?
+                .present
+                .as_ref()
+        };
+        if let [Some(one), Some(two)] = SeatNumber::ALL.map(diverged)
+            && one.relation(Rules::ALL, two) == Relation::Diverged
+        {
+            return true;
+        }
+
         SeatNumber::ALL.into_iter().any(|seat| {
             let header = self.header(seat);
             let histories = self.of(seat);

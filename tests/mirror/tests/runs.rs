@@ -25,7 +25,7 @@ const RULES: [(Rule, Episode, u64); 24] = [
     (Rule::OwnHistory, Episode::Promotion, 2),
     (Rule::Ancestry, Episode::CarelessOperator, 0),
     (Rule::ForkPosition, Episode::CarelessOperator, 12),
-    (Rule::LogEnd, Episode::LostLogTail, 0),
+    (Rule::LogEnd, Episode::LostLogTail, 3),
     (Rule::RequireUndo, Episode::FullUndoDisk, 0),
     (Rule::BranchLease, Episode::CarelessOperator, 711),
     (Rule::LateWrites, Episode::CarelessOperator, 6),
