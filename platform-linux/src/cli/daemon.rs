@@ -51,7 +51,13 @@ pub(super) fn subject_index(words: &[OsString]) -> Option<usize> {
 /// Whether an option of any daemon needs no value.
 pub(super) fn is_switch(name: &str) -> bool {
     etcd::is_switch(name)
+        || is_on_by_default(name)
         || run_options().any(|option| option.get_long() == Some(name) && !option.get_action().takes_values())
+}
+
+/// Whether this is a switch of `mount` that only `=false` turns off.
+pub(super) fn is_on_by_default(name: &str) -> bool {
+    run_options().any(|option| option.get_long() == Some(name) && option.is_require_equals_set())
 }
 
 /// Moves the device or the NAME before the options.

@@ -109,7 +109,7 @@ fn grouped_commands(root: &Command) -> String {
 /// parse, so that the error can explain this.
 fn hide_seat_option(argument: Arg) -> Arg {
     match argument.get_id().as_str() {
-        "seat" | "copy" | "copy_addr" | "require_undo" => argument.hide(true),
+        "seat" | "copy" | "copy_addr" | "require_undo" | "undo_dir" => argument.hide(true),
         _ => argument,
     }
 }

@@ -182,7 +182,8 @@ fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
         return Ok(arguments);
     }
     let (program, words) = arguments.split_at(1);
-    let (words, subject) = target::expand(&Cli::command(), words).map_err(|why| Exit::Usage.because(why))?;
+    let root = target::accept_undo_dir(Cli::command());
+    let (words, subject) = target::expand(&root, words).map_err(|why| Exit::Usage.because(why))?;
     if let Some(subject) = subject {
         advice::set_subject(subject);
     }
@@ -328,7 +329,7 @@ fn run_as_helper() -> Option<u8> {
 /// The clap definition of the command line. Man pages and shell completions are generated from it.
 pub fn command() -> clap::Command {
     let coverage = format!("{}\n\n{EXIT_CODES}", coverage::table());
-    let cli = target::document_names(Cli::command())
+    let cli = target::document_names(target::accept_undo_dir(Cli::command()))
         .mut_subcommand("check", |check| {
             check.mut_arg("json", |json| {
                 json.help("Print the findings as JSON").long_help(None)

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::builder::ArgPredicate;
+use clap::builder::{ArgPredicate, BoolishValueParser};
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::SeatNumber;
@@ -102,12 +102,19 @@ pub(super) struct Args {
     /// This host's address for the replication link [default: the --server-addr port plus 1]
     #[arg(long, value_name = "HOST:PORT", requires = "copy", value_parser = parse_server_addr)]
     copy_addr: Option<SocketAddr>,
-    /// Refuse a resync of this host's replica while its undo file cannot be written.
+    /// Make a resync wait while its undo file cannot be written [default: true].
     ///
-    /// The store then stays degraded. By default the resync continues, and a failure of the leader's
-    /// replica during it loses data.
-    #[arg(long, requires = "copy")]
-    require_undo: bool,
+    /// The store stays degraded meanwhile. With --require-undo=false on both hosts the resync continues, and a
+    /// failure of the leader's replica during it can lose all keys.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, requires_if("true", "copy"))]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    require_undo: Option<bool>,
+    /// An existing directory for the undo file and the exports of this host's replica.
+    ///
+    /// They hold keys and values in plain text. By default they are beside a replica file, and in
+    /// /var/lib/ostrakon for a block device. An encrypted replica refuses an unencrypted default.
+    #[arg(long, value_name = "DIR", requires = "copy")]
+    undo_dir: Option<PathBuf>,
     /// Maximum size of the store's page cache while this node leads, from 4M to 8G.
     ///
     /// The default is a 32nd of the host's or container's memory, and at least 30M.
@@ -304,11 +311,12 @@ impl Args {
             seat: self.seat,
             replica: self.copy.clone(),
             named_replica_addr: self.copy_addr,
-            undo_policy: if self.require_undo {
+            undo_policy: if self.require_undo.unwrap_or(true) {
                 UndoPolicy::Required
             } else {
                 UndoPolicy::Optional
             },
+            undo_dir: self.undo_dir.clone(),
             lacks_fence: false,
             fence_param: self.fence_param,
             fence_map: self.fence_map.clone(),

@@ -120,6 +120,10 @@ pub struct Copies {
     pub obstacle: Option<String>,
     /// Why a replica cannot be promoted while it is being resynced, and the remedy.
     pub resync_risk: Option<String>,
+    /// Whether the resync waits, because its target cannot write the undo file.
+    pub waits_for_undo: bool,
+    /// While the replicas are in sync: why a resync of the local one would wait for its undo file, and the remedy.
+    pub undo_obstacle: Option<String>,
     /// The files in which this host has saved writes that a promotion or corruption has lost, the newest first.
     pub exports: Vec<String>,
 }

@@ -113,7 +113,7 @@ pub enum Notice {
     /// For lack of space, the store has dropped this many more revisions younger than five minutes.
     HistoryDropped(u64),
     /// The replication status, in replicated mode.
-    Copies(Copies),
+    Copies(Box<Copies>),
     /// An application's fenced client at this address is lost, and keeps its resources until it is fenced.
     ClientQuarantined(Rid, IpAddr),
     /// A fence of that client has completed. The report's victim has its ID, and term 0.

@@ -58,6 +58,7 @@ pub(super) fn mirror_options(
         },
         replica: options.replica.clone()?,
         witness: options.device.clone(),
+        undo_dir: options.undo_dir.clone(),
         was_witness_unreadable: !volume.is_witness(),
         // The election's blocks. If they are unreadable, the election starts as if nobody were mounted.
         first_blocks: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0)

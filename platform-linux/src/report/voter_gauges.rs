@@ -28,7 +28,7 @@ impl VoterGauges {
             Notice::Fitness(reasons) => self.is_unfit = !reasons.is_empty(),
             Notice::Successors(nodes) => self.successors = nodes.len(),
             Notice::HistoryDropped(revisions) => self.young_revisions_dropped += revisions,
-            Notice::Copies(copies) => self.replicas = Some(copies.clone()),
+            Notice::Copies(copies) => self.replicas = Some(copies.as_ref().clone()),
             _ => {}
         }
     }

@@ -21,7 +21,7 @@ use crate::disk::{Access, DeviceFile, Stack};
 use crate::host::Part;
 use crate::offline::StoreHead;
 use crate::offline::Volume;
-use crate::offline::mirror::{ERASE_REPLICA, Location};
+use crate::offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
 use crate::offline::witness::{self, open};
 use crate::placement::roster::{AdminClient, Roster};
 use crate::sys::bounded;
@@ -99,6 +99,9 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     };
     match (&options.replica, options.seat) {
         (Some(replica), Some(seat)) => {
+            if let Some(directory) = &options.undo_dir {
+                assume_undo_dir(directory);
+            }
             let status_records = volume.status_records();
             let own = status_records[seat.index() as usize];
             let newest = status_records
@@ -154,7 +157,8 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
             path.display()
         ));
     }
-    let examine = move |path: &Path| Ok(replica::examine(path, expected)?);
+    let undo_dir = options.undo_dir.clone();
+    let examine = move |path: &Path| Ok(replica::examine(path, undo_dir.as_deref(), expected)?);
     match disk_probe::with_timeout(path.to_owned(), clock::std_duration(options.io_timeout), examine) {
         Ok(found) => findings.append(found),
         Err(why) => findings.about(Topic::Copy).no_failover(

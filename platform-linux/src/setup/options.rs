@@ -37,6 +37,8 @@ pub(crate) struct Options {
     pub(crate) replica: Option<PathBuf>,
     pub(crate) named_replica_addr: Option<SocketAddr>,
     pub(crate) undo_policy: UndoPolicy,
+    /// The directory that the operator has named for the replica's undo file and exports.
+    pub(crate) undo_dir: Option<PathBuf>,
     /// Whether this is a voter of a `--no-fence` volume. Set by the preflight checks.
     pub(crate) lacks_fence: bool,
     pub(crate) fence_param: Option<FenceParam>,

@@ -11,10 +11,10 @@ use ostrakon_mirror::blocks::{Identity, other};
 use super::dry_run::may_write;
 use super::finding::TopicFindings;
 use super::{Cause, Findings, Hazard, Topic};
-use crate::disk::{Access, UndoFile};
+use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::allocation::is_copy_on_write;
-use crate::offline::mirror::{Content, Location, codec, require_locks, require_storage};
+use crate::offline::mirror::{Content, Location, UndoStorage, require_locks, require_storage};
 
 /// What the volume expects of this host's replica.
 #[derive(Clone, Copy)]
@@ -30,7 +30,11 @@ pub(super) struct Expected {
 
 /// Blocks if the disk hangs. A storage fault does not prevent startup: the voter keeps retrying, and the
 /// other host serves its clients meanwhile.
-pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, String> {
+pub(super) fn examine(
+    replica: &Path,
+    undo_dir: Option<&Path>,
+    expected: Expected,
+) -> Result<Findings, String> {
     let Expected {
         identity,
         seat,
@@ -88,7 +92,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
             "Make its directory writable for this user",
         );
     }
-    examine_storage(replica, expected, &mut about);
+    examine_storage(replica, undo_dir, expected, &mut about);
     if let Some(why) = Volume::open(replica, Access::Read)
         .ok()
         .and_then(|volume| volume.inconsistency())
@@ -104,7 +108,12 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
 }
 
 /// The checks of the storage around the replica, which a running voter repeats. They do not read it.
-pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut TopicFindings<'_>) {
+pub(super) fn examine_storage(
+    replica: &Path,
+    undo_dir: Option<&Path>,
+    expected: Expected,
+    about: &mut TopicFindings<'_>,
+) {
     let Expected {
         identity,
         seat,
@@ -138,25 +147,54 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
              and the other host has the only copy until then",
         );
     }
-    let undo = UndoFile::of(replica, codec(identity), seat);
-    let shortage = match undo.capacity_bytes() {
-        Ok(free) if free >= blocks * BLOCK_BYTES as u64 => None,
+    if directory.is_dir() {
+        let storage = UndoStorage::of(replica, identity, seat, undo_dir);
+        examine_undo_storage(&storage, undo_dir, blocks * BLOCK_BYTES as u64, about);
+    }
+}
+
+fn examine_undo_storage(
+    storage: &UndoStorage,
+    undo_dir: Option<&Path>,
+    replica_bytes: u64,
+    about: &mut TopicFindings<'_>,
+) {
+    if let Err(error) = storage.require_suitable_directory() {
+        return about.no_failover_error(error, "Correct --undo-dir");
+    }
+
+    let path = storage.file.path();
+    let shortage = match storage.file.capacity_bytes() {
+        Ok(free) if free >= replica_bytes => None,
         Ok(free) => Some(format!("can grow by only {} MiB", free >> 20)),
         Err(error) => Some(format!("cannot be created ({error})")),
     };
-    if let Some(shortage) = shortage
-        && directory.is_dir()
-    {
+    if let Some(shortage) = shortage {
         about.risk(
             format!(
-                "the undo file {} {shortage}, so this replica may not be promotable during a resync, or \
-                 the resync may wait",
-                undo.path().display()
+                "the undo file {} {shortage}, so a resync may have to wait, or to run without it if both hosts \
+                 allow that",
+                path.display()
             ),
+            UndoStorage::remedy(replica_bytes),
+        );
+    }
+
+    let Some(directory) = undo_dir.map(Path::display) else {
+        return;
+    };
+    if let Some(medium) = Location::of(&storage.file.new_path()).volatile_medium() {
+        about.hazard(
+            Hazard::VolatileReplica,
             format!(
-                "Provide a writable directory with {} MiB free, and no other file of that name",
-                (blocks * BLOCK_BYTES as u64 + UndoFile::RESERVE_BYTES).div_ceil(1 << 20)
+                "--undo-dir {directory} is in memory ({medium}), so a reboot erases the undo file and the exports"
             ),
+            "Name a directory on a persistent disk",
+        );
+    } else if storage.lacks_encryption() {
+        about.warn(
+            format!("the replica is encrypted, but --undo-dir {directory} is not on a dm-crypt device"),
+            "Unless it is encrypted in another way, name a directory on an encrypted filesystem",
         );
     }
 }

@@ -43,7 +43,12 @@ impl ReplicatedVolume {
             initial_blocks: self.blocks,
             is_only_current: false,
         };
-        replica::examine_storage(path, expected, &mut findings.about(Topic::Copy));
+        replica::examine_storage(
+            path,
+            options.undo_dir.as_deref(),
+            expected,
+            &mut findings.about(Topic::Copy),
+        );
         mirror::examine_witness_medium(options, &mut findings.about(Topic::Witness));
         mirror::examine_witness_cache(options, findings);
         mirror::examine_separation(options, path, findings);

@@ -6,7 +6,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
@@ -26,6 +26,8 @@ use crate::sys::durable;
 #[derive(Debug)]
 pub struct UndoFile {
     replica: PathBuf,
+    /// The directory that the operator has named.
+    directory: Option<PathBuf>,
     codec: Codec,
     /// Which of the mirror's two replicas this is.
     seat: SeatNumber,
@@ -45,6 +47,11 @@ const fn usable_bytes(found: &StatVfs) -> u64 {
         .saturating_sub(UndoFile::RESERVE_BYTES)
 }
 
+fn writable_bytes(path: &Path) -> io::Result<u64> {
+    rustix::fs::access(path, rustix::fs::Access::WRITE_OK)?;
+    Ok(usable_bytes(&rustix::fs::statvfs(path)?))
+}
+
 /// Reads blocks, and fills anything past the end of the file with zeros.
 fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> {
     let offset = first.0 * BLOCK_BYTES as u64;
@@ -58,6 +65,41 @@ fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> 
     file.read_exact_at(present, offset)
 }
 
+fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    options
+        .custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32)
+        .open(path)
+}
+
+/// Fails with `EEXIST` if an unrelated file has this name, so that it is never deleted.
+fn exists(path: &Path) -> io::Result<bool> {
+    let mut header: Block = [0; BLOCK_BYTES];
+    let file = match open(path, File::options().read(true)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        opened => opened?,
+    };
+    read_sparse(&file, UNDO_HEADER, &mut header)?;
+    let is_unwritten = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
+    if is_unwritten || Codec::is_undo_header(&header) {
+        Ok(true)
+    } else {
+        Err(Errno::EXIST.into())
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    if exists(path)? {
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
+fn create_parent(path: &Path) -> io::Result<&Path> {
+    let directory = path.parent().unwrap_or(path);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    Ok(directory)
+}
+
 impl UndoFile {
     /// Free space that the undo file must leave on its filesystem.
     pub const RESERVE_BYTES: u64 = 16 << 20;
@@ -65,17 +107,35 @@ impl UndoFile {
     pub fn of(replica: &Path, codec: Codec, seat: SeatNumber) -> Self {
         Self {
             replica: replica.to_owned(),
+            directory: None,
             codec,
             seat,
             replacing: RwLock::new(()),
         }
     }
 
-    /// The undo file's path: beside an image file, or in the state directory for a block device.
-    pub fn path(&self) -> PathBuf {
+    /// Creates new files in this directory, which must exist. `None` keeps the default path.
+    #[must_use]
+    pub fn in_directory(mut self, directory: Option<&Path>) -> Self {
+        self.directory = directory.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
+        self
+    }
+
+    /// The file's name in a directory that may serve several replicas.
+    fn unique_name(&self) -> String {
+        format!("{}-seat{}.undo", self.codec.identity.volume, self.seat)
+    }
+
+    fn path_in_state_dir(&self) -> PathBuf {
+        crate::machine::state_dir()
+            .join("ostrakon")
+            .join(self.unique_name())
+    }
+
+    /// Beside an image file, or in the state directory for a block device.
+    pub fn default_path(&self) -> PathBuf {
         if is_block_device(&self.replica) {
-            let name = format!("{}-seat{}.undo", self.codec.identity.volume, self.seat);
-            return crate::machine::state_dir().join("ostrakon").join(name);
+            return self.path_in_state_dir();
         }
         let mut path = self
             .replica
@@ -86,46 +146,72 @@ impl UndoFile {
         path.into()
     }
 
-    /// How much the file could grow now. Fails if it cannot be created.
+    /// Where the next resync creates its file.
+    pub fn new_path(&self) -> PathBuf {
+        match &self.directory {
+            Some(directory) => directory.join(self.unique_name()),
+            None => self.default_path(),
+        }
+    }
+
+    /// A symbolic link to a file outside the default path, for a process that is given another directory or none.
+    fn link_path(&self) -> PathBuf {
+        self.path_in_state_dir().with_extension("undo-link")
+    }
+
+    fn linked_path(&self) -> Option<PathBuf> {
+        let target = fs::read_link(self.link_path()).ok()?;
+        Some(target.with_file_name(self.unique_name()))
+    }
+
+    /// Each path at which a resync may have created its file, the most likely first.
+    fn possible_paths(&self) -> Vec<PathBuf> {
+        let mut paths: Vec<PathBuf> = (self.linked_path().into_iter())
+            .chain([self.new_path(), self.default_path()])
+            .collect();
+        paths.dedup();
+        paths
+    }
+
+    /// The existing file, which stays in use until its resync ends. Without one, where it is expected.
+    pub fn path(&self) -> PathBuf {
+        let mut paths = self.possible_paths();
+        let index = match paths.len() {
+            1 => None,
+            _ => paths.iter().position(|path| exists(path).unwrap_or(false)),
+        };
+        paths.swap_remove(index.unwrap_or(0))
+    }
+
+    /// How much the existing file, or else a new one, could grow now. Fails if it cannot be written.
     pub fn capacity_bytes(&self) -> io::Result<u64> {
-        self.exists()?;
-        let path = std::path::absolute(self.path())?;
-        let directory = path
-            .ancestors()
-            .skip(1)
-            .find(|path| path.exists())
+        let current = self.path();
+        if exists(&current).unwrap_or(false) {
+            return writable_bytes(&current);
+        }
+
+        let path = std::path::absolute(self.new_path())?;
+        exists(&path)?;
+        let nearest_directory = || path.ancestors().skip(1).find(|path| path.exists());
+        let directory = (self.directory.as_deref())
+            .or_else(nearest_directory)
             .unwrap_or(&path);
-        rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)?;
-        Ok(usable_bytes(&rustix::fs::statvfs(directory)?))
+        writable_bytes(directory)
     }
 
     fn open(&self, options: &mut OpenOptions) -> io::Result<File> {
-        options
-            .custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32)
-            .open(self.path())
+        open(&self.path(), options)
     }
 
-    /// Fails with `EEXIST` if an unrelated file has this name, so that it is never deleted.
-    fn exists(&self) -> io::Result<bool> {
-        let mut header: Block = [0; BLOCK_BYTES];
-        let file = match self.open(File::options().read(true)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            opened => opened?,
-        };
-        read_sparse(&file, UNDO_HEADER, &mut header)?;
-        let is_unwritten = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
-        if is_unwritten || Codec::is_undo_header(&header) {
-            Ok(true)
-        } else {
-            Err(Errno::EXIST.into())
-        }
-    }
-
+    /// Deletes the file, wherever it is. Fails only if that leaves the path of the next one occupied.
     pub fn remove(&self) -> io::Result<()> {
-        if self.exists()? {
-            fs::remove_file(self.path())?;
+        let new_path = self.new_path();
+        for earlier in self.possible_paths().iter().filter(|path| **path != new_path) {
+            let _ = remove(earlier);
         }
-        Ok(())
+        // Usually there is none.
+        let _ = fs::remove_file(self.link_path());
+        remove(&new_path)
     }
 
     /// Deletes the old file, and durably creates one with this header. An all-zero header only deletes.
@@ -135,15 +221,25 @@ impl UndoFile {
         if header == [0; BLOCK_BYTES] {
             return Ok(());
         }
-        let path = self.path();
-        if let Some(directory) = path.parent()
-            && is_block_device(&self.replica)
-        {
-            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+
+        let path = self.new_path();
+        if self.directory.is_some() {
+            // A full system disk must not stop the resync. Tools then need to be given the directory.
+            let _ = self.link_to(&path);
+        } else if is_block_device(&self.replica) {
+            create_parent(&path)?;
         }
-        let file = self.open(File::options().write(true).create_new(true).mode(0o600))?;
+
+        let file = open(&path, File::options().write(true).create_new(true).mode(0o600))?;
         file.write_all_at(header, 0)?;
         durable::sync_with_name(&file, &path)
+    }
+
+    fn link_to(&self, path: &Path) -> io::Result<()> {
+        let link = self.link_path();
+        let directory = create_parent(&link)?;
+        symlink(path, &link)?;
+        File::open(directory)?.sync_all()
     }
 
     fn save(&self, first: BlockNo, bytes: &[u8]) -> io::Result<()> {

@@ -10,6 +10,9 @@ use crate::placement::roster::{ARRIVAL_TIME, Roster, Voter};
 /// A leader pauses for up to 16 s before it retries a resync.
 const RESYNC_START_TIME: Duration = Duration::from_secs(20);
 
+/// A resync that waits for its undo file tries again within this time.
+const UNDO_RETRY_TIME: Duration = Duration::from_secs(5);
+
 fn replicas(roster: &Roster) -> Option<&Copies> {
     roster.leading()?.copies.as_ref()
 }
@@ -23,6 +26,12 @@ fn is_in_sync(roster: &Roster) -> bool {
     // Until its store serves, a new leader's report may date from before the handover.
     let serves = roster.leading().is_some_and(|leader| leader.store.is_some());
     serves && roster.voters.len() > 1 && roster.voters.values().all(agrees)
+}
+
+/// Either host's report counts, because a host of the previous release does not say this.
+fn waits_for_undo(roster: &Roster) -> bool {
+    let mut reports = roster.voters.values().filter_map(|voter| voter.copies.as_ref());
+    reports.any(|replicas| replicas.waits_for_undo)
 }
 
 fn can_resync(roster: &Roster) -> bool {
@@ -45,6 +54,27 @@ fn await_roster(
         .ok_or_else(|| "no leader responds".to_owned())
 }
 
+/// Like [`await_roster`], but fails early if the resync waits for an undo file, which needs the operator.
+fn await_resync(
+    cluster: &Cluster,
+    timeout: Duration,
+    until: impl Fn(&Roster) -> bool,
+) -> Result<Roster, String> {
+    let roster = await_roster(cluster, timeout, |roster| until(roster) || waits_for_undo(roster))?;
+    if !waits_for_undo(&roster) {
+        return Ok(roster);
+    }
+
+    // The operator may just have freed the space.
+    let roster = await_roster(cluster, timeout.min(UNDO_RETRY_TIME), |roster| {
+        !waits_for_undo(roster)
+    })?;
+    if waits_for_undo(&roster) {
+        return Err(why_degraded(&roster));
+    }
+    await_roster(cluster, timeout, until)
+}
+
 fn why_degraded(roster: &Roster) -> String {
     let degraded = replicas(roster).filter(|replicas| replicas.count < 2);
     degraded.map_or(
@@ -57,7 +87,7 @@ fn why_degraded(roster: &Roster) -> String {
 pub(super) fn await_in_sync(cluster: &Cluster, timeout: Duration) -> Result<(), String> {
     let mut progress: Option<u8> = None;
     loop {
-        let roster = await_roster(cluster, timeout, is_in_sync)?;
+        let roster = await_resync(cluster, timeout, is_in_sync)?;
         let percent = replicas(&roster).and_then(|replicas| replicas.swept_percent);
         if is_in_sync(&roster) {
             return Ok(());
@@ -73,7 +103,7 @@ pub(super) fn await_running_resync(cluster: &Cluster, timeout: Duration) -> Resu
     let is_decided = |roster: &Roster| is_in_sync(roster) || is_resyncing(roster) || !can_resync(roster);
     let mut roster = await_roster(cluster, ARRIVAL_TIME, can_resync)?;
     if !is_decided(&roster) {
-        roster = await_roster(cluster, timeout.min(RESYNC_START_TIME), is_decided)?;
+        roster = await_resync(cluster, timeout.min(RESYNC_START_TIME), is_decided)?;
     }
     if is_in_sync(&roster) {
         Ok(())

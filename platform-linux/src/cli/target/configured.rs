@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::service::file::ServiceFile;
 use crate::cli::service::unit_file::UnitFile;
+use crate::offline::mirror::assume_undo_dir;
 use crate::runtime;
 
 /// What a `NAME|DEVICE` argument stands for. A device has neither file.
@@ -16,7 +17,7 @@ pub(in crate::cli) struct Configured {
 }
 
 impl Configured {
-    /// Also lets this process read the configured replica in place of a lost witness.
+    /// Also lets this process read the configured replica in place of a lost witness, and find its undo file.
     pub(in crate::cli) fn resolve(argument: &Path) -> Result<Self, String> {
         let unit = UnitFile::find(argument.as_os_str())?;
         let (file, device) =
@@ -24,6 +25,9 @@ impl Configured {
         let configured = Self { device, file, unit };
         if let Some(replica) = configured.replica() {
             runtime::assume_mirror(&configured.device, &replica);
+        }
+        if let Some(directory) = configured.value("undo-dir") {
+            assume_undo_dir(directory.as_ref());
         }
         Ok(configured)
     }

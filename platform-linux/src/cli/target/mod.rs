@@ -21,7 +21,7 @@ use crate::offline::mirror::Content;
 use crate::offline::witness;
 pub(super) use configured::Configured;
 pub(super) use line::document_names;
-pub(super) use names::expand;
+pub(super) use names::{accept_undo_dir, expand};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Target {

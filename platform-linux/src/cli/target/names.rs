@@ -8,7 +8,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::Command;
+use clap::{Arg, Command};
 
 use super::advice::Subject;
 use super::configured::{Configured, file_of, is_shadowed};
@@ -18,6 +18,7 @@ use crate::cli::etcd;
 use crate::cli::service::file;
 use crate::disk::Access;
 use crate::offline::Volume;
+use crate::offline::mirror::assume_undo_dir;
 use crate::untrusted::shell_word;
 
 /// The size of an image file is a multiple of this.
@@ -25,6 +26,33 @@ const SECTOR_BYTES: u64 = 512;
 
 /// The daemon's options that mean the same in each other command that has them.
 const IMPLIED_OPTIONS: [&str; 3] = ["copy", "server-addr", "io-timeout-ms"];
+
+const UNDO_DIR: &str = "undo-dir";
+
+/// Adds `--undo-dir` to the offline commands that use a replica's undo file or exports. [`expand`] applies it.
+pub(in crate::cli) fn accept_undo_dir(root: Command) -> Command {
+    let add = |command: Command| {
+        let option = Arg::new("undo_dir").long(UNDO_DIR).value_name("DIR");
+        let help =
+            "The directory with the undo file of an interrupted resync, if this host has no record of it";
+        command.arg(option.value_parser(clap::value_parser!(PathBuf)).help(help))
+    };
+    let add_to = |parent: Command, names: &[&str]| {
+        parent.mut_subcommands(|command| {
+            if names.contains(&command.get_name()) {
+                add(command)
+            } else {
+                command
+            }
+        })
+    };
+
+    root.mut_subcommands(|parent| match parent.get_name() {
+        "kv" => add_to(parent, &["verify", "export"]),
+        "mirror" => add_to(parent, &["promote", "undo"]),
+        _ => parent,
+    })
+}
 
 /// Takes the words after `ostrakon`. Returns them for clap, and the volume for the command's advice.
 pub(in crate::cli) fn expand(
@@ -37,6 +65,10 @@ pub(in crate::cli) fn expand(
     };
     let argument = Path::new(&line.rest[index]);
     let replica = line.value("copy").map(PathBuf::from);
+    // Before the configuration is read, so that the option overrides its key.
+    if let Some(directory) = line.value(UNDO_DIR) {
+        assume_undo_dir(directory.as_ref());
+    }
     refuse_ambiguous(&line, argument)?;
 
     if line.operand() == Operand::Configuration {

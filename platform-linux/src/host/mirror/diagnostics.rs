@@ -9,9 +9,12 @@ use ostrakon_mirror::rules::Standing;
 use ostrakon_mirror::{
     Degraded, Fallback, Obstacle, Redundancy, Refusal, ReplicaTrouble, Report, Stall, WitnessTrouble,
 };
+use rustix::io::Errno;
 
 use super::device::DeviceDriver;
 use super::export::ExportDriver;
+use super::undo::UndoHealth;
+use crate::disk::IoError;
 use crate::host::{Copies, Part};
 use crate::offline::mirror::ERASE_REPLICA;
 use crate::untrusted::shell_word;
@@ -41,17 +44,19 @@ pub(super) struct Diagnostics {
     has_witness_worked: bool,
     /// The previous report, and its `reportable` flags (see `update`).
     last: Option<(Report, [bool; 7])>,
+    undo: UndoHealth,
     pub(super) is_stopping: bool,
 }
 
 impl Diagnostics {
-    pub(super) const fn new(now: Instant, was_witness_unreadable: bool) -> Self {
+    pub(super) fn new(now: Instant, was_witness_unreadable: bool) -> Self {
         Self {
             started_at: now,
             faulty_since: [None; 3],
             is_witness_unverified: was_witness_unreadable,
             has_witness_worked: false,
             last: None,
+            undo: UndoHealth::default(),
             is_stopping: false,
         }
     }
@@ -67,9 +72,13 @@ impl Diagnostics {
         now: Instant,
         report: Report,
         [replica, witness]: [&DeviceDriver; 2],
-        undo_error: Option<&str>,
+        undo: UndoHealth,
         export: &ExportDriver,
     ) -> Option<MirrorHealth> {
+        if undo != self.undo {
+            self.undo = undo;
+            self.invalidate();
+        }
         self.has_witness_worked |= report.witness.is_none();
         self.is_witness_unverified = match report.witness {
             Some(_) => self.is_witness_unverified || !self.has_witness_worked && witness.error.is_some(),
@@ -134,7 +143,7 @@ impl Diagnostics {
         }
         Some(MirrorHealth {
             copies: reportable[2]
-                .then(|| replication_status(&report, self.is_stopping, is_verifying, undo_error, export)),
+                .then(|| replication_status(&report, self.is_stopping, is_verifying, &self.undo, export)),
             impaired,
         })
     }
@@ -247,6 +256,31 @@ fn describe_refusal(refusal: Refusal, peer: &str) -> String {
     }
 }
 
+/// A replica that has lost its undo file in mid-resync is inconsistent, and a blank one needs no such file.
+fn lost_undo_remedy() -> String {
+    format!(
+        "check that `kv verify` passes on the leader. Then stop the standby's voter, run {ERASE_REPLICA} on the \
+         standby, and start that voter"
+    )
+}
+
+/// What the standby itself knows about the undo file for which its resync waits.
+fn describe_undo_wait(undo: &UndoHealth) -> Option<String> {
+    let cause = match &undo.obstacle {
+        Some(obstacle) => obstacle.clone(),
+        None if undo.last_error? == IoError::Os(Errno::NOENT) => {
+            format!(
+                "its undo file is missing. Restore that file, or {}",
+                lost_undo_remedy()
+            )
+        }
+        None => return None,
+    };
+    Some(format!(
+        "its replica is out of date, and the resync waits, because {cause}"
+    ))
+}
+
 fn describe_degraded(cause: Degraded, peer: &str) -> String {
     const STALLED: &str = "the resync makes no progress, because";
     match cause {
@@ -274,8 +308,9 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
             format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
         }
         Degraded::Stalled(Stall::Undo) => format!(
-            "{STALLED} it needs the standby's undo file: the leader's replica is corrupt, or the standby has \
-             --require-undo. Make that file writable"
+            "{STALLED} it needs the standby's undo file, which cannot be written. Free space for that file, \
+             and do not delete it: `ostrakon check` on the standby shows what it lacks. If it is lost, {}",
+            lost_undo_remedy()
         ),
     }
 }
@@ -313,7 +348,7 @@ fn describe_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> St
     }
 }
 
-fn describe_fallback(fallback: Fallback, undo_error: Option<&str>) -> Option<String> {
+fn describe_fallback(fallback: Fallback, undo_error: Option<IoError>) -> Option<String> {
     const RISK: &str = "cannot be promoted until the resync ends";
     Some(match fallback {
         Fallback::Promotable => return None,
@@ -332,7 +367,7 @@ fn replication_status(
     report: &Report,
     is_stopping: bool,
     is_verifying: bool,
-    undo_error: Option<&str>,
+    undo: &UndoHealth,
     export: &ExportDriver,
 ) -> Copies {
     const VERIFYING: &str = "the resync waits while the leader verifies its replica";
@@ -360,7 +395,13 @@ fn replication_status(
         Standing::Paired => crate::host::CopyStanding::Paired,
         Standing::Alone => crate::host::CopyStanding::Alone,
     });
-    let undo_error = if is_out_of_date { undo_error } else { None };
+    let undo_error = if is_out_of_date { undo.last_error } else { None };
+    let waits_for_undo = report.replicas == Redundancy::One(Degraded::Stalled(Stall::Undo));
+    let obstacle = report.obstacle.map(|obstacle| match describe_undo_wait(undo) {
+        Some(text) if waits_for_undo && matches!(obstacle, Obstacle::Behind | Obstacle::Outclaimed) => text,
+        _ => describe_obstacle(obstacle, report.replicas, &peer),
+    });
+
     Copies {
         count,
         standing,
@@ -368,9 +409,10 @@ fn replication_status(
         healed_blocks: report.healed,
         message,
         exports: export.files.clone(),
-        obstacle: report
-            .obstacle
-            .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),
+        obstacle,
+        waits_for_undo,
+        // Only a switchover needs it, and a degraded host's report has little room.
+        undo_obstacle: undo.obstacle.clone().filter(|_| count == 2),
         resync_risk: report
             .fallback
             .and_then(|fallback| describe_fallback(fallback, undo_error)),

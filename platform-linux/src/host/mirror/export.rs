@@ -5,6 +5,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
@@ -12,8 +13,7 @@ use ostrakon_core::platform::time::Instant;
 use ostrakon_mirror::{ExportName, Mirror, Verification};
 
 use super::Wake;
-use crate::disk::UndoFile;
-use crate::offline::mirror::{Exports, verify_replica};
+use crate::offline::mirror::{Exports, UndoStorage, verify_replica};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -42,8 +42,13 @@ pub(super) struct ExportDriver {
 }
 
 /// The thread. It runs until the driver is dropped.
-fn serve(replica: &Path, undo: &UndoFile, requests: &Receiver<ExportRequest>, emit: &dyn Fn(ExportEvent)) {
-    let exports = Exports::of(replica, undo);
+fn serve(
+    replica: &Path,
+    storage: &UndoStorage,
+    requests: &Receiver<ExportRequest>,
+    emit: &dyn Fn(ExportEvent),
+) {
+    let exports = Exports(storage);
     let mut listed = Vec::new();
     loop {
         let paths = exports.list().into_iter().take(LISTED_MAX);
@@ -71,13 +76,13 @@ fn serve(replica: &Path, undo: &UndoFile, requests: &Receiver<ExportRequest>, em
 }
 
 impl ExportDriver {
-    pub(super) fn start(replica: PathBuf, undo: UndoFile, wake: Wake) -> io::Result<Self> {
+    pub(super) fn start(replica: PathBuf, storage: Arc<UndoStorage>, wake: Wake) -> io::Result<Self> {
         let (requests, queue) = mpsc::channel();
         let (sender, events) = mpsc::channel();
         let emit = move |event| sender.send(event).map_or((), |()| wake());
         std::thread::Builder::new()
             .name("ostrakon-export".to_owned())
-            .spawn(move || serve(&replica, &undo, &queue, &emit))?;
+            .spawn(move || serve(&replica, &storage, &queue, &emit))?;
         Ok(Self {
             requests,
             events,

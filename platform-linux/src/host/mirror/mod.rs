@@ -40,8 +40,8 @@ use self::diagnostics::{Diagnostics, MirrorHealth};
 use self::export::{ExportDriver, ExportRequest};
 use self::link::Link;
 use self::undo::UndoDriver;
-use crate::disk::{Access, DeviceFile, UndoFile};
-use crate::offline::mirror::open_replica;
+use crate::disk::{Access, DeviceFile};
+use crate::offline::mirror::{UndoStorage, open_replica};
 use crate::{clock, entropy};
 
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
@@ -68,6 +68,7 @@ pub(crate) struct MirrorOptions {
     pub(crate) settings: Settings,
     pub(crate) replica: PathBuf,
     pub(crate) witness: PathBuf,
+    pub(crate) undo_dir: Option<PathBuf>,
     /// The voter has started from its replica instead.
     pub(crate) was_witness_unreadable: bool,
     /// The first blocks of the replica or the witness.
@@ -103,6 +104,7 @@ impl MirrorDriver {
             settings,
             replica,
             witness,
+            undo_dir,
             was_witness_unreadable,
             first_blocks,
             stall_files,
@@ -132,11 +134,16 @@ impl MirrorDriver {
             };
             DeviceDriver::start(device, &path, Box::new(open), time, Arc::clone(wake))
         };
-        let undo_file = || UndoFile::of(&replica, settings.codec, settings.seat);
+        let storage = Arc::new(UndoStorage::of(
+            &replica,
+            settings.codec.identity,
+            settings.seat,
+            undo_dir.as_deref(),
+        ));
         Ok(Self {
             link: Link::listen(settings, registry, token)?,
-            undo: UndoDriver::start(undo_file(), Arc::clone(wake))?,
-            export: ExportDriver::start(replica.clone(), undo_file(), Arc::clone(wake))?,
+            undo: UndoDriver::start(Arc::clone(&storage), Arc::clone(wake))?,
+            export: ExportDriver::start(replica.clone(), storage, Arc::clone(wake))?,
             replica: driver(Device::Copy, replica)?,
             witness: driver(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
@@ -189,13 +196,10 @@ impl MirrorDriver {
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
         let report = self.mirror.report(now);
         let drivers = [&self.replica, &self.witness];
-        if let Some(health) = self.diagnostics.update(
-            now,
-            report,
-            drivers,
-            self.undo.last_error.as_deref(),
-            &self.export,
-        ) {
+        if let Some(health) =
+            self.diagnostics
+                .update(now, report, drivers, self.undo.health(&self.mirror), &self.export)
+        {
             *self
                 .health_channel
                 .health

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::BlockNo;
 use ostrakon_mirror::{ExportName, Verification};
 
-use super::{MirrorError, Result};
-use crate::disk::{Access, UndoFile};
+use super::{MirrorError, Result, UndoStorage};
+use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::archive::{Gaps, Leases, Users, Writer};
 use crate::offline::store::{Salvage, Source, StoreError, online};
@@ -45,32 +45,50 @@ pub(crate) fn verify_replica(replica: &Path, first_checkpoint: u64) -> Verificat
     }
 }
 
-/// The exports of one replica.
-pub(crate) struct Exports {
-    replica: PathBuf,
-    directory: PathBuf,
+/// The exports beside one path of the undo file.
+#[derive(PartialEq, Eq)]
+struct ExportDirectory {
+    path: PathBuf,
     prefix: String,
 }
 
-impl Exports {
-    /// Blocks if the replica's filesystem hangs.
-    pub(crate) fn of(replica: &Path, undo: &UndoFile) -> Self {
-        let path = undo.path();
-        let path = std::path::absolute(&path).unwrap_or(path);
+impl ExportDirectory {
+    fn beside(undo_file: PathBuf) -> Self {
+        let path = std::path::absolute(&undo_file).unwrap_or(undo_file);
         Self {
-            replica: replica.to_owned(),
-            directory: path.parent().unwrap_or(&path).to_owned(),
+            path: path.parent().unwrap_or(&path).to_owned(),
             prefix: format!("{}.abandoned-", path.file_stem().unwrap_or_default().display()),
         }
     }
 
     fn ending_in(&self, suffix: &str) -> Vec<PathBuf> {
-        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         let is_wanted = |entry: &fs::DirEntry| {
             let name = entry.file_name().to_string_lossy().into_owned();
             name.starts_with(&self.prefix) && name.ends_with(suffix) && entry.path().is_file()
         };
         entries.filter(is_wanted).map(|entry| entry.path()).collect()
+    }
+}
+
+/// The exports of one replica. All methods block if their filesystem hangs.
+pub(crate) struct Exports<'a>(pub(crate) &'a UndoStorage);
+
+impl Exports<'_> {
+    fn directory(&self) -> ExportDirectory {
+        ExportDirectory::beside(self.0.file.new_path())
+    }
+
+    /// Includes the files from before `--undo-dir` was set.
+    fn ending_in(&self, suffix: &str) -> Vec<PathBuf> {
+        let mut directories = vec![
+            self.directory(),
+            ExportDirectory::beside(self.0.file.default_path()),
+        ];
+        directories.dedup();
+        (directories.iter())
+            .flat_map(|directory| directory.ending_in(suffix))
+            .collect()
     }
 
     /// The complete exports, the newest first.
@@ -84,8 +102,8 @@ impl Exports {
 
     pub(crate) fn path(&self, name: ExportName) -> PathBuf {
         let ExportName { revision, id, .. } = name;
-        self.directory
-            .join(format!("{}{revision}-{id:016x}{COMPLETE}", self.prefix))
+        let ExportDirectory { path, prefix } = self.directory();
+        path.join(format!("{prefix}{revision}-{id:016x}{COMPLETE}"))
     }
 
     /// Durably writes what `kv export --salvage` would, with mode 600.
@@ -96,6 +114,9 @@ impl Exports {
             // An earlier process may have died before the name was durable.
             return (fs::File::open(&path).and_then(|file| sync_with_name(&file, &path))).map_err(failed);
         }
+        self.0.require_suitable_directory()?;
+
+        let directory = self.directory();
         for unfinished in self.ending_in(UNFINISHED) {
             // It only wastes space.
             let _ = fs::remove_file(unfinished);
@@ -103,15 +124,15 @@ impl Exports {
         (DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(&self.directory))
+            .create(&directory.path))
         .map_err(failed)?;
         let mut builder = tempfile::Builder::new();
         let file = builder
-            .prefix(&self.prefix)
+            .prefix(&directory.prefix)
             .suffix(UNFINISHED)
-            .tempfile_in(&self.directory)
+            .tempfile_in(&directory.path)
             .map_err(failed)?;
-        let volume = Volume::open(&self.replica, Access::Read)?;
+        let volume = Volume::open(&self.0.replica, Access::Read)?;
         let mut writer = Writer::new(BufWriter::new(file.as_file()));
         let gaps = match Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {})) {
             Ok(salvage) => {
@@ -122,7 +143,7 @@ impl Exports {
             Err(StoreError::NoStore | StoreError::NoLabel | StoreError::Unrecoverable(_)) => {
                 log_error(format_args!(
                     "{} is too corrupt to be salvaged, so its export has no keys",
-                    self.replica.display()
+                    self.0.replica.display()
                 ));
                 writer
                     .begin(name.revision, &Users::default(), &Leases::new())

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use super::{MirrorError, Result};
 use crate::machine::{self, fnv1a};
 use crate::offline::allocation::{FREE_BYTES_MIN, STAT_BLOCK_BYTES};
+use crate::sys::block_device::{BlockDevice, Encryption, Sysfs};
 use crate::sys::boot_mounts::{self, BootMount, Origin};
-use crate::sys::durable;
 use crate::sys::mount_table::Mount;
 use crate::sys::root::Root;
+use crate::sys::{devices, durable};
 
 /// Where a voter last opened its replica. It names no disk, so a replacement disk is accepted.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +85,26 @@ impl Location {
         ["/dev/ram", "/dev/zram"]
             .contains(&driver)
             .then(|| name.to_owned())
+    }
+
+    /// That of the device, or of the disks below the file's filesystem.
+    pub(super) fn encryption(&self) -> Encryption {
+        // btrfs and ZFS report an anonymous device number, but btrfs names one of its disks as the source.
+        let of_filesystem = |mount: &Mount| match mount.device {
+            (0, _) => devices::block_device(&mount.source),
+            number => Some(number),
+        };
+        let number = devices::block_device(&self.path).or_else(|| of_filesystem(self.mounts.last()?));
+        let Some(number) = number else {
+            return Encryption::Absent;
+        };
+
+        let mut btrfs = Sysfs::default().disks_of_each_btrfs();
+        let numbers = btrfs.find(|disks| disks.contains(&number));
+        let disks: Vec<BlockDevice> = (numbers.unwrap_or_else(|| [number].into()).into_iter())
+            .map(BlockDevice::of)
+            .collect();
+        Encryption::of_all(&disks)
     }
 
     /// Whether a later mount at this directory would hide the path.

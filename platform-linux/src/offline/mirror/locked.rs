@@ -21,8 +21,10 @@ use super::content::{open_exclusive, open_locked};
 use super::currency::{has_diverged, open_witness};
 use super::make::{new_id, not_a_replica};
 use super::rollback::roll_back;
-use super::{Content, MirrorError, Result, codec, device_error, flush, read, write, write_labels};
-use crate::disk::{AlignedBuffer, DeviceFile, SavedBlocks, UndoFile};
+use super::{
+    Content, MirrorError, Result, UndoStorage, codec, device_error, flush, read, write, write_labels,
+};
+use crate::disk::{AlignedBuffer, DeviceFile, SavedBlocks};
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Inspection, Source};
 use crate::offline::{Volume, writes};
@@ -254,7 +256,7 @@ impl LockedReplica {
         let (Some(seat), None) = (self.label.seat, self.label.undo) else {
             return Ok(());
         };
-        let file = UndoFile::of(self.volume.device().path(), codec(self.identity), seat);
+        let file = UndoStorage::assumed(self.volume.device().path(), self.identity, seat).file;
         match file.remove() {
             // An unrelated file may have that name.
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(MirrorError::Refused(format!(

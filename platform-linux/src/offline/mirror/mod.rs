@@ -16,6 +16,7 @@
 //! - `rekey`: replaces the secrets.
 //! - `rollback`: restores the state from before an interrupted resync.
 //! - `undo`: converts a replica back to a plain volume.
+//! - `undo_storage`: where the undo file and the exports may be created.
 //! - `upgrade`: converts the store to the newest format.
 
 mod content;
@@ -31,6 +32,7 @@ mod promote;
 mod rekey;
 mod rollback;
 mod undo;
+mod undo_storage;
 mod upgrade;
 
 use std::fmt;
@@ -52,6 +54,7 @@ pub(crate) use promote::{Outcome, Promotion, promote, promote_stopped};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
 pub(crate) use undo::{Undone, undo};
+pub(crate) use undo_storage::{UndoStorage, assume_undo_dir};
 pub(crate) use upgrade::{upgrade, upgrade_stopped};
 
 use super::change::{ChangeError, io_error};

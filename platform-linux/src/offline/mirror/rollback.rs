@@ -9,8 +9,8 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, store};
 
 use super::make::chunks;
-use super::{Result, codec, device_error, write};
-use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
+use super::{ERASE_REPLICA, Result, UndoStorage, device_error, write};
+use crate::disk::{DeviceFile, SavedBlocks};
 use crate::offline::Volume;
 
 /// Opens the undo file. `None` unless the label names one. An error includes the file's path.
@@ -19,7 +19,7 @@ pub(crate) fn saved_blocks(
     identity: Identity,
     label: &CopyLabel,
 ) -> Option<io::Result<SavedBlocks>> {
-    let file = UndoFile::of(device.path(), codec(identity), label.seat?);
+    let file = UndoStorage::assumed(device.path(), identity, label.seat?).file;
     let explain = |error: io::Error| io::Error::other(format!("{}: {error}", file.path().display()));
     Some(file.saved_blocks(label.undo?).map_err(explain))
 }
@@ -35,7 +35,8 @@ impl Volume {
             Some(Ok(_)) => None,
             Some(Err(error)) => Some(format!(
                 "{path} cannot be promoted: its resync is unfinished, and its undo file is unusable \
-                 ({error}). Restore that file, or let the other host finish the resync"
+                 ({error}). Restore that file, or name its directory with --undo-dir. If it is lost, and `kv \
+                 verify` passes on the other host, stop this host's voter, run {ERASE_REPLICA}, and start the voter"
             )),
             None => Some(format!(
                 "{path} cannot be promoted: its resync is unfinished, and has no undo file. Let the other \

@@ -15,9 +15,10 @@ use super::erase::{UNFINISHED, erase, erase_labels, is_zero_around_labels};
 use super::locked::LockedReplica;
 use super::make::{chunks, clear_election, copy_store, idle_superblock, not_a_replica, write_superblocks};
 use super::{
-    Content, ERASE_REPLICA, Exports, MirrorError, Result, codec, device_error, flush, read, write_labels,
+    Content, ERASE_REPLICA, Exports, MirrorError, Result, UndoStorage, device_error, flush, read,
+    write_labels,
 };
-use crate::disk::{DeviceFile, UndoFile};
+use crate::disk::DeviceFile;
 use crate::offline::exclusive::{superblock_copies, write_all, write_durably};
 use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::store::{Inspection, Source};
@@ -277,11 +278,11 @@ fn require_intact(plain: &Volume) -> Result<()> {
 
 /// An erased replica no longer shows its seat or its mirror, so this looks for the exports of both seats.
 fn exports(replica: &Path, volume: VolumeId) -> Vec<PathBuf> {
-    let any_mirror = codec(Identity {
+    let any_mirror = Identity {
         volume,
         mirror: [0; 16],
-    });
-    let of_seat = |seat| Exports::of(replica, &UndoFile::of(replica, any_mirror, seat)).list();
+    };
+    let of_seat = |seat| Exports(&UndoStorage::assumed(replica, any_mirror, seat)).list();
     let mut paths = SeatNumber::ALL.map(of_seat).concat();
     paths.sort();
     paths.dedup();

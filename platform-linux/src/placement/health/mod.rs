@@ -287,7 +287,7 @@ impl HealthMonitor {
         self.own.impaired = found;
         notices.extend(dropped.map(Notice::HistoryDropped));
         if mirror.copies != self.own.copies {
-            notices.extend(mirror.copies.clone().map(Notice::Copies));
+            notices.extend(mirror.copies.clone().map(Box::new).map(Notice::Copies));
             self.own.copies = mirror.copies;
         }
         if std::mem::replace(&mut self.own.store, self.space.published) != self.own.store {

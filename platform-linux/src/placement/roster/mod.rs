@@ -236,6 +236,7 @@ impl Voter {
                         .obstacle
                         .iter_mut()
                         .chain(&mut replicas.resync_risk)
+                        .chain(&mut replicas.undo_obstacle)
                         .chain(&mut replicas.exports)
                         .chain([&mut replicas.message])
                 }))

@@ -311,6 +311,18 @@ impl<'a> ClusterView<'a> {
         ))
     }
 
+    /// Fails if this host's replica could not be resynced, as it must be after it has handed over.
+    pub(crate) fn require_undo_file(&self, host: HostView<'_>) -> Result<(), String> {
+        let replicas = host.voter.and_then(|voter| voter.copies.as_ref());
+        match replicas.and_then(|replicas| replicas.undo_obstacle.as_ref()) {
+            Some(why) => Err(format!(
+                "a switchover would leave the store degraded, because {} could not be resynced: {why}",
+                self.name_of(host)
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn find(&self, name: &str) -> Result<HostView<'a>, String> {
         let mut named: Vec<_> = self.hosts.iter().filter(|host| host.is_called(name)).collect();
         // A service's host may also run a plain voter.

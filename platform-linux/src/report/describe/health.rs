@@ -87,9 +87,8 @@ pub(super) fn copies(copies: &Copies) -> Description {
     });
     let text = format!(
         "{copies}{}{}{}{}",
-        copies
-            .resync_risk
-            .iter()
+        (copies.resync_risk.iter())
+            .chain(&copies.undo_obstacle)
             .map(|risk| format!(". Warning: {risk}"))
             .collect::<String>(),
         obstacle.into_iter().collect::<String>(),

@@ -136,6 +136,8 @@ pub(super) fn named_by(options: &Options) -> impl Iterator<Item = NeededFile> {
 
 /// The files that the daemon creates without an option naming them. `variables` are the unit's environment.
 pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) -> Vec<NeededFile> {
+    const NO_UNDO_FILE: &str = "a resync of this replica waits, and the store stays degraded";
+
     let variable = |name: &str| {
         let (_, value) = variables.iter().rfind(|(found, _)| found == name)?;
         (!value.is_empty()).then(|| Path::new(value))
@@ -163,16 +165,24 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
     {
         let mut undo: OsString = replica.path.into();
         undo.push(".undo");
-        needs.extend([
-            NeededFile::new("the undo file", undo.as_ref(), FileUsage::Create)
-                .optional("this replica cannot be promoted during a resync"),
+        if options.undo_dir.is_none() {
+            needs.push(
+                NeededFile::new("the undo file", undo.as_ref(), FileUsage::Create).optional(NO_UNDO_FILE),
+            );
+        }
+        needs.push(
             NeededFile::new(
                 "the mount point records",
                 &state.join("ostrakon-mounts"),
                 FileUsage::Scratch,
             )
             .optional("a missing mount of the replica's filesystem may go unnoticed"),
-        ]);
+        );
+    }
+    if let Some(directory) = &options.undo_dir {
+        needs.push(
+            NeededFile::new("--undo-dir", &directory.join("undo"), FileUsage::Create).optional(NO_UNDO_FILE),
+        );
     }
     needs
 }

@@ -1,5 +1,5 @@
-//! Classifies a block device by its sysfs attributes: multipath, transport, and layers that are unsafe to
-//! share between hosts.
+//! Classifies a block device by its sysfs attributes: multipath, transport, encryption, and layers that
+//! are unsafe to share between hosts.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,44 @@ const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig"
 /// DRBD's major number, as a prefix of the `dev` attribute.
 const DRBD_MAJOR: &str = "147:";
 
+/// cryptsetup starts the UUID of each of its mappings with `CRYPT-` and a type. These types do not encrypt.
+const PLAINTEXT_TYPES: [&str; 3] = ["VERITY-", "INTEGRITY-", "SUBDEV-"];
+
+/// How much of a device's data passes through dm-crypt on its way to the disks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Encryption {
+    Absent,
+    /// Only some disks are encrypted, as in a volume group that was extended with a plain one.
+    Partial,
+    Complete,
+}
+
+impl Encryption {
+    /// That of storage which spans all these devices.
+    pub fn of_all(devices: &[BlockDevice]) -> Self {
+        let combine = |one, other| if one == other { one } else { Self::Partial };
+        (devices.iter().map(BlockDevice::encryption))
+            .reduce(combine)
+            .unwrap_or(Self::Absent)
+    }
+}
+
 impl BlockDevice {
+    /// Finds the mappings of cryptsetup at any depth of the stack.
+    pub fn encryption(&self) -> Encryption {
+        let disk = self.whole_disk();
+        let uuid = disk.text("dm/uuid").unwrap_or_default();
+        if let Some(rest) = uuid.strip_prefix("CRYPT-")
+            && !PLAINTEXT_TYPES.iter().any(|kind| rest.starts_with(kind))
+        {
+            return Encryption::Complete;
+        }
+
+        let mut below = disk.below();
+        below.extend(disk.backing_device().map(Self::of));
+        Encryption::of_all(&below)
+    }
+
     /// Whether this is a multipath device of the device mapper.
     pub fn is_multipath(&self) -> bool {
         self.text("dm/uuid")

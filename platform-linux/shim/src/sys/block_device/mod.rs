@@ -12,6 +12,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+pub use self::kinds::Encryption;
 use super::cached_path;
 use super::devices::{self, Device};
 use super::inspect::{self, entries};

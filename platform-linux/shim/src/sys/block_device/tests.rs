@@ -103,3 +103,28 @@ fn loop_device_is_found_whatever_the_name_of_its_node() {
     assert!(upper.has_host_local_state());
     assert_eq!((sys.loops_on(&disk), sys.loops_on(&other)), (vec![upper], vec![]));
 }
+
+#[test]
+fn finds_encryption_at_any_depth_of_the_stack() {
+    let folder = tempfile::tempdir().unwrap();
+    let sys = Sysfs::at(folder.path());
+    let [first, second] = [("sda", 0), ("sdb", 1)].map(|(name, minor)| sys.add(name, minor, &[]));
+    let luks = sys.add("dm-0", 2, &[&first]);
+    luks.write("dm/uuid", "CRYPT-LUKS2-0123-data");
+    let integrity = sys.add("dm-1", 3, &[&second]);
+    integrity.write("dm/uuid", "CRYPT-INTEGRITY-checked");
+    let raid = sys.add("md0", 4, &[&luks]);
+    let partition = sys.add("md0/md0p1", 5, &[]);
+    let spanning = sys.add("dm-2", 6, &[&luks, &integrity]);
+
+    for (device, expected) in [
+        (first, Encryption::Absent),
+        (integrity, Encryption::Absent),
+        (luks, Encryption::Complete),
+        (raid, Encryption::Complete),
+        (partition, Encryption::Complete),
+        (spanning, Encryption::Partial),
+    ] {
+        assert_eq!(device.encryption(), expected, "{}", device.name());
+    }
+}

@@ -110,6 +110,10 @@ impl Drill {
             .and(view.move_target(Some(&home)))
             .map_err(refused)?;
         view.require_clean_stop().map_err(refused)?;
+        // Each host hands over once.
+        for &host in &view.hosts {
+            view.require_undo_file(host).map_err(refused)?;
+        }
         require_client_access(&view).map_err(refused)?;
         let key = tests_store
             .then(|| TrialKey::open(&cluster.device, self.timeout))

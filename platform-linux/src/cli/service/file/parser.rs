@@ -7,7 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{DEVICE, PROGRAM, Setting};
-use crate::cli::daemon::{Daemon, is_switch, run_options};
+use crate::cli::daemon::{Daemon, is_on_by_default, is_switch, run_options};
 use crate::cli::{etcd, time};
 use crate::text_file;
 use crate::untrusted::shell_line;
@@ -279,6 +279,9 @@ impl Parser<'_> {
                         value,
                     );
                 }
+            }
+            word if parse_bool(word) == Some(false) && is_on_by_default(option) => {
+                self.push(option, Some("false".to_owned()), value);
             }
             DeValue::Boolean(_) => self.push(option, None, value),
             word if parse_bool(word).is_some() && is_switch(option) => self.push(option, None, value),

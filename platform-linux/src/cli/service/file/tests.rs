@@ -53,6 +53,18 @@ fn host_file_overrides_and_clears_keys() {
 }
 
 #[test]
+fn false_turns_off_a_switch_that_is_on_by_default() {
+    for (value, expected) in [
+        ("false", "--require-undo=false"),
+        ("\"no\"", "--require-undo=false"),
+        ("true", "--require-undo"),
+    ] {
+        let mut file = file(&format!("device = \"/dev/v\"\nrequire-undo = {value}")).unwrap();
+        assert_eq!(file.arguments(&[]).unwrap(), ["/dev/v", expected]);
+    }
+}
+
+#[test]
 fn error_names_file_line_and_remedy() {
     for (text, error) in [
         (

@@ -9,8 +9,9 @@
 //! - `promotion`: several promotions in turn.
 //! - `rekey`: a new key for all three devices.
 //! - `rescue`: the offline commands on corrupt, stale and failing devices.
-//! - `resync`: the undo file, restarts and split brain.
+//! - `resync`: rollbacks, restarts and split brain.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
+//! - `undo_file`: a resync that waits for that file, and its directory.
 
 mod abandoned;
 mod commands;
@@ -23,6 +24,7 @@ mod rekey;
 mod rescue;
 mod resync;
 mod signals;
+mod undo_file;
 
 use std::process::Stdio;
 

@@ -8,9 +8,8 @@ use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::store::tools::Origin;
-use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
-use ostrakon_harness::wait::retry;
 use ostrakon_mirror::blocks::{Codec, CopyLabel, LABELS, Label, UndoId, identify};
 use ostrakon_mirror::rules::Standing;
 
@@ -19,7 +18,7 @@ use super::{await_output, expect_output, has_town, paired};
 const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
 
 /// Makes a stopped replica look as if a resync had overwritten every used block. Returns the undo file.
-fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
+pub(super) fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
     let path = hosts.path(host, Device::Copy);
     let mut image = fs::read(&path).unwrap();
     let (blocks, _) = image.as_chunks_mut::<BLOCK_BYTES>();
@@ -82,47 +81,6 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
     (0..2).try_for_each(|host| hosts.boot(host))?;
     hosts.wait_until_in_sync()?;
     has_town(&hosts, 1, "Athens")
-}
-
-#[test]
-fn resync_does_not_overwrite_foreign_file_at_undo_path() -> Result<()> {
-    let (mut hosts, _) = paired()?;
-    hosts.stop(1)?;
-    let foreign = hosts.path(1, Device::Copy).with_extension("undo");
-    fs::write(&foreign, "notes").unwrap();
-    hosts.boot(1)?;
-    hosts.wait_until_in_sync()?;
-    assert_eq!(fs::read(&foreign).unwrap(), b"notes");
-    let printed = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
-    assert!(String::from_utf8(printed).unwrap().contains("the undo file"));
-    Ok(())
-}
-
-#[test]
-#[ignore = "slow"]
-fn require_undo_holds_off_the_resync_until_the_undo_file_works() -> Result<()> {
-    let (mut hosts, _) = paired()?;
-    hosts.stop(1)?;
-    retry("a standalone leader", || {
-        hosts.run(0, "kv put WITNESS battle Salamis")
-    })?;
-    let replica = hosts.path(1, Device::Copy);
-    fs::write(replica.with_extension("undo"), "notes").unwrap();
-    hosts.options += " --require-undo";
-    hosts.start(1)?;
-    retry("the refusal", || {
-        let status = hosts.status(0)?.to_string();
-        ensure(status.contains("it needs the standby's undo file"), || status)
-    })?;
-    assert!(
-        !fs::read(&replica)
-            .unwrap()
-            .windows(7)
-            .any(|bytes| bytes == b"Salamis")
-    );
-    fs::remove_file(replica.with_extension("undo")).unwrap();
-    hosts.wait_until_in_sync()?;
-    Ok(())
 }
 
 /// A host waits only some seconds for its peer, and a stall of one second ends a pairing.

@@ -12,7 +12,7 @@ use ostrakon_harness::wait::retry;
 
 use super::{GAUGES, await_output, bare, expect_output, has_town, paired};
 
-fn await_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
+pub(super) fn await_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
     retry(name, || {
         let text = fs::read_to_string(hosts.cluster.dir().join("metrics")).unwrap_or_default();
         let is_match =

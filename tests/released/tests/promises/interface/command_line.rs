@@ -84,7 +84,13 @@ fn add_command(facts: &mut Facts, path: &str, command: &Command) {
             .chain(argument.get_short().map(|short| format!("-{short}")))
             .chain(argument.get_index().map(|index| format!("#{index}")));
         let takes_value = argument.get_action().takes_values();
+        let is_value_optional = argument
+            .get_num_args()
+            .is_some_and(|range| range.min_values() == 0);
         for name in names {
+            if is_value_optional {
+                facts.add(format!("command {path} {name}"));
+            }
             facts.add(format!(
                 "command {path} {name}{}",
                 if takes_value { " VALUE" } else { "" }

@@ -1,4 +1,6 @@
-//! Replicas and witnesses on storage that is unmounted, too small, volatile or hung.
+//! Replicas and witnesses on storage that is unmounted, too small, volatile, hung or encrypted.
+
+mod encrypted;
 
 use std::fs;
 use std::process::{Command, Stdio};
