@@ -48,7 +48,7 @@ const SECRET_FRAGMENTS: [&str; 10] = [
 ];
 
 /// The same for whole words of a key. `kg` is the key of an IPMI controller.
-const SECRET_WORDS: [&str; 4] = ["kg", "pass", "pw", "pwd"];
+const SECRET_WORDS: [&str; 5] = ["kg", "pass", "psk", "pw", "pwd"];
 
 /// Maps every alias and spelling of a parameter to one name.
 pub(super) fn canonical(key: &str) -> String {

@@ -15,7 +15,11 @@ const REDACTED: &str = "...";
 /// secret at any depth of quoting.
 const QUOTING: [char; 3] = ['\\', '\'', '"'];
 
-/// The secret values of a fence map, escaped with [`printable`].
+/// An argument whose name ends with one of these says where a secret is. The map's value is still redacted, because
+/// a URL may have a token.
+const LOCATION_ENDINGS: [&str; 3] = ["dir", "stdin", "url"];
+
+/// The [`spellings`] of a fence map's secret values.
 #[derive(Clone, Default)]
 pub(super) struct Secrets(Arc<BTreeSet<String>>);
 
@@ -23,10 +27,10 @@ impl Secrets {
     pub(super) fn among<'a>(pairs: impl Iterator<Item = &'a (String, String)>) -> Self {
         // Agents remove the blanks around a value.
         let values = pairs
-            .filter(|(key, _)| is_secret(key))
-            .map(|(_, value)| printable(value.trim()))
+            .flat_map(|(key, value)| [is_secret(key).then_some(value.trim()), password_in_url(value)])
+            .flatten()
             .filter(|value| !value.is_empty());
-        Self(Arc::new(values.collect()))
+        Self(Arc::new(values.flat_map(spellings).collect()))
     }
 
     /// Replaces each secret in a line that was escaped with [`printable`], also if it is quoted or part of a URL.
@@ -59,6 +63,31 @@ impl Secrets {
         }
         redacted
     }
+}
+
+/// A value as a line may show it after [`printable`]: plainly, as form data, as Python's bytes, and in
+/// JSON that has only ASCII.
+fn spellings(value: &str) -> [String; 4] {
+    let in_json = value.encode_utf16().map(|unit| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => printable([byte]),
+        _ => format!("\\u{unit:04x}"),
+    });
+
+    [
+        printable(value),
+        printable(value.replace(' ', "+")),
+        value.as_bytes().escape_ascii().to_string(),
+        in_json.collect(),
+    ]
+}
+
+/// The password in text such as `https://admin:password@host/`.
+fn password_in_url(text: &str) -> Option<&str> {
+    let (_, rest) = text.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let (login, _) = authority.rsplit_once('@')?;
+    let (_, password) = login.split_once(':')?;
+    (!password.is_empty()).then_some(password)
 }
 
 impl fmt::Debug for Secrets {
@@ -104,19 +133,31 @@ impl View {
     }
 }
 
-/// Refuses the command line of an agent or script if it has a secret, as `key=value`, `--key=value` or
-/// `--key value`.
+/// Refuses the command line of an agent or script if it has a secret, as `key=value`, `--key=value`,
+/// `--key value` or in a URL.
 pub(super) fn refuse_secrets(command_line: &str) -> Result<(), String> {
     let words: Vec<&str> = command_line.split_whitespace().collect();
+    let mut items = words.iter().flat_map(|word| word.split(','));
+    if items.any(|item| password_in_url(item).is_some()) {
+        return Err(
+            "a URL has a password, but every user of this host can read a command line. Put that URL in the \
+                    --fence-map file, as \"* url=...\""
+                .to_owned(),
+        );
+    }
+
     let assigned =
         (words.iter().flat_map(|word| word.split(','))).filter_map(|pair| Some(pair.split_once('=')?.0));
+    // A path after an option names the file that has the secret.
     let options = words
         .windows(2)
-        .filter(|pair| pair[0].starts_with("--") && !pair[0].contains('=') && !pair[1].starts_with('-'))
+        .filter(|pair| {
+            pair[0].starts_with("--") && !pair[0].contains('=') && !pair[1].starts_with(['-', '/'])
+        })
         .map(|pair| pair[0]);
 
     let mut keys = assigned.chain(options).map(|key| key.trim_start_matches('-'));
-    match keys.find(|key| is_secret(key)) {
+    match keys.find(|key| is_secret(key) && !LOCATION_ENDINGS.iter().any(|end| key.ends_with(end))) {
         Some(key) => Err(format!(
             "{key}=: every user of this host can read a command line. Put this parameter in the \
              --fence-map file, as \"* {key}=...\""
@@ -152,6 +193,34 @@ mod tests {
         ] {
             assert_eq!(redact(&map, line), redacted);
         }
+    }
+
+    #[test]
+    fn secret_is_redacted_however_python_encodes_it() {
+        let map = [("psk", "Hü ter+2"), ("url", "https://admin:s3cret@bmc/a")];
+        for (line, redacted) in [
+            ("password=H%C3%BC+ter%2B2&a=1", "password=...&a=1"),
+            (r#"{"password": "H\u00fc ter+2"}"#, r#"{"password": "..."}"#),
+            (r"b'H\xc3\xbc ter+2'", "b'...'"),
+            ("GET https://admin:s3cret@bmc/a", "GET https://admin:...@bmc/a"),
+        ] {
+            assert_eq!(redact(&map, line), redacted);
+        }
+    }
+
+    #[test]
+    fn command_line_may_say_where_a_secret_is() {
+        for line in [
+            "tool --credentials /etc/gce.json",
+            "tool --token-url https://login/a:b@c",
+            "tool --password-stdin bmc1",
+            "tool --secret-dir=keys ssh://admin@bmc:22",
+        ] {
+            assert_eq!(refuse_secrets(line), Ok(()));
+        }
+
+        let refusal = refuse_secrets("tool https://admin:s3cret@bmc/").unwrap_err();
+        assert!(!refusal.contains("s3cret"), "{refusal}");
     }
 
     #[test]
