@@ -81,8 +81,5 @@ pub(crate) fn handle_signals(
 
 /// Whether SIGHUP is ignored, as under `nohup`. The process must then survive the closing of its terminal.
 pub(crate) fn ignores_hangups() -> std::io::Result<bool> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    Ok(ignored.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0))
+    crate::sys::processes::ignores_signal(SIGHUP)
 }

@@ -145,9 +145,14 @@ impl Supervisor {
 
         let (signals, written) = UnixStream::pair()?;
         signals.set_nonblocking(true)?;
-        for signal in IGNORED_SIGNALS.into_iter().chain([consts::SIGCHLD]) {
-            signal_hook::low_level::pipe::register(signal, written.try_clone()?)?;
+        for signal in IGNORED_SIGNALS {
+            // A lock's program inherits an ignored signal, but a handler would give it the default action.
+            if !(is_for_lock && processes::ignores_signal(signal)?) {
+                signal_hook::low_level::pipe::register(signal, written.try_clone()?)?;
+            }
         }
+        signal_hook::low_level::pipe::register(consts::SIGCHLD, written)?;
+
         let mounts = if is_pid_one() {
             // If the node dies, the kernel kills this process, and with it the whole namespace.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;

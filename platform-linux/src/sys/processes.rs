@@ -112,3 +112,11 @@ mod tests {
         assert!(!is_group_alive(child.id() as i32));
     }
 }
+
+/// Whether this process ignores a signal.
+pub(crate) fn ignores_signal(signal: i32) -> io::Result<bool> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    Ok(ignored.is_some_and(|mask| mask & (1 << (signal - 1)) != 0))
+}

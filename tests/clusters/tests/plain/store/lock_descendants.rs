@@ -105,6 +105,19 @@ fn daemon_of_an_unprivileged_program_ends_if_every_ostrakon_is_killed() {
 }
 
 #[test]
+fn program_inherits_ignored_signals() {
+    let site = Site::new();
+    let mut lock = site.fixture.command(&words("lock IMAGE job -- sh -c"));
+    lock.arg("kill -s HUP $$; kill -s USR1 $$; echo alive");
+
+    let output = within(&["sh", "-c", r#"trap '' HUP USR1; exec "$@""#, "sh"], &lock)
+        .stdout(Stdio::piped())
+        .output()
+        .unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "alive\n");
+}
+
+#[test]
 fn program_runs_as_if_it_were_started_directly() {
     let site = Site::new();
     let input = site.fixture.image().with_file_name("input");
