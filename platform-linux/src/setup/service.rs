@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{Cause, Findings, Options, ServiceOptions, Topic, unit};
+use super::{Cause, Findings, Hazard, Options, ServiceOptions, Topic, unit};
 use crate::program::service::{Launch, Service, User};
 use crate::program::{ProgramOptions, find_program, namespace};
 use crate::untrusted::shell_line;
@@ -50,10 +50,22 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
             let text = format!("{option}: this is the device of the ostrakon volume");
             about.refuse(Cause::Options, text, "Use another disk or partition for the data");
         } else if options.on_elected.is_some() && !device.exists() {
-            // The hook may activate a volume group.
-            about.good(format!(
-                "{option}: the device does not exist yet; --on-elected is expected to activate it"
-            ));
+            // The hook may activate a volume group. Its disks decide the default io-timeout, and have settings.
+            let text =
+                format!("{option}: the device does not exist yet; --on-elected is expected to activate it");
+            if options
+                .named_disks
+                .as_ref()
+                .is_some_and(|disks| !disks.is_empty())
+            {
+                about.good(text);
+            } else {
+                about.hazard(
+                    Hazard::UnlistedDevice,
+                    format!("{text}, and no disk is listed for it, so its storage cannot be checked"),
+                    "Use --disk (`disk` in a service file) for each disk below it, and connect those at boot",
+                );
+            }
         } else if !has_leftovers {
             match filesystem.check_device() {
                 Ok(()) => about.good(format!("{option}: the device exists, and is not mounted")),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use super::paths;
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Hazard, Level, Options, Topic, disk_probe};
 use crate::sys::root::Root;
@@ -109,7 +110,8 @@ pub(in crate::setup) fn mountable(
 }
 
 fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
-    let remedy = if options.is_scsi() || options.lease().is_some() {
+    let is_fenced_by_errors = options.is_scsi() || options.lease().is_some();
+    let remedy = if is_fenced_by_errors {
         "Use XFS, or a fence agent that powers the host off, without a lease"
     } else {
         "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
@@ -121,9 +123,10 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
             .contains(&value.to_owned())
     };
     let queues = is_set("no_path_retry", "queue") && is_set("queue_without_daemon", "yes");
-    if options.is_scsi() || options.lease().is_some() || !queues {
+    let rejects_writes = is_fenced_by_errors || paths::fails_without_path(options, Path::new(node));
+    if rejects_writes || !queues {
         about.hazard_if(
-            options.is_scsi() || options.lease().is_some(),
+            rejects_writes,
             Hazard::Ext4Fsync,
             format!(
                 "{node} holds an ext4 filesystem, whose fsync can succeed after the disk has \

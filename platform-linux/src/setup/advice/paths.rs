@@ -251,15 +251,12 @@ pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
         return;
     }
     let root = &options.root;
-    let uuids: Vec<_> = bottom_disks(options)
-        .iter()
-        .filter_map(|disk| disk.multipath_above()?.text("dm/uuid"))
-        .collect();
+    let uuids = multipath_uuids(&bottom_disks(options));
 
     for file in root.configuration_files(&MULTIPATH_SETTINGS) {
         if uuids
             .iter()
-            .any(|uuid| has_reservation_key(&root.text(&file), uuid))
+            .any(|uuid| !multipath_values(&root.text(&file), uuid, "reservation_key").is_empty())
         {
             findings.about(Topic::Reservations).hazard(
                 Hazard::ReservationKey,
@@ -273,13 +270,42 @@ pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Whether a multipath.conf sets a key for the device with this UUID: in its own section, or in one for all.
-fn has_reservation_key(configuration: &str, uuid: &str) -> bool {
-    configuration_sections(configuration).iter().any(|words| {
-        let wwid = words.iter().skip_while(|word| **word != "wwid").nth(1);
-        words.contains(&"reservation_key")
-            && wwid.is_none_or(|wwid| uuid.strip_prefix("mpath-") == Some(wwid.trim_matches('"')))
-    })
+/// Whether multipath is set to fail a write to this disk after the loss of its last path.
+pub(super) fn fails_without_path(options: &Options, node: &Path) -> bool {
+    let root = &options.root;
+    let files = root.configuration_files(&MULTIPATH_SETTINGS);
+    let configurations: Vec<_> = files.into_iter().map(|file| root.text(&file)).collect();
+
+    multipath_uuids(&below(options, [node.to_owned()]))
+        .iter()
+        .any(|uuid| {
+            let retries: Vec<_> = configurations
+                .iter()
+                .flat_map(|configuration| multipath_values(configuration, uuid, "no_path_retry"))
+                .collect();
+            !retries.is_empty() && !retries.contains(&"queue")
+        })
+}
+
+fn multipath_uuids(paths: &BTreeSet<BlockDevice>) -> Vec<String> {
+    paths
+        .iter()
+        .filter_map(|disk| disk.multipath_above()?.text("dm/uuid"))
+        .collect()
+}
+
+/// What a multipath.conf sets a key to for the device with this UUID: in its own section, or in one for all.
+fn multipath_values<'a>(configuration: &'a str, uuid: &str, key: &str) -> Vec<&'a str> {
+    let value = |words: &[&'a str], key: &str| {
+        let value = words.iter().skip_while(|word| **word != key).nth(1)?;
+        Some(value.trim_matches('"'))
+    };
+
+    configuration_sections(configuration)
+        .iter()
+        .filter(|words| value(words, "wwid").is_none_or(|wwid| uuid.strip_prefix("mpath-") == Some(wwid)))
+        .filter_map(|words| value(words, key))
+        .collect()
 }
 
 /// The words between each brace and the next, without comments.

@@ -30,6 +30,10 @@ fn checks_resources_named_by_options() {
             "--filesystem @/none=/b [|--on-elected a] -- true",
         ),
         (
+            "hazard unlisted-device: no disk is listed",
+            "--filesystem @/none=/b --on-elected a [|--disk @/dev/sdb] -- true",
+        ),
+        (
             "refusal address: no network interface",
             "--address 127.0.0.9/8@[none|lo] -- true",
         ),

@@ -206,6 +206,16 @@ fn checks_ext4_features() {
         r"bytes 1248 '\0'",
         r"bytes 1248 '\010'",
     );
+
+    host.sh("multipath; cp dev/sdb dev/dm-0");
+    for retries in ["fail", "12"] {
+        host.changes(
+            "hazard ext4-fsync: no_path_retry queue",
+            "--disk @/dev/dm-0 -- true",
+            &format!("put etc/multipath.conf 'defaults {{\\nno_path_retry {retries}\\n}}'"),
+            r"put etc/multipath.conf 'multipath {\nwwid 2\nno_path_retry fail\n}'",
+        );
+    }
 }
 
 #[test]
