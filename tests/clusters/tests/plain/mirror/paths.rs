@@ -92,12 +92,16 @@ fn replica_that_cannot_be_locked_is_rejected() -> Result<()> {
         ) else {
             return Ok(());
         };
-        let output = command.output().unwrap();
-        let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && printed.contains("cannot be locked"),
-            "{line}: {printed}"
-        );
+
+        // On a busy machine, a traced `check` can take the witness for hung, and end before it tries the lock.
+        let mut printed = String::new();
+        let is_rejected = (0..20).any(|_| {
+            let output = command.output().unwrap();
+            printed = String::from_utf8_lossy(&output.stderr).into_owned();
+            assert!(!output.status.success(), "{line}: {printed}");
+            printed.contains("cannot be locked")
+        });
+        assert!(is_rejected, "{line}: {printed}");
     }
     Ok(())
 }
