@@ -9,7 +9,7 @@ use ostrakon_mirror::blocks::Identity;
 use super::replica::{self, Expected};
 use super::{
     Finding, Findings, Level, Options, Setup, Topic, advice, boot_mounts, device, fence, image_mode, mirror,
-    unit,
+    service, unit,
 };
 use crate::disk::Stack;
 use crate::fence::Chain;
@@ -91,6 +91,7 @@ impl Setup {
             device::unbounded_writes(options, &stack, &mut findings);
         }
         advice::risks(options, &mut findings);
+        service::late_devices(options, &mut findings);
         let time_max = options
             .fence_timeout
             .map_or(std::time::Duration::MAX, crate::clock::std_duration);

@@ -17,6 +17,7 @@ pub(super) fn examine(
     // If ostrakon was killed, its unit and filesystems stay active until this host next leads.
     let has_leftovers = options.unit().is_some() && options.runtime().has_hooked();
     filesystems(options, has_leftovers, findings);
+    late_devices(options, findings);
     addresses(&service.parts, findings);
     let user = service.user.as_deref().and_then(|name| user(name, findings));
     let user = match &service.group {
@@ -50,22 +51,10 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
             let text = format!("{option}: this is the device of the ostrakon volume");
             about.refuse(Cause::Options, text, "Use another disk or partition for the data");
         } else if options.on_elected.is_some() && !device.exists() {
-            // The hook may activate a volume group. Its disks decide the default io-timeout, and have settings.
-            let text =
-                format!("{option}: the device does not exist yet; --on-elected is expected to activate it");
-            if options
-                .named_disks
-                .as_ref()
-                .is_some_and(|disks| !disks.is_empty())
-            {
-                about.good(text);
-            } else {
-                about.hazard(
-                    Hazard::UnlistedDevice,
-                    format!("{text}, and no disk is listed for it, so its storage cannot be checked"),
-                    "Use --disk (`disk` in a service file) for each disk below it, and connect those at boot",
-                );
-            }
+            // The hook may activate a volume group.
+            about.good(format!(
+                "{option}: the device does not exist yet; --on-elected is expected to activate it"
+            ));
         } else if !has_leftovers {
             match filesystem.check_device() {
                 Ok(()) => about.good(format!("{option}: the device exists, and is not mounted")),
@@ -86,6 +75,31 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
                     shell_line(&["mkdir", "-p", directory])
                 ),
             ),
+        }
+    }
+}
+
+/// Finds a filesystem whose storage is unknown until `--on-elected` has run. The default `--io-timeout-ms` and
+/// the checks of the storage's settings would then leave it out.
+pub(super) fn late_devices(options: &Options, findings: &mut Findings) {
+    let has_listed_disks = options
+        .named_disks
+        .as_ref()
+        .is_some_and(|disks| !disks.is_empty());
+    if options.on_elected.is_none() || has_listed_disks {
+        return;
+    }
+
+    for filesystem in options.filesystems() {
+        if !Path::new(&filesystem.device).exists() {
+            findings.about(Topic::Filesystem).hazard(
+                Hazard::UnlistedDevice,
+                format!(
+                    "--filesystem {filesystem}: the device does not exist before --on-elected has run, and no \
+                     disk is listed for it, so its storage cannot be checked"
+                ),
+                "Use --disk (`disk` in a service file) for each disk below it, and connect those at boot",
+            );
         }
     }
 }
