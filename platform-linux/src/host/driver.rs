@@ -197,6 +197,7 @@ impl<S: Service> Host<S> {
             planned_step_down_time,
             program_changed: false,
             resigns: false,
+            delays_unmount: false,
             orders,
             applied_command: Order::Stay,
             pending_events,
@@ -517,6 +518,7 @@ impl<'a> Driver<'a> {
         if let Some(runner) = &mut system.tasks.runner {
             runner.stamp_check = steering.stamp_check;
         }
+        system.delays_unmount = steering.delays_unmount;
         if steering.switches_over {
             system.switch_over(mount);
         }

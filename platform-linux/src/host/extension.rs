@@ -30,6 +30,8 @@ pub(crate) struct Steering {
     pub stamp_check: Option<StampCheck>,
     /// Resign for a switchover, in which the program gets the timeout of a planned stop.
     pub switches_over: bool,
+    /// Keeps a clean unmount from beginning. Applies until the next turn.
+    pub delays_unmount: bool,
     /// Events to report.
     pub notices: Vec<Notice>,
     /// The latest time for the next turn.

@@ -136,6 +136,8 @@ pub(super) struct System {
     pub(super) program_changed: bool,
     /// `LeaderTasks` has asked to give up the leadership.
     pub(super) resigns: bool,
+    /// See [`Steering::delays_unmount`](super::Steering::delays_unmount).
+    pub(super) delays_unmount: bool,
     pub(super) orders: Orders,
     pub(super) applied_command: Order,
     /// Events to report before core's next ones.
@@ -201,6 +203,7 @@ impl System {
         }
         match command {
             Order::Stay => {}
+            Order::Unmount if self.delays_unmount => return,
             Order::Unmount
                 if self
                     .mirror

@@ -77,6 +77,22 @@ impl Board {
         &mut self.marker_server
     }
 
+    /// See [`MarkerServer::prepare_stop`].
+    pub(super) fn prepare_stop(&mut self, now: Instant) -> bool {
+        self.marker_server.prepare_stop(now, self.roster_server.roster())
+    }
+
+    /// See [`MarkerServer::finish_turn`].
+    pub(super) fn announce_final_marker(&mut self, now: Instant) -> Option<Instant> {
+        self.marker_server.finish_turn(now, self.roster_server.roster())
+    }
+
+    /// Without a service: the name of the switchover target, once this leader may resign for it.
+    pub(super) fn take_switchover_target(&mut self, now: Instant) -> Option<String> {
+        let is_ready = self.roster_server.pending_target().is_some() && self.prepare_stop(now);
+        is_ready.then(|| self.roster_server.take_target())?
+    }
+
     /// The switchover target, once every host has fetched the bulletin that names it.
     pub(super) fn announced_target(&self) -> Option<&str> {
         let all_know = self
@@ -250,7 +266,7 @@ impl Service for Board {
             get if get == roster::COMMANDS.get => self.roster_server.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
             WRITE_TIME => self.write_times.answer(request.body),
-            LAST_MARKER => Some(self.marker_server.answer()),
+            LAST_MARKER => Some(self.marker_server.answer(from)),
             _ => return Reply::Unknown,
         };
         let Some(bytes) = answered else {
@@ -271,6 +287,7 @@ impl Service for Board {
     fn client_gone(&mut self, client: Rid) {
         self.inbox.0.remove(&client.value());
         self.roster_server.client_gone(client.value());
+        self.marker_server.client_gone(client.value());
         self.keep_hosts(|id, _| id != client.value());
     }
 }

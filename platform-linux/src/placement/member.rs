@@ -378,7 +378,9 @@ impl Member {
         let mut switches_over = false;
         if leads && !self.own.directives.maintenance && !self.agent_starts {
             self.leave_flapping_link(mount, roster);
-            if let Some(successor) = self.successor(mount) {
+            if let Some(successor) = self.successor(mount)
+                && (self.stop_kind() == StopKind::Unplanned || mount.service().board().prepare_stop(now))
+            {
                 notices.push(Notice::HandOver(successor));
                 match self.stop_kind() {
                     StopKind::Planned => switches_over = true,
@@ -396,6 +398,7 @@ impl Member {
             switches_over,
             notices,
             next_turn: for_clients,
+            ..Steering::default()
         }
     }
 

@@ -98,8 +98,12 @@ impl ClonedDisk {
     }
 
     /// Applies the repeated proof. Call this before any request is submitted to the mount.
-    pub(super) fn receive(&mut self, mount: &VoterMount) {
-        match self.write_proof.as_mut().and_then(|proof| proof.receive(mount)) {
+    pub(super) fn receive(&mut self, now: Instant, mount: &VoterMount) {
+        match self
+            .write_proof
+            .as_mut()
+            .and_then(|proof| proof.receive(now, mount))
+        {
             Some(Proof::Shared) => self.copied_seq = None,
             Some(Proof::Copied { seq }) => self.copied_seq = Some(seq),
             None => {}
@@ -110,14 +114,26 @@ impl ClonedDisk {
         self.copied_seq.take_if(|copied| seq > Some(*copied));
     }
 
-    /// Call this last in a loop iteration, because it overrides the election priority.
-    pub(super) fn finish_turn(&mut self, now: Instant, mount: &mut VoterMount, has_service: bool) {
+    /// Asks for the leader's marker at once.
+    pub(super) const fn handle_knock(&mut self) {
         if let Some(proof) = &mut self.write_proof {
-            proof.turn(now, mount, has_service);
+            proof.ask_now();
         }
-        if self.copied_seq.is_some() {
+    }
+
+    /// Call this last in a loop iteration, because it overrides the election priority. Returns when the
+    /// event loop must next run.
+    pub(super) fn finish_turn(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        has_service: bool,
+    ) -> Option<Instant> {
+        let proof = self.write_proof.as_mut()?;
+        if self.copied_seq.is_some() || proof.delays_election(now, mount) {
             mount.set_eagerness(Eagerness::Unwilling);
         }
+        proof.turn(now, mount, has_service)
     }
 
     /// A new mount learns of the record in its first loop iteration, long before it could become a

@@ -3,7 +3,7 @@
 use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::HealthMonitor;
-use crate::host::{HostEvent, LoopExtension, Steering};
+use crate::host::{HostEvent, LoopExtension, Order, Steering};
 use crate::placement::{Member, NodeService, VoterMount};
 
 /// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
@@ -26,7 +26,10 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
 
     fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
         self.health.receive(now, mount);
-        self.health.cloned_disk.receive(mount);
+        self.health.cloned_disk.receive(now, mount);
+        if self.health.listener.take_knock() {
+            self.health.cloned_disk.handle_knock();
+        }
         let mut steering = Steering::default();
         if let Some(member) = &mut self.member {
             steering = member.decide(now, mount, acts, self.health.roster.as_ref());
@@ -41,9 +44,16 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
             .member
             .as_mut()
             .and_then(|member| member.send_report(now, mount));
-        self.health.cloned_disk.finish_turn(now, mount, acts);
+
+        let is_ordered = self.health.orders.standing() == Order::Unmount && !mount.is_unmounting();
+        let board = mount.service().board();
+        if board.marker_server().has_standbys() {
+            steering.delays_unmount = !is_ordered || !board.prepare_stop(now);
+        }
+        let for_marker = self.health.cloned_disk.finish_turn(now, mount, acts);
+
         steering.notices.extend(own.notices);
-        steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report]);
+        steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report, for_marker]);
         steering
     }
 }

@@ -27,6 +27,7 @@ mod gateway;
 mod growth;
 mod handback;
 mod handover;
+mod marker_server;
 mod ports;
 mod space;
 mod write_proof;
@@ -44,7 +45,8 @@ use ostrakon_core::server::stream::Backend;
 pub(crate) use self::extension::VoterExtension;
 pub(crate) use self::gateway::{GatewayFault, GatewayHealth, GatewayReport};
 pub(crate) use self::growth::Grower;
-pub(super) use self::write_proof::{LAST_MARKER, MarkerServer};
+pub(super) use self::marker_server::MarkerServer;
+pub(super) use self::write_proof::LAST_MARKER;
 
 use self::application::ApplicationWatch;
 use self::cloned_disk::ClonedDisk;
@@ -434,7 +436,7 @@ impl HealthMonitor {
             None if self.roster.as_ref().is_some_and(Roster::has_service) => Eagerness::Reluctant,
             None => Eagerness::Usual,
         });
-        let target = mount.service().board().roster_server().take_target()?;
+        let target = mount.service().board().take_switchover_target(now)?;
         mount.resign(now);
         Some(Notice::HandOver(target))
     }

@@ -1,7 +1,8 @@
 //! Tests that the other hosts could reach a standby if it led. The standby listens on its server address,
 //! and every other voter connects to the addresses in its roster entry. No data is sent.
 //!
-//! The listener is needed because a firewall that rejects a connection looks like a port without one.
+//! The listener is needed because a firewall that rejects a connection looks like a port without one. A
+//! stopping leader also knocks on it (see `marker_server`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -50,6 +51,8 @@ pub(super) struct ProbeListener {
     leader: Option<MountId>,
     /// Whether a connection has arrived under this leader.
     was_reached: Arc<AtomicBool>,
+    /// Whether one has arrived since the last `take_knock`.
+    has_knock: Arc<AtomicBool>,
 }
 
 impl ProbeListener {
@@ -70,10 +73,13 @@ impl ProbeListener {
         socket.set_nonblocking(false)?;
         let listener = Arc::clone(&socket);
         let was_reached = Arc::clone(&self.was_reached);
+        let has_knock = Arc::clone(&self.has_knock);
         let builder = thread::Builder::new().name("ostrakon-port".to_owned());
         builder.stack_size(STACK_BYTES).spawn(move || {
             while Arc::strong_count(&listener) > 1 {
-                if listener.accept().is_ok() && !was_reached.swap(true, Ordering::Relaxed) {
+                if listener.accept().is_ok() {
+                    was_reached.store(true, Ordering::Relaxed);
+                    has_knock.store(true, Ordering::Relaxed);
                     orders.wake_up();
                 }
                 thread::sleep(clock::std_duration(ACCEPT_PAUSE));
@@ -91,6 +97,10 @@ impl ProbeListener {
 
     pub(super) const fn is_open(&self) -> bool {
         self.socket.is_some()
+    }
+
+    pub(super) fn take_knock(&self) -> bool {
+        self.has_knock.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn awaits_probe(&self) -> bool {

@@ -3,7 +3,7 @@
 //!
 //! While a standby asks for it, the leader follows its own writes with a numbered *marker* in two free
 //! blocks. A [`LAST_MARKER`] request has no body. The response is the newest durable marker, or empty.
-//! The standby then reads both blocks.
+//! The standby then reads both blocks. `marker_server` adds a final marker before a planned stop.
 //!
 //! A false alarm would cost the cluster its standby, so the disk counts as a copy only if nothing else
 //! explains the missing marker:
@@ -21,7 +21,7 @@ use ostrakon_core::format::SuperBlock;
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::wire::{Command, RequestId, Status};
 use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
 use crate::disk::{AlignedBuffer, DeviceFile};
 use crate::host::{DeviceHandle, HostEvent, Orders};
@@ -44,16 +44,16 @@ const SERVICE_INTERVAL: Duration = Duration::from_secs(10);
 const REREAD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Marker {
-    leader: Ballot,
-    number: u64,
+pub(super) struct Marker {
+    pub(super) leader: Ballot,
+    pub(super) number: u64,
 }
 
 impl Marker {
     /// Also the version of the encoding.
     const MAGIC: [u8; 8] = *b"OSTRMRK1";
 
-    fn to_bytes(self) -> Vec<u8> {
+    pub(super) fn to_bytes(self) -> Vec<u8> {
         let numbers = [self.leader.term.0, self.leader.rid.value(), self.number];
         [&Self::MAGIC, numbers.map(u64::to_le_bytes).as_flattened()].concat()
     }
@@ -123,21 +123,6 @@ pub(super) enum Proof {
     },
 }
 
-/// The part of the leader's side that responds to requests.
-#[derive(Debug, Default)]
-pub(in crate::placement) struct MarkerServer {
-    durable: Option<Marker>,
-    /// Whether a standby has asked since the last marker was begun.
-    is_wanted: bool,
-}
-
-impl MarkerServer {
-    pub(in crate::placement) fn answer(&mut self) -> Vec<u8> {
-        self.is_wanted = true;
-        self.durable.map(Marker::to_bytes).unwrap_or_default()
-    }
-}
-
 /// Both sides of the proof, for one mount.
 #[derive(Debug)]
 pub(super) struct WriteProof {
@@ -150,6 +135,8 @@ pub(super) struct WriteProof {
     covered_writes: Option<u64>,
     /// The earliest time of the next marker.
     write_at: Instant,
+    /// Until when a failed write may still land. Not even a final marker is written before then.
+    quiet_at: Instant,
 
     asked: Option<RequestId>,
     answered: Option<RequestId>,
@@ -159,6 +146,8 @@ pub(super) struct WriteProof {
     /// The last marker that the disk has shown.
     found: Option<Marker>,
     searching: Background<Option<(Marker, Proof)>>,
+    /// When the running search stops delaying an election.
+    search_deadline: Instant,
 }
 
 impl WriteProof {
@@ -170,12 +159,14 @@ impl WriteProof {
             number: 0,
             covered_writes: None,
             write_at: Instant(0),
+            quiet_at: Instant(0),
             asked: None,
             answered: None,
             ask_at: Instant(0),
             heard: None,
             found: None,
             searching: Background::new(orders.clone()),
+            search_deadline: Instant(0),
         }
     }
 
@@ -197,7 +188,7 @@ impl WriteProof {
     }
 
     /// The standby's side: returns a new result. Call this before any request is submitted to the mount.
-    pub(super) fn receive(&mut self, mount: &VoterMount) -> Option<Proof> {
+    pub(super) fn receive(&mut self, now: Instant, mount: &VoterMount) -> Option<Proof> {
         let result = self.searching.take().flatten();
         if let Some((marker, Proof::Shared)) = result {
             self.found = Some(marker);
@@ -212,6 +203,7 @@ impl WriteProof {
             && let Some(marker) = self.heard.take()
             && self.found != Some(marker)
         {
+            self.search_deadline = now + self.io_timeout;
             let device = self.device.clone();
             self.searching
                 .begin(move || Some((marker, device.with(|device| marker.search(device))?)));
@@ -219,16 +211,37 @@ impl WriteProof {
         result.map(|(_, proof)| proof)
     }
 
+    /// Whether the leader is gone, and the search for its last marker has yet to end.
+    pub(super) fn delays_election(&self, now: Instant, mount: &VoterMount) -> bool {
+        self.searching.is_busy() && now < self.search_deadline && mount.connected_to().is_none()
+    }
+
+    /// Makes the next request due, because the leader may have knocked.
+    pub(super) const fn ask_now(&mut self) {
+        self.ask_at = Instant(0);
+    }
+
     /// Asks the leader for its marker, or writes one as leader. `has_service` means that this host runs a
-    /// program or a hook.
-    pub(super) fn turn(&mut self, now: Instant, mount: &mut VoterMount, has_service: bool) {
+    /// program or a hook. Returns when the event loop must next run.
+    pub(super) fn turn(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        has_service: bool,
+    ) -> Option<Instant> {
         self.write_marker(now, mount, has_service);
+        let stop_at = mount.service().board().announce_final_marker(now);
 
         let follows = matches!(mount.connected_to(), Some((_, Some(_))));
         if follows && self.asked.is_none() && now >= self.ask_at {
             self.asked = mount.submit_admin(LAST_MARKER, &[]);
-            self.ask_at = now + INTERVAL;
+            if self.asked.is_some() {
+                self.ask_at = now + INTERVAL;
+                return Some(now);
+            }
         }
+        let search_deadline = self.delays_election(now, mount).then_some(self.search_deadline);
+        earliest(&[stop_at, search_deadline])
     }
 
     fn write_marker(&mut self, now: Instant, mount: &mut VoterMount, has_service: bool) {
@@ -240,25 +253,37 @@ impl WriteProof {
             }
             Some(None) => {
                 self.covered_writes = None;
-                self.write_at = now + self.io_timeout;
+                self.quiet_at = now + self.io_timeout;
             }
             None => {}
         }
 
-        let Some(leader) = leader else { return };
-        if !server.is_wanted || self.writing.is_busy() || now < self.write_at {
-            return;
-        }
+        let Some(leader) = leader.filter(|_| now >= self.quiet_at) else {
+            return server.skip_final_marker(now);
+        };
         let writes = Some(self.device.data_writes());
+        // The newest marker can be the final one, unless a service may have written to other disks.
+        let is_durable = server.durable
+            == Some(Marker {
+                leader,
+                number: self.number,
+            });
+        if is_durable && writes == self.covered_writes && !has_service {
+            server.offer_as_final(self.number);
+        }
+
         let is_overdue = has_service && now.since(self.write_at) >= SERVICE_INTERVAL;
-        if writes == self.covered_writes && !is_overdue {
+        let is_due =
+            server.is_wanted && now >= self.write_at && (writes != self.covered_writes || is_overdue);
+        if self.writing.is_busy() || !(is_due || server.is_final_marker_due()) {
             return;
         }
 
-        server.is_wanted = false;
         self.covered_writes = writes;
         self.write_at = now + INTERVAL;
         self.number += 1;
+        server.is_wanted = false;
+        server.offer_as_final(self.number);
         let marker = Marker {
             leader,
             number: self.number,

@@ -52,15 +52,18 @@ impl RosterServer {
         &self.roster
     }
 
-    /// The switchover target's name, once it has fetched the roster that names it. Returned only once.
-    pub(in crate::placement) fn take_target(&mut self) -> Option<String> {
+    /// The switchover target, from when it has fetched the roster that names it until `take_target`.
+    pub(in crate::placement) fn pending_target(&self) -> Option<MountId> {
         let target = self.roster.target?;
         let knows = self.last_polls.get(&target)?.1 == Some(self.published.version);
-        if !knows {
-            return None;
-        }
-        let voter = self.roster.voters.get(&target)?;
-        (self.resigned_for.replace(target) != Some(target)).then(|| self.roster.name_of(voter))
+        (knows && self.resigned_for != Some(target)).then_some(target)
+    }
+
+    /// The pending target's name. Returned only once.
+    pub(in crate::placement) fn take_target(&mut self) -> Option<String> {
+        let target = self.pending_target()?;
+        self.resigned_for = Some(target);
+        Some(self.roster.name_of(self.roster.voters.get(&target)?))
     }
 
     /// `own` is the leader's report, once it can no longer send that as a request.

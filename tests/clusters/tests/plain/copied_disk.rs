@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait::until;
@@ -74,12 +74,16 @@ fn standby_on_migrated_disk(fixture: &Fixture, leader: &mut Node) -> (Node, Stri
     let copy = open(&path);
 
     let standby = start(fixture, &path, "2");
-    until("the standby to be ready", || {
+    let mut changed_at = Instant::now();
+    until("the standby to be ready, and the markers to end", || {
         for block in [CLIENT_TABLE, MARKERS].concat() {
             let bytes = read_block(&original, block);
-            copy.write_all_at(&bytes, block * BLOCK_BYTES).unwrap();
+            if bytes != read_block(&copy, block) {
+                copy.write_all_at(&bytes, block * BLOCK_BYTES).unwrap();
+                changed_at = Instant::now();
+            }
         }
-        has_successor(leader)
+        has_successor(leader) && changed_at.elapsed() > Duration::from_secs(2)
     });
     (standby, path)
 }
@@ -111,6 +115,39 @@ fn standby_whose_disk_was_copied_under_it_leads_only_if_the_loss_is_accepted() {
     fixture.expect(3, &["trust-disk", &copy]);
     fixture.expect(0, &["trust-disk", &copy, "--accept-loss"]);
     standby.wait("store_ready");
+}
+
+#[test]
+fn clean_stop_right_after_a_write_does_not_promote_a_copy() {
+    let fixture = volume();
+    let mut leader = leader(&fixture);
+    let (mut standby, _) = standby_on_migrated_disk(&fixture, &mut leader);
+
+    fixture.expect(0, &["kv", "put", "IMAGE", "key", "value"]);
+    leader.expect_clean_stop();
+
+    until("the standby to lead or to refuse", || {
+        has_suspected_its_disk(&mut standby) || last_event(&mut standby, &["elected"]).is_some()
+    });
+    assert_eq!(last_event(&mut standby, &["elected"]), None);
+    standby.wait("waiting");
+    assert_eq!(last_event(&mut standby, &["elected"]), None);
+}
+
+#[test]
+fn frozen_standby_does_not_block_a_clean_stop_and_then_takes_over() {
+    let fixture = volume();
+    let mut leader = leader(&fixture);
+    let mut standby = start(&fixture, "IMAGE", "2");
+    until("a successor", || has_successor(&mut leader));
+    put_and_await_marker(&fixture);
+
+    standby.freeze();
+    leader.expect_clean_stop();
+
+    standby.signal(Signal::CONT);
+    standby.wait("store_ready");
+    assert!(!has_suspected_its_disk(&mut standby));
 }
 
 #[test]
