@@ -523,9 +523,11 @@ impl HealthMonitor {
             .is_none_or(|member| !is_active && member.is_eligible());
         let is_standby = leader.is_some() && is_eligible && self.own.role != Role::OnlyVotes;
         let fitness = self.run_self_check(now, mount, leader, is_standby);
-        if is_standby && let Some(why) = member.as_deref().and_then(Member::refusal) {
+        let refusal = member.as_deref().and_then(Member::refusal);
+        self.own.has_refused_filesystem = refusal.is_some();
+        if let Some(why) = refusal {
             self.own.unfit = Some(truncate_reason(why));
-            self.own.cannot_lead = true;
+            self.own.cannot_lead |= is_standby;
         }
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);

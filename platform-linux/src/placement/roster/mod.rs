@@ -76,6 +76,9 @@ pub(crate) struct Voter {
     /// Whether that reason also prevents a planned switchover, which needs no fence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cannot_lead: bool,
+    /// Whether that reason is a filesystem without the service's stamp. A leader reports this one too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_refused_filesystem: bool,
     /// Whether this voter's self-check is still pending.
     #[serde(rename = "examines", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) self_check_pending: bool,
@@ -186,6 +189,7 @@ impl Voter {
             impaired: BTreeMap::new(),
             unfit: None,
             cannot_lead: false,
+            has_refused_filesystem: false,
             self_check_pending: false,
             store: None,
             copies: None,

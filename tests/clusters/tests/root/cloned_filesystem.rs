@@ -112,6 +112,11 @@ fn trust_disk_on_one_host_accepts_a_reformatted_filesystem_for_all() {
         host.wait("ineligible");
     }
     assert_eq!(rig.output_lines().len(), 1);
+    until("status to name the refusal of each host", || {
+        let status = status(&rig);
+        let advice = status.split_once("What to do").unwrap_or_default().1;
+        advice.matches(REFUSAL).count() == 2
+    });
 
     // The rig's hosts share a state directory, so hide the second host's record from the command.
     fs::remove_file(stamp_file(&rig, 1).unwrap()).unwrap();

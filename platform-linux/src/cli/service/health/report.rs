@@ -305,6 +305,9 @@ impl Health<'_> {
                 })
                 .filter(|why| !lines.contains(why)),
         );
+        let refusing = host.voter.filter(|voter| voter.has_refused_filesystem);
+        let refusal = refusing.and_then(|voter| voter.unfit.clone());
+        lines.extend(refusal.filter(|why| !lines.contains(why)));
         lines.extend(host.voter.and_then(|voter| voter.write_failure.clone()));
         if host.leads && lines.is_empty() {
             lines.extend(self.store_fault().map(str::to_owned));
@@ -360,7 +363,7 @@ impl Health<'_> {
                  works. See its log",
             ),
             (
-                report.failures > 0 && !host.leads && report.obstacle.is_none(),
+                report.failures > 0 && !host.leads && report.obstacle.is_none() && refusing.is_none(),
                 "the service has failed there, and may fail again after a failover. Fix the cause, and run \
                  `ostrakon cleanup NAME`",
             ),
