@@ -9,29 +9,29 @@ use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 /// Each rule with an episode and a seed that fail without it. The search starts at that seed and
 /// wraps around, so an outdated seed only costs time.
 const RULES: [(Rule, Episode, u64); 24] = [
-    (Rule::NamedWitness, Episode::PermanentLoss, 5),
+    (Rule::NamedWitness, Episode::PermanentLoss, 3),
     (Rule::Consent, Episode::LostWitness, 0),
-    (Rule::ConsentDurable, Episode::FaultBurst, 1_533),
-    (Rule::ForwardInResync, Episode::LostHost, 4),
-    (Rule::RangeLock, Episode::LostHost, 21),
-    (Rule::FlushSyncPoint, Episode::InterruptedResync, 26),
-    (Rule::HealReads, Episode::Corruption, 11),
+    (Rule::ConsentDurable, Episode::FaultBurst, 422),
+    (Rule::ForwardInResync, Episode::LostHost, 1),
+    (Rule::RangeLock, Episode::LostHost, 7),
+    (Rule::FlushSyncPoint, Episode::InterruptedResync, 59),
+    (Rule::HealReads, Episode::Corruption, 3),
     (Rule::KeepIntact, Episode::Corruption, 0),
     (Rule::BothBitmaps, Episode::NetworkFailure, 5),
     (Rule::SharedPoint, Episode::LostHost, 1),
     (Rule::SaveFirst, Episode::InterruptedResync, 0),
-    (Rule::NewerWins, Episode::LostWrite, 106),
+    (Rule::NewerWins, Episode::LostWrite, 447),
     (Rule::HaltOnSplit, Episode::SplitBrain, 0),
     (Rule::OwnHistory, Episode::Promotion, 2),
     (Rule::Ancestry, Episode::CarelessOperator, 0),
-    (Rule::ForkPosition, Episode::CarelessOperator, 12),
+    (Rule::ForkPosition, Episode::CarelessOperator, 43),
     (Rule::LogEnd, Episode::LostLogTail, 3),
     (Rule::RequireUndo, Episode::FullUndoDisk, 0),
-    (Rule::BranchLease, Episode::CarelessOperator, 711),
-    (Rule::LateWrites, Episode::CarelessOperator, 6),
-    (Rule::TermLeap, Episode::CarelessOperator, 362),
+    (Rule::BranchLease, Episode::CarelessOperator, 387),
+    (Rule::LateWrites, Episode::CarelessOperator, 17),
+    (Rule::TermLeap, Episode::CarelessOperator, 28),
     (Rule::KeepLeader, Episode::CarelessOperator, 36),
-    (Rule::ExportFirst, Episode::CarelessOperator, 2),
+    (Rule::ExportFirst, Episode::CarelessOperator, 1),
     (Rule::VerifySource, Episode::CorruptSource, 0),
 ];
 
@@ -90,8 +90,8 @@ fn simulation_detects_deposed_leader_and_needless_split_brain_after_a_late_boot(
         .into_iter()
         .fold(Rules::ALL, Rules::without);
     for (first, violation) in [
-        (23, "after a late boot, the clients"),
-        (60, "after a late boot, the idle host"),
+        (49, "after a late boot, the clients"),
+        (23, "after a late boot, the idle host"),
     ] {
         let fails = |seed| {
             run(&config(seed, Episode::CarelessOperator, rules)).is_err_and(|it| it.contains(violation))
