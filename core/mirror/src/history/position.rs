@@ -221,6 +221,13 @@ impl LogTracker {
         };
     }
 
+    /// A resync also copies a half-written record that the leader's recovery has dropped. So only the leader
+    /// knows what is committed.
+    pub(crate) const fn end_resync(&mut self, leader: Position) {
+        self.position.committed = leader.committed;
+        self.last_header = None;
+    }
+
     fn observe_checkpoint(&mut self, checkpoint: &Root) {
         let generation = checkpoint.name.generation.number;
         self.end = self.end.max(LogEnd {

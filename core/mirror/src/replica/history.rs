@@ -94,6 +94,9 @@ impl Replica {
         // position.
         if let Some(history) = &history {
             self.log.position = self.log.position.merged(history.position);
+            if reason == Occasion::Pair {
+                self.log.end_resync(history.position);
+            }
         }
         self.pending_histories.own = history.filter(|_| io.rules().hold(Rule::Ancestry));
     }
