@@ -41,7 +41,7 @@ impl<'a> LocalReplica<'a> {
 pub(super) fn advice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>]) -> String {
     format!(
         "To resolve the split brain, stop both voters, the leader first, and choose one replica to keep. \
-         Writes that only the discarded replica has are then lost. To export them, or to avoid the outage, \
+         Writes that only the discarded replica has are then lost. To export them, \
          see docs/two-copies.md#split-brain{}",
         choices(witness, view, local)
     )

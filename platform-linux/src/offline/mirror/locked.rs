@@ -180,7 +180,8 @@ impl LockedReplica {
             } else if self.label.head.standing == Standing::Paired && !self.is_stale() {
                 "Start only this host's voter, wait until it is the leader, and stop it again"
             } else {
-                "Run this command on the other host"
+                "Run this command on the other host. If it refuses there too, start both voters, and follow the \
+                 advice of `ostrakon status`"
             };
             return Err(MirrorError::Refused(format!(
                 "{} is not known to be the only up-to-date replica. {remedy}",

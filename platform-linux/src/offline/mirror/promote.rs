@@ -316,14 +316,16 @@ fn promote_locked(
     let old = locked.label.head;
     let (kept_revision, has_lost_data) = note_contents(&mut locked, &inspection);
     let fork = locked.position();
-    let abandoned: Vec<History> = (locked
+    let mut abandoned: Vec<History> = locked
         .histories
         .rival
         .iter()
         .chain(locked.view.latest(other(locked.seat())))
-        .cloned())
-    .chain(history_before_loss(&locked))
-    .collect();
+        .cloned()
+        .collect();
+    let abandoned_revision = abandoned.iter().map(|history| history.position.revision).max();
+    abandoned.extend(history_before_loss(&locked));
+
     let ranks = abandoned
         .iter()
         .map(|history| history.rank)
@@ -399,7 +401,7 @@ fn promote_locked(
             revisions: [kept_revision, revision],
             has_lost_data,
             had_witness: locked.has_witness,
-            abandoned_revision: abandoned.iter().map(|history| history.position.revision).max(),
+            abandoned_revision,
             was_informed: locked.is_informed,
         }),
         witness_error: published.err(),
