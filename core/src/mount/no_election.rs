@@ -40,7 +40,6 @@ impl Election {
         leave(&mut self, Instant);
         resign(&mut self, Instant);
         leave_to_others(&mut self, Instant);
-        is_holding_off(&self, Instant) -> bool;
         note_eviction(&mut self);
         take_eviction(&mut self, Instant) -> bool;
         only_vote(&mut self);
@@ -80,6 +79,7 @@ impl Election {
         is_alarmed(&self, Instant, Instant) -> bool;
         has_successor(&self) -> bool;
         is_willing(&self, Instant) -> bool;
+        is_holding_off(&self, Instant) -> bool;
         may_use_seat(&self) -> bool;
         disk_trouble(&self) -> Option<DiskTrouble>;
         disk_watch_due(&self) -> Instant;
