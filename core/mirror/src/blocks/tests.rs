@@ -3,6 +3,8 @@
 use ostrakon_core::platform::checksum::portable;
 
 use super::*;
+use crate::history::{BranchId, History, Position};
+use crate::rules::Invitation;
 
 const CODEC: Codec = Codec {
     identity: Identity {
@@ -91,4 +93,46 @@ fn format_version_3_matches_documented_bytes() {
 fn largest_layout_fits_4_mib_witness() {
     let geometry = Geometry::plan(1 << 20, CLIENTS_MAX).unwrap().with_seats();
     assert!(witness_blocks(&geometry) * BLOCK_BYTES as u64 <= 4 << 20);
+}
+
+#[test]
+fn witness_shows_split_brain_after_a_standalone_replica_has_lost_shared_records() {
+    let at = |logged: u64| Position {
+        committed: logged - 1,
+        logged,
+        revision: logged + 1,
+    };
+    let invitation = Invitation {
+        epoch: 3,
+        pair: PairId::MIN,
+    };
+    let peer = History {
+        position: at(30),
+        ..History::unknown(&invitation.paired(None), BranchId::MAX)
+    };
+    let served = History {
+        position: at(31),
+        ..History::standalone(Some(&peer), &Head::default(), peer.position, BranchId::MAX, 3)
+    };
+    let mut own = served.clone();
+    own.end_at(at(2));
+
+    let record = StatusRecord {
+        stamp: 1,
+        addr: ([10, 0, 0, 1], 341).into(),
+        own: None,
+        newest: served.rank,
+        names_histories: true,
+    };
+    let published = |present: &History, served: &History| SeatHistories {
+        stamp: 1,
+        has_diverged: true,
+        present: Some(present.clone()),
+        served: Some(served.clone()),
+    };
+    let view = WitnessView {
+        status_records: [Some(record); 2],
+        histories: [Some(published(&own, &served)), Some(published(&peer, &peer))],
+    };
+    assert!(view.shows_split_brain());
 }

@@ -1,5 +1,4 @@
 use super::*;
-use crate::blocks::{SeatHistories, StatusRecord, WitnessView};
 
 fn id(number: u64) -> BranchId {
     BranchId::new(number).unwrap()
@@ -73,33 +72,6 @@ fn history_does_not_cover_records_that_its_log_has_lost() {
     let mut chosen = promoted(&own, 3);
     chosen.abandon(&peer);
     assert!(chosen.covers(Rules::ALL, &peer) && chosen.discards(&peer));
-}
-
-#[test]
-fn witness_shows_split_brain_after_a_standalone_replica_has_lost_shared_records() {
-    let peer = in_sync(30);
-    let served = written(&standalone(&peer, 2), 31);
-    let mut own = served.clone();
-    own.end_at(in_sync(2).position);
-
-    let record = StatusRecord {
-        stamp: 1,
-        addr: ([10, 0, 0, 1], 341).into(),
-        own: None,
-        newest: served.rank,
-        names_histories: true,
-    };
-    let published = |present: &History, served: &History| SeatHistories {
-        stamp: 1,
-        has_diverged: true,
-        present: Some(present.clone()),
-        served: Some(served.clone()),
-    };
-    let view = WitnessView {
-        status_records: [Some(record); 2],
-        histories: [Some(published(&own, &served)), Some(published(&peer, &peer))],
-    };
-    assert!(view.shows_split_brain());
 }
 
 #[test]
