@@ -89,6 +89,14 @@ pub(crate) fn stat_of(pid: i32) -> Option<String> {
     Some(String::from_utf8_lossy(&stat).rsplit_once(')')?.1.to_owned())
 }
 
+/// Whether this process ignores a signal.
+pub(crate) fn ignores_signal(signal: i32) -> io::Result<bool> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    Ok(ignored.is_some_and(|mask| mask & (1 << (signal - 1)) != 0))
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Read;
@@ -111,12 +119,4 @@ mod tests {
         child.wait().unwrap();
         assert!(!is_group_alive(child.id() as i32));
     }
-}
-
-/// Whether this process ignores a signal.
-pub(crate) fn ignores_signal(signal: i32) -> io::Result<bool> {
-    let status = fs::read_to_string("/proc/self/status")?;
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    Ok(ignored.is_some_and(|mask| mask & (1 << (signal - 1)) != 0))
 }
