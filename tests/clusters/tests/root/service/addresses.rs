@@ -88,12 +88,14 @@ fn successor_resets_connections_to_dead_host() {
 fn service_survives_address_conflict_and_brief_link_loss() {
     let addresses = ["10.77.0.100/24", "fd77::100/64"];
     let Some(mut site) = site(&addresses) else { return };
-    let has_rival = |more| {
-        site.admin(1, "check", more)
-            .unwrap()
-            .contains("already uses this")
+    let checked = site
+        .admin(1, "check", &["--address=10.77.0.101/24@eth0"])
+        .unwrap();
+    let has_rival = |ip| {
+        let mut lines = checked.lines();
+        lines.any(|line| line.contains(ip) && line.contains("already uses this"))
     };
-    assert!(has_rival(&[]) && !has_rival(&["--address=10.77.0.101/24@eth0"]));
+    assert!(has_rival("10.77.0.100") && !has_rival("10.77.0.101"), "{checked}");
     site.start(1).unwrap();
     for address in addresses {
         eventually(&site, address, || {
