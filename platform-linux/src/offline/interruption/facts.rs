@@ -43,10 +43,12 @@ pub(crate) fn facts(device: &Path, witness: &Path) -> Facts {
     facts
 }
 
-/// Whether all valid labels of a store agree, so that a leader could take any of them.
+/// Whether all valid labels of a store agree, so that a leader could take any of them. No leader reads those
+/// on a witness, which only tell clients the limits.
 pub(crate) fn has_one_open_layout(device: &Path) -> bool {
-    Volume::open(device, Access::Read).is_err()
-        || open_layouts(device).windows(2).all(|both| both[0] == both[1])
+    let has_store = Volume::open(device, Access::Read)
+        .is_ok_and(|volume| !matches!(volume.mirror(), Some((_, Label::Witness(_)))));
+    !has_store || open_layouts(device).windows(2).all(|both| both[0] == both[1])
 }
 
 fn describe_election(volume: &Volume, facts: &mut Facts) {
