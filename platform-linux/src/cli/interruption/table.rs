@@ -6,7 +6,7 @@ use super::setup::Setup::{
 use super::setup::{REPLICA, VOLUME};
 
 pub(super) struct Row {
-    /// The words after `ostrakon`. The first path ends the command's name.
+    /// The arguments of `ostrakon`. The first path ends the command's name.
     pub(super) line: &'static str,
     pub(super) setup: &'static [&'static [Setup]],
     /// Whether a repetition adds `--force`, and omits `--size` for a file that exists by then.

@@ -411,7 +411,7 @@ fn replication_status(
         exports: export.files.clone(),
         obstacle,
         waits_for_undo,
-        // Only a switchover needs it, and a degraded host's report has little room.
+        // Only a switchover needs it, and a degraded host's report has little space.
         undo_obstacle: undo.obstacle.clone().filter(|_| count == 2),
         resync_risk: report
             .fallback

@@ -18,7 +18,7 @@ use super::Wake;
 use crate::disk::{IoError, Outcome, Pool};
 use crate::offline::mirror::UndoStorage;
 
-/// A switchover needs this much room, for the blocks that the new leader writes until the resync ends.
+/// A switchover needs this much space, for the blocks that the new leader writes until the resync ends.
 const SWITCHOVER_BYTES: u64 = 16 << 20;
 
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
