@@ -8,6 +8,7 @@
 //! - `operator`, `losses`: a careless operator, and what a resync must not destroy even then.
 //! - `damage`: what the tools must report if that operator's replica is corrupt.
 //! - `tails`: a replica loses the end of its log.
+//! - `half_written`: hosts crash in the middle of a record.
 //! - `clients`: what the clients at each host must see even then.
 //! - `world`: time, the hosts, and the checks after each step.
 //! - `process`: a node with its mirror, and their platform.
@@ -21,6 +22,7 @@ mod damage;
 mod disk;
 mod faults;
 mod growth;
+mod half_written;
 mod histories;
 mod images;
 mod losses;

@@ -161,6 +161,9 @@ impl World {
         if LABELS.contains(&first) {
             return self.note_label(host);
         }
+        let origin = bytes.first_chunk().and_then(Origin::of);
+        self.hosts[host].log_writes += u64::from(matches!(origin, Some(Origin::Log(_))));
+
         let Contents { writes, resync, .. } = &mut self.hosts[host].replica.contents;
         resync
             .as_mut()

@@ -73,6 +73,9 @@ pub enum Episode {
     LostLogTail,
     /// The source of a resync is lost while the target's undo disk is full.
     FullUndoDisk,
+    /// One or both hosts crash in the middle of a record. The next leader crashes before any other write.
+    /// Or a replica loses the end of an acknowledged record.
+    HalfWrittenPut,
 }
 
 /// The parameters of a run.
@@ -89,10 +92,13 @@ pub struct RunConfig {
 }
 
 impl RunConfig {
-    /// Such a run begins with a store of format 4, and has no other episodes.
-    pub(crate) fn grows(&self) -> bool {
-        self.episode
-            .map_or(self.seed % 16 == 15, |episode| episode == Episode::Growth)
+    /// The kind of all episodes of the run, if that is not drawn. Two kinds need a store with another layout.
+    pub(crate) fn sole_episode(&self) -> Option<Episode> {
+        self.episode.or(match self.seed % 16 {
+            14 => Some(Episode::HalfWrittenPut),
+            15 => Some(Episode::Growth),
+            _ => None,
+        })
     }
 }
 
@@ -138,12 +144,7 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             LostLogTail,
             FullUndoDisk,
         ]);
-        let episode = config
-            .grows()
-            .then_some(Growth)
-            .or(config.episode)
-            .or(drawn)
-            .unwrap_or(FaultBurst);
+        let episode = config.sole_episode().or(drawn).unwrap_or(FaultBurst);
         let host = world.dice.below(2) as usize;
         trace!(world, "EPISODE {episode:?}");
         match episode {
@@ -170,6 +171,11 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
                 return world.violation.map_or(Ok(world.stats), Err);
             }
             FullUndoDisk => world.lose_source_with_full_undo_disk(host),
+            HalfWrittenPut if world.dice.one_in(4) => {
+                world.lose_end_of_record();
+                return world.violation.map_or(Ok(world.stats), Err);
+            }
+            HalfWrittenPut => world.crash_during_put(),
             LostLogTail if world.dice.one_in(2) => world.lose_log_tail(host),
             LostLogTail => {
                 world.lose_log_tail_in_outage(host);

@@ -21,6 +21,8 @@ pub struct Stats {
     pub lost_writes: u64,
     /// Logs that have lost their end.
     pub lost_log_tails: u64,
+    /// Large puts during which the leader has crashed.
+    pub interrupted_puts: u64,
     /// Replicas that were checked for a promotion in the middle of a resync.
     pub interrupted_resyncs: u64,
     /// Acknowledged puts.
@@ -56,6 +58,7 @@ impl AddAssign for Stats {
         self.repaired_blocks += other.repaired_blocks;
         self.lost_writes += other.lost_writes;
         self.lost_log_tails += other.lost_log_tails;
+        self.interrupted_puts += other.interrupted_puts;
         self.interrupted_resyncs += other.interrupted_resyncs;
         self.puts += other.puts;
         self.promotions += other.promotions;

@@ -32,7 +32,7 @@ impl World {
     }
 
     /// The log blocks that were written after the newest checkpoint, each with its address.
-    fn log_tail(&self, host: usize) -> Vec<(Commit, u64)> {
+    pub(crate) fn log_tail(&self, host: usize) -> Vec<(Commit, u64)> {
         let Some(checkpoint) = self.newest_checkpoint(host) else {
             return Vec::new();
         };
@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Reverts the last group commit, or several, to zeros or to the blocks from `before`. Returns the commits.
-    fn erase_log_tail(&mut self, host: usize, before: &Disk) -> BTreeSet<Commit> {
+    pub(crate) fn erase_log_tail(&mut self, host: usize, before: &Disk) -> BTreeSet<Commit> {
         let tail = self.log_tail(host);
         let commits: BTreeSet<Commit> = tail.iter().map(|&(commit, _)| commit).collect();
         let count = if self.dice.one_in(2) {

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::rules::{Marker, SEAT_TURNS, TURNS};
-use ostrakon_core::store::{NewStore, SeatNumber, tools};
+use ostrakon_core::store::{Layout, NewStore, SeatNumber, tools};
 use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 use ostrakon_mirror::blocks::{self, Codec, CopyLabel, Identity, LABELS, Label};
 use ostrakon_mirror::rules::WitnessId;
@@ -12,8 +12,12 @@ use ostrakon_simulator::store::growth::{GROWN_BLOCKS_MAX, growable_layout};
 use ostrakon_simulator::store::layout;
 
 use crate::disk::Disk;
+use crate::run::Episode;
 
 pub(crate) const CLIENTS: u32 = 32;
+
+/// The log grows with this limit, and then holds a put of several group commits without a checkpoint.
+const LARGE_REQUEST_BYTES: usize = 32 * 1024;
 
 pub(crate) const CODEC: Codec = Codec {
     identity: Identity {
@@ -56,12 +60,14 @@ pub(crate) fn witness(codec: Codec, state: SuperBlock, id: WitnessId) -> Disk {
     disk
 }
 
-pub(crate) fn first_replica(witness: WitnessId, grows: bool) -> Disk {
-    // A store for small caches would stay in format 3 at an upgrade.
-    let layout = if grows {
-        growable_layout(true)
-    } else {
-        layout(false).for_large_caches().with_seats()
+pub(crate) fn first_replica(witness: WitnessId, sole_episode: Option<Episode>) -> Disk {
+    let layout = match sole_episode {
+        Some(Episode::Growth) => growable_layout(true),
+        Some(Episode::HalfWrittenPut) => Layout::plan_for(layout(false).blocks(), LARGE_REQUEST_BYTES)
+            .expect("the store fits")
+            .with_seats(),
+        // A store for small caches would stay in format 3 at an upgrade.
+        _ => layout(false).for_large_caches().with_seats(),
     };
     let mut disk = with_election(state());
     let state = state();

@@ -64,6 +64,8 @@ pub(crate) struct Host {
     /// The incarnation number of the process.
     pub(crate) incarnation: u64,
     pub(crate) replica: Disk,
+    /// How many writes of log blocks have reached the replica.
+    pub(crate) log_writes: u64,
     pub(crate) undo: Disk,
     /// The disk drops one of its next writes. If `true`, it is not a log write.
     pub(crate) drops_write: Option<bool>,
@@ -110,6 +112,7 @@ pub(crate) struct World {
     /// The number of active faults that are scheduled to be cleared.
     pub(crate) transient_faults: u32,
     pub(crate) is_workload_enabled: bool,
+    pub(crate) is_workload_read_only: bool,
     /// A leader may read a corrupt block before it is repaired.
     pub(crate) has_corruption: bool,
     pub(crate) has_store_seen_corruption: bool,
@@ -147,10 +150,11 @@ impl World {
             process: None,
             incarnation: 0,
             replica: if host == first {
-                volume::first_replica(WitnessId::MIN, config.grows())
+                volume::first_replica(WitnessId::MIN, config.sole_episode())
             } else {
                 volume::blank()
             },
+            log_writes: 0,
             paths: Default::default(),
             open_counts: [0; 3],
             undo: volume::blank(),
@@ -189,6 +193,7 @@ impl World {
             is_in_fault_burst: false,
             transient_faults: 0,
             is_workload_enabled: true,
+            is_workload_read_only: false,
             has_corruption: false,
             has_store_seen_corruption: false,
             stale_block: None,
@@ -437,6 +442,7 @@ impl World {
             let host = self.dice.below(HOSTS as u64) as usize;
             let key = self.dice.below(KEYS.into()) as u8;
             let ask = match self.dice.below(10) {
+                0..=5 if self.is_workload_read_only => Operation::Read(key),
                 0..=3 => Operation::Put(key),
                 4..=5 => Operation::Count(key),
                 6..=8 => Operation::Read(key),

@@ -133,6 +133,7 @@ mod slow {
                 && stats.repaired_blocks > 0
                 && stats.lost_writes > 0
                 && stats.lost_log_tails > 0
+                && stats.interrupted_puts > 0
                 && stats.interrupted_resyncs > 0
                 && stats.promotions > 0
                 && stats.exports > 0

@@ -20,6 +20,9 @@ pub const KEYS: u8 = 6;
 /// The longest value is longer than a log block.
 pub const VALUE_BYTES_MAX: usize = 6_000;
 
+/// The number of a request has [`Ledger::value_bytes`] from this bit on, so it alone determines the value.
+const LENGTH_SHIFT: u32 = 48;
+
 const PREFIX: u8 = b'k';
 const LOCK: &[u8] = b"lock";
 
@@ -79,7 +82,11 @@ impl Version {
 
 fn value(put: u64) -> Vec<u8> {
     let mut dice = Dice::new(put);
-    let mut value = vec![0; dice.scattered(8, VALUE_BYTES_MAX as u64) as usize];
+    let length = match put >> LENGTH_SHIFT {
+        0 => dice.scattered(8, VALUE_BYTES_MAX as u64),
+        length => length.max(8),
+    };
+    let mut value = vec![0; length as usize];
     dice.fill(&mut value);
     value[..8].copy_from_slice(&put.to_le_bytes());
     value
@@ -124,6 +131,8 @@ pub struct Ledger {
     pub holders: BTreeSet<Rid>,
     /// The lease of the lock, if the last response about the lock was a refusal.
     pub refused_by: Option<LeaseId>,
+    /// The length of each new value, if it is not random.
+    pub value_bytes: Option<u16>,
 }
 
 impl Ledger {
@@ -134,7 +143,7 @@ impl Ledger {
         self.requests += 1;
         let call = Call {
             ask: if releases { Operation::Unlock } else { ask },
-            number: self.requests,
+            number: self.requests | u64::from(self.value_bytes.unwrap_or(0)) << LENGTH_SHIFT,
             expects: match ask {
                 Operation::Count(key) => newest(key).map_or(0, |((_, version), _)| *version),
                 _ => 0,
