@@ -17,7 +17,7 @@ use crate::rules::REVISIONS_PER_LEAP;
 pub struct Position {
     /// The log is known to have been durable up to here, on both replicas if they were paired.
     pub committed: u64,
-    /// The last record that begins on the replica.
+    /// The last record that a scan has found whole, or whose write has begun since.
     pub logged: u64,
     /// The store's last revision.
     pub revision: u64,
@@ -84,6 +84,29 @@ impl LogEnd {
     }
 }
 
+/// The last record whose header was seen. Its other blocks may be missing.
+#[derive(Clone, Copy, Debug)]
+struct LastRecord {
+    index: u64,
+    /// The block with its header.
+    first: LogName,
+    /// The number of the block in which it ends.
+    last_block: u64,
+}
+
+impl LastRecord {
+    /// The last record that is known to end below this block number, or 0.
+    const fn whole_below(self, block: u64) -> u64 {
+        if self.last_block < block {
+            self.index
+        } else if self.first.number < block {
+            self.index.saturating_sub(1)
+        } else {
+            0
+        }
+    }
+}
+
 /// Follows the position through a replica's log blocks and [checkpoint records](Root).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogTracker {
@@ -95,8 +118,7 @@ pub struct LogTracker {
     settled_generation: Option<u64>,
     /// The scan has missed a block that is known to have been durable, and the store has not recovered since.
     pub(crate) has_gap: bool,
-    /// The last block with a complete record header, and that record's index.
-    last_header: Option<(LogName, u64)>,
+    last_record: Option<LastRecord>,
     /// The position so far.
     pub position: Position,
 }
@@ -133,8 +155,8 @@ impl LogTracker {
             tracker.observe_checkpoint(&checkpoint);
             tracker.scan_log(&codec, &checkpoint, read)?;
             tracker.settled_generation = Some(checkpoint.name.generation.number);
-            tracker.doubt_last_record();
-            tracker.position.committed = tracker.position.committed.max(checkpoint.counters.applied);
+            // The store's recovery drops a record whose end is missing.
+            tracker.position.logged = tracker.last_whole_record().max(checkpoint.counters.applied);
         }
         Ok(tracker)
     }
@@ -169,21 +191,16 @@ impl LogTracker {
         Ok(())
     }
 
-    /// The last record may be half-written. The store's recovery then drops it, which is no loss.
-    pub(crate) fn doubt_last_record(&mut self) {
-        let Position {
-            committed, logged, ..
-        } = &mut self.position;
-        *committed = logged.saturating_sub(1).min(*committed);
+    /// The last record of the newest log that has all its blocks, or 0.
+    fn last_whole_record(&self) -> u64 {
+        self.last_record
+            .filter(|record| record.first.generation.number == self.end.generation)
+            .map_or(0, |record| record.whole_below(self.end.next_block))
     }
 
     /// Counts all that the running store has appended as committed.
     pub(crate) fn commit_appended(&mut self) {
-        if let Some((name, index)) = self.last_header
-            && name.generation.number == self.end.generation
-        {
-            self.position.committed = self.position.committed.max(index);
-        }
+        self.position.committed = self.position.committed.max(self.last_whole_record());
     }
 
     /// Notes a block that is written at this block number within the store.
@@ -225,7 +242,7 @@ impl LogTracker {
     /// knows what is committed.
     pub(crate) const fn end_resync(&mut self, leader: Position) {
         self.position.committed = leader.committed;
-        self.last_header = None;
+        self.last_record = None;
     }
 
     fn observe_checkpoint(&mut self, checkpoint: &Root) {
@@ -246,22 +263,25 @@ impl LogTracker {
     /// The log was durable below block `durable` when this one was written.
     fn observe_log_block(&mut self, name: LogName, durable: u64, last: Option<RecordSummary>) {
         let previous = self
-            .last_header
-            .filter(|header| header.0.generation == name.generation);
+            .last_record
+            .filter(|record| record.first.generation == name.generation);
+        let begun = last.map(|record| LastRecord {
+            index: record.index,
+            first: name,
+            last_block: name.number.saturating_add(record.later_blocks),
+        });
+        self.last_record = begun.or(previous);
+
         self.position = self.position.merged(Position {
             // The newest records may be a group commit that a crash interrupts, and that is never
-            // acknowledged. So a record counts as committed only if this block shows that the one with its
-            // header was durable.
-            committed: previous
-                .filter(|header| header.0.number < durable)
-                .map_or(0, |header| header.1),
-            logged: last.map_or(0, |record| record.index),
+            // acknowledged. So a record counts as committed only if this block shows that all of it was durable.
+            committed: previous.map_or(0, |record| record.whole_below(durable)),
+            logged: self.last_record.map_or(0, |record| record.index),
             revision: last.map_or(0, |record| record.revision),
         });
         self.end = LogEnd {
             generation: name.generation.number,
             next_block: name.number.saturating_add(1),
         };
-        self.last_header = last.map(|record| (name, record.index)).or(previous);
     }
 }

@@ -362,9 +362,7 @@ impl Leader {
             match header.standing {
                 // The disk may be a snapshot from the middle of its last branch. Extending that branch would
                 // give different writes the same position in it, so begin a new one (C10).
-                Standing::Alone => node
-                    .replica
-                    .begin_first_branch(&mut node.io, header, Occasion::Role),
+                Standing::Alone => node.replica.begin_branch(&mut node.io, header, Occasion::Role),
                 _ => node.replica.write_header(&mut node.io, header, Occasion::Role),
             }
             node.replica.forget_versions();

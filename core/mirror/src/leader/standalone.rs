@@ -35,13 +35,8 @@ impl Leader {
 
     /// Begins the standalone branch, once the peer is excluded.
     pub(super) fn go_standalone(&self, node: &mut Node, header: Head) {
-        if !self.is_serving() {
-            return node
-                .replica
-                .begin_first_branch(&mut node.io, header, Occasion::Other);
-        }
         // The scan has waited for the local writes, and the new branch lets them be acknowledged.
-        if self.is_store_running {
+        if self.is_serving() && self.is_store_running {
             node.replica.note_acknowledged();
         }
         node.replica.begin_branch(&mut node.io, header, Occasion::Other);

@@ -39,13 +39,6 @@ impl Replica {
         self.write_header_and_history(io, header.with(Standing::Alone), Some(next), reason);
     }
 
-    /// Like `begin_branch`, for a leader whose store has yet to recover.
-    pub(crate) fn begin_first_branch(&mut self, io: &mut Io, header: Head, reason: Occasion) {
-        self.log.doubt_last_record();
-        self.update_position();
-        self.begin_branch(io, header, reason);
-    }
-
     /// All writes of the running store are durable, on both replicas if they are paired. So even the last group
     /// commit counts, which no later block proves.
     pub(crate) fn note_acknowledged(&mut self) {
@@ -98,7 +91,11 @@ impl Replica {
                 self.log.end_resync(history.position);
             }
         }
-        self.pending_histories.own = history.filter(|_| io.rules().hold(Rule::Ancestry));
+        self.pending_histories.own = if io.rules().hold(Rule::Ancestry) {
+            history
+        } else {
+            None
+        };
     }
 
     /// Whether the label lacks the latest state of the other replica in split brain.

@@ -10,7 +10,7 @@
 
 use core::ops::Range;
 
-use super::blocks::{Headers, MAP_BYTES};
+use super::blocks::{Headers, LOG_BYTES, MAP_BYTES};
 pub use super::blocks::{Label, Root};
 use super::checkpoint::{SEQ_BITS, checkpoint_tag};
 pub use super::checkpoint_scan::LostRoot;
@@ -47,6 +47,8 @@ pub struct RecordSummary {
     pub revision: u64,
     /// The lease clock.
     pub clock: u64,
+    /// How many later log blocks hold the rest of the record.
+    pub later_blocks: u64,
 }
 
 /// Encodes and decodes the blocks of one store. Pass an unreadable block as an empty slice.
@@ -409,11 +411,15 @@ impl Codec {
         let mut input = Input(block.map_or(&[], |block| &block.records()[block.continued.get().into()..]));
         core::iter::from_fn(move || {
             let header = RecordHeader::decode(&mut input, format)?;
-            input.bytes((header.request_bytes as usize).min(input.0.len()));
+            let request_bytes = header.request_bytes as usize;
+            let later_bytes = request_bytes.saturating_sub(input.0.len());
+            input.bytes(request_bytes - later_bytes);
+
             Some(RecordSummary {
                 index: header.index.min(COUNTER_MAX),
                 revision: header.outcome.revision.min(COUNTER_MAX),
                 clock: header.clock.min(COUNTER_MAX),
+                later_blocks: later_bytes.div_ceil(LOG_BYTES) as u64,
             })
         })
     }

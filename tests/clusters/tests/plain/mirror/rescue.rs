@@ -423,6 +423,51 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
+    fn undo_refuses_a_replica_that_has_lost_the_end_of_an_acknowledged_put() -> Result<()> {
+        let (mut hosts, leader) = paired()?;
+        // It takes several group commits, so the loss of the last one looks like a crash.
+        let value = hosts.cluster.dir().join("value");
+        fs::write(&value, FILLER.repeat(12_000) + "Finish").unwrap();
+        let mut put = hosts.command(leader, "kv put WITNESS long");
+        assert!(
+            put.stdin(fs::File::open(value).unwrap())
+                .status()
+                .unwrap()
+                .success()
+        );
+
+        // The label of a standalone replica lists what it has acknowledged.
+        let mark = hosts.cluster.log().mark();
+        hosts.kill(1 - leader)?;
+        hosts.wait_for(leader, mark, "copies", |copies| copies["standing"] == "alone")?;
+        hosts.kill(leader)?;
+
+        let mut images = save(&hosts, leader);
+        let blocks = images.replica.as_chunks_mut().0;
+        let log_name = |block: &Block| match Origin::of(block) {
+            Some(Origin::Log(name)) => Some((name.generation.number, name.number)),
+            _ => None,
+        };
+        let has_end = |block: &&Block| block.windows(6).any(|bytes| bytes == b"Finish");
+        let end = blocks.iter().filter(has_end).find_map(log_name).unwrap();
+        for block in blocks.iter_mut().filter(|block| log_name(block) >= Some(end)) {
+            block.fill(0);
+        }
+        restore(&hosts, leader, &images);
+
+        for line in [UNDO, UNDO_ONTO_WITNESS] {
+            let Ended { code, text } = run(&hosts, leader, &[], line);
+            assert!(
+                code == 3 && text.contains("out of date"),
+                "{line}: {code}: {text}"
+            );
+            assert!(save(&hosts, leader) == images);
+        }
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "slow"]
     fn intact_replica_is_exported_before_the_resync_from_a_corrupt_one() -> Result<()> {
         let mut hosts = filled()?;
         kill_both(&mut hosts)?;
