@@ -110,8 +110,10 @@ impl View {
         let mut view = Self::default();
         let mut offset = 0;
         while let Some(&first) = line.as_bytes().get(offset) {
-            let escape = line.get(offset..offset + 3).filter(|_| is_url && first == b'%');
-            let decoded = escape.and_then(|escape| u8::from_str_radix(&escape[1..], 16).ok());
+            let decoded = match line.get(offset + 1..offset + 3) {
+                Some(digits) if is_url && first == b'%' => u8::from_str_radix(digits, 16).ok(),
+                _ => None,
+            };
             let (byte, length) = decoded.map_or((first, 1), |byte| (byte, 3));
             if !QUOTING.contains(&byte.into()) {
                 view.bytes.push(byte);

@@ -412,7 +412,7 @@ fn replication_status(
         obstacle,
         waits_for_undo,
         // Only a switchover needs it, and a degraded host's report has little space.
-        undo_obstacle: undo.obstacle.clone().filter(|_| count == 2),
+        undo_obstacle: if count == 2 { undo.obstacle.clone() } else { None },
         resync_risk: report
             .fallback
             .and_then(|fallback| describe_fallback(fallback, undo_error)),

@@ -49,7 +49,7 @@ fn describe_shortage(storage: &UndoStorage) -> Option<String> {
     // Without the free space, because each new text is an event.
     let shortage = match storage.file.capacity_bytes() {
         Ok(free) if free >= SWITCHOVER_BYTES => return None,
-        Ok(_) => "has no room".to_owned(),
+        Ok(_) => "does not have enough free space".to_owned(),
         Err(error) => format!("cannot be created ({error})"),
     };
     Some(format!(
@@ -98,7 +98,11 @@ impl UndoDriver {
     pub(super) fn health(&self, mirror: &Mirror) -> UndoHealth {
         UndoHealth {
             last_error: self.last_error,
-            obstacle: self.obstacle.clone().filter(|_| mirror.requires_undo()),
+            obstacle: if mirror.requires_undo() {
+                self.obstacle.clone()
+            } else {
+                None
+            },
         }
     }
 

@@ -126,7 +126,9 @@ impl AdminClient<'_> {
         if unclean_stop == UncleanStop::Refused && !target.leads {
             view.require_clean_stop().map_err(MoveError::Refused)?;
         }
-        if let Some(leader) = view.leader().filter(|_| !target.leads) {
+        if !target.leads
+            && let Some(leader) = view.leader()
+        {
             view.require_undo_file(leader).map_err(MoveError::Refused)?;
         }
         let target_name = view.name_of(target);

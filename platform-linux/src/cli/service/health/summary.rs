@@ -107,6 +107,10 @@ impl Health<'_> {
 
     /// Explains an unresponsive or missing leader.
     fn why_no_answer(&self) -> String {
+        if self.volume.shows_split_brain() {
+            return "no host serves, because the replicas have diverged (split brain)".to_owned();
+        }
+
         let pending = self.pending_failover();
         if let Some(PendingFailover::Elected(candidate)) = &pending
             && let Some(why) =
