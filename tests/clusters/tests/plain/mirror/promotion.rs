@@ -22,13 +22,7 @@ fn wait_for_split_brain(hosts: &Mirrored) -> Result<()> {
         let status = hosts.status(0)?;
         ensure(status["mirror"]["split_brain"] == true, || status.to_string())
     })?;
-    await_output(
-        hosts,
-        0,
-        0,
-        "status WITNESS",
-        "no host serves, because the replicas have diverged",
-    )
+    await_output(hosts, 0, 0, "status WITNESS", "split brain")
 }
 
 mod slow {

@@ -458,7 +458,7 @@ mod slow {
         for line in [UNDO, UNDO_ONTO_WITNESS] {
             let Ended { code, text } = run(&hosts, leader, &[], line);
             assert!(
-                code == 3 && text.contains("out of date"),
+                code == 3 && text.contains("Its log ends before"),
                 "{line}: {code}: {text}"
             );
             assert!(save(&hosts, leader) == images);
