@@ -57,7 +57,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "sources",
         lane: Lane::First,
-        about: "imports only from lower layers, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
+        about: "imports only from lower layers, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines of code, no open to-do",
         run: sources::check,
     },
     Step {

@@ -62,8 +62,10 @@ pub(super) fn check() -> Result<Vec<String>> {
 }
 
 fn too_long(name: &str, text: &str) -> Option<String> {
-    let lines = text.lines().count();
-    (lines > LINES_MAX).then(|| format!("{name}: {lines} lines, at most {LINES_MAX} are allowed"))
+    // A blank line or a comment must never force a split.
+    let is_code = |line: &&str| !line.is_empty() && !line.starts_with("//");
+    let lines = text.lines().map(str::trim_start).filter(is_code).count();
+    (lines > LINES_MAX).then(|| format!("{name}: {lines} lines of code, at most {LINES_MAX} are allowed"))
 }
 
 fn open_task(name: &str, text: &str) -> Option<String> {
@@ -112,8 +114,8 @@ mod tests {
 
     #[test]
     fn detects_overlong_files() {
-        assert!(too_long("a.rs", &"\n".repeat(LINES_MAX)).is_none());
-        assert!(too_long("a.rs", &"\n".repeat(LINES_MAX + 1)).is_some());
+        assert!(too_long("a.rs", &"code\n\n    // comment\n".repeat(LINES_MAX)).is_none());
+        assert!(too_long("a.rs", &"code\n".repeat(LINES_MAX + 1)).is_some());
     }
 
     #[test]
