@@ -71,6 +71,8 @@ pub enum ostrakon_durable_result {
     NotFenceable = 14,
     /// The leader has refused the registration, because its table of fenced clients is full.
     TooManyFencedClients = 15,
+    /// Only for `unavailable`: the state was imported, and `restored` is null. This voter hands over.
+    RestoreUnsupported = 17,
     /// `apply` has rejected the request. Its code is added to this value.
     Rejected = 65536,
 }
@@ -161,7 +163,8 @@ pub struct ostrakon_application_options {
     pub upgrade: Option<
         unsafe extern "C" fn(context: *mut c_void, state: *mut ostrakon_buffer, from_version: u32) -> u32,
     >,
-    /// The state was imported from a backup. Advance IDs and tokens here.
+    /// The state was imported from a backup. Advance IDs and tokens here. Null refuses such a state, and an
+    /// empty function accepts it as it is.
     pub restored: Option<unsafe extern "C" fn(context: *mut c_void, state: *mut ostrakon_buffer)>,
     /// Returns 0 to refuse the registration of a client whose host could not be fenced.
     pub admits:
@@ -247,10 +250,11 @@ impl Application for Callbacks {
     }
 
     fn restored(&self, state: &mut Buffer<'_>) {
-        if let Some(restored) = self.1.restored {
-            // SAFETY: as in `apply`.
-            lend(state, |state| unsafe { restored(self.0.context, state) });
-        }
+        let Some(restored) = self.1.restored else {
+            return state.refuse_restore();
+        };
+        // SAFETY: as in `apply`.
+        lend(state, |state| unsafe { restored(self.0.context, state) });
     }
 
     fn admits(&self, client: &FencedClient) -> bool {

@@ -81,7 +81,11 @@ impl Batch<'_> {
             self.application.reclaim(&mut state, client);
             self.image.remove_entry(index);
         }
-        state.result.map_err(|_| Problem::LimitsTooSmall)?;
+        match state.result {
+            Ok(()) => {}
+            Err(Error::Unavailable(Problem::RestoreUnsupported)) => return Err(Problem::RestoreUnsupported),
+            Err(_) => return Err(Problem::LimitsTooSmall),
+        }
         self.image.set_table(own.has_fenced_clients());
         self.image.set_state(&state);
         Ok(())

@@ -2,7 +2,7 @@
 
 use core::ops::{Deref, DerefMut};
 
-use super::Error;
+use super::{Error, Problem};
 
 /// Bytes of variable length, up to a limit of the [`Spec`](super::Spec). It dereferences to a slice.
 #[derive(Debug)]
@@ -10,7 +10,7 @@ pub struct Buffer<'a> {
     memory: &'a mut [u8],
     length: usize,
     overflow: Error,
-    /// Whether all growth has fitted.
+    /// Whether all growth has fitted, and the application has not refused these bytes.
     pub(super) result: Result<(), Error>,
 }
 
@@ -58,6 +58,12 @@ impl<'a> Buffer<'a> {
     /// Keeps at most `length` bytes.
     pub fn truncate(&mut self, length: usize) {
         self.length = self.length.min(length);
+    }
+
+    /// What an application without [`restored`](super::Application::restored) does with an imported state.
+    #[doc(hidden)]
+    pub const fn refuse_restore(&mut self) {
+        self.result = Err(Error::Unavailable(Problem::RestoreUnsupported));
     }
 }
 

@@ -50,6 +50,8 @@ pub enum Problem {
     MemoryTooSmall,
     /// The leader has not admitted this client, because the volume's client table is full.
     ClientTableFull,
+    /// The state was imported, and this leader lacks [`Application::restored`](super::Application::restored).
+    RestoreUnsupported,
 }
 
 impl Problem {
@@ -62,13 +64,13 @@ impl Problem {
     pub(super) const fn is_local(self) -> bool {
         matches!(
             self,
-            Self::OtherApplication | Self::LimitsTooSmall | Self::MemoryTooSmall
+            Self::OtherApplication | Self::LimitsTooSmall | Self::MemoryTooSmall | Self::RestoreUnsupported
         )
     }
 }
 
 /// Each result's number is its index.
-const RESULTS: [Result<(), Error>; 17] = [
+const RESULTS: [Result<(), Error>; 18] = [
     Ok(()),
     Err(Error::RequestTooLarge),
     Err(Error::ResponseTooLarge),
@@ -86,6 +88,7 @@ const RESULTS: [Result<(), Error>; 17] = [
     Err(Error::NotFenceable),
     Err(Error::TooManyFencedClients),
     Err(Error::Unavailable(Problem::ClientTableFull)),
+    Err(Error::Unavailable(Problem::RestoreUnsupported)),
 ];
 
 /// Added to an application's own code.
@@ -170,6 +173,9 @@ impl fmt::Display for Problem {
             }
             Self::ClientTableFull => {
                 "the client table is full: stop a client, or use a new volume for more clients"
+            }
+            Self::RestoreUnsupported => {
+                "the state is from a backup, so IDs could repeat: implement `restored`, and advance them there"
             }
         })
     }

@@ -120,7 +120,12 @@ pub trait Application {
 
     /// The state was imported from a backup, so it lacks everything that was acknowledged later. Advance
     /// IDs and tokens here. This follows any [`upgrade`](Self::upgrade), and precedes the first request.
-    fn restored(&self, _state: &mut Buffer<'_>) {}
+    /// A standby also calls it on a copy.
+    ///
+    /// The default refuses the state with [`Problem::RestoreUnsupported`]. An empty method accepts it as it is.
+    fn restored(&self, state: &mut Buffer<'_>) {
+        state.refuse_restore();
+    }
 
     /// Whether this client may register as a fenced client. Return false if its host could not be fenced.
     fn admits(&self, _client: &FencedClient) -> bool {

@@ -124,6 +124,11 @@ impl<M: AsRef<[u8]>> Stored<M> {
         self.label
     }
 
+    /// Whether it is from a backup, and no leader has committed it since.
+    pub const fn is_imported(&self) -> bool {
+        self.commit.term.get() == 0
+    }
+
     /// The state with its table and sessions.
     pub fn image(&self) -> &[u8] {
         &self.memory.as_ref()[..self.length]

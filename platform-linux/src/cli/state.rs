@@ -91,8 +91,8 @@ fn import(device: &Path, input: Option<&Path>, replaces: bool) -> Result<Exit, E
         ImportError::Refused(why) => Exit::Refused.because(format_args!("{}: {why}", device.display())),
     })?;
     Ok(print_line(&format!(
-        "{}: imported {} bytes of {}. IDs that were issued after the export repeat, unless the application \
-         advances them in `restored`",
+        "{}: imported {} bytes of {}. A voter serves it only if the application implements `restored`, which must \
+         advance its IDs",
         device.display(),
         state.state_bytes(),
         state.label()
