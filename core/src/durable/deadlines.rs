@@ -13,6 +13,8 @@ pub(super) struct Deadlines {
     pub(super) hold_until: Instant,
     /// During this hold, an eviction proves no full absence.
     pub(super) evicts_early: bool,
+    /// The client table had no free slot when the last eviction began.
+    pub(super) evicts_from_full_table: bool,
     /// The wait for the last write of each confirmed client.
     pub(super) drain: Wait,
     /// Such a wait has ended since the table was last searched.
@@ -35,6 +37,7 @@ impl Deadlines {
         },
         hold_until: Instant::NEVER,
         evicts_early: false,
+        evicts_from_full_table: false,
         drain: Wait::for_all(0, Instant::NEVER),
         may_have_drained: false,
         restart: Wait::NONE,
@@ -48,6 +51,7 @@ impl Deadlines {
             timeouts,
             hold_until: now + timeouts.recovery_time,
             evicts_early: false,
+            evicts_from_full_table: false,
             drain: Wait::for_all(0, now + timeouts.write_time_max),
             may_have_drained: false,
             restart: Wait::NONE,

@@ -153,7 +153,7 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
         }
         let origin = Origin::Copy {
             label: stored.label().0,
-            is_imported: false,
+            is_imported: stored.is_imported(),
         };
         let is_newer = self.spec.label().precedes(&stored.label());
         let result = match self.split(clients) {
@@ -361,7 +361,14 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
                 self.deadlines.evicts_early = true;
                 return self.deadlines.hold(now);
             }
+            Membership::Evicting { is_table_full } => {
+                self.deadlines.evicts_from_full_table = is_table_full;
+                return;
+            }
             Membership::Evicted(_) if self.deadlines.evicts_early => return,
+            // A report of a fenced client's end needs the slot that has only now become free. So its host gets
+            // one more recovery time, as after a departure without a release.
+            Membership::Evicted(client) if self.deadlines.evicts_from_full_table => (SlotState::LEFT, client),
             Membership::Evicted(client) => (SlotState::EVICTED, client),
             Membership::Left(client) => (SlotState::LEFT, client),
         };

@@ -113,6 +113,11 @@ pub enum Membership {
     Left(Rid),
     /// This client was evicted or fenced, and its record is deleted.
     Evicted(Rid),
+    /// An eviction begins. [`Evicted`](Self::Evicted) follows when it is durable.
+    Evicting {
+        /// Whether no client could have joined until now.
+        is_table_full: bool,
+    },
     /// A client is evicted before its recovery time has passed, because all others are leaving.
     EvictingEarly(Instant),
     /// Another voter has pinged this leader, so the network works.

@@ -205,7 +205,7 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// The first free slot. The search resumes where the last one ended.
-    fn free_slot(&mut self) -> Option<usize> {
+    pub(super) fn free_slot(&mut self) -> Option<usize> {
         let from = self.run.free_from;
         let free = |slot: &usize| {
             let client = &self.clients[*slot];

@@ -189,8 +189,15 @@ impl<S: Service> Parts<'_, S> {
                 return false;
             }
             #[cfg(feature = "store")]
-            if now.since(since) < reconnect_timeout {
-                self.notify_backend(crate::server::stream::Membership::EvictingEarly(now));
+            {
+                use crate::server::stream::Membership;
+
+                let is_table_full = self.free_slot().is_none();
+                self.notify_backend(if now.since(since) < reconnect_timeout {
+                    Membership::EvictingEarly(now)
+                } else {
+                    Membership::Evicting { is_table_full }
+                });
             }
             self.evict(slot as u32);
         }
