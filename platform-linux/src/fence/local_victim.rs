@@ -12,13 +12,14 @@ use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
 
+use super::clients::is_client;
 use super::{FenceAgent, FenceConfig};
 use crate::clock;
-use crate::disk::Access;
+use crate::disk::{self, Access};
 use crate::leftovers::{self, DueHook, Footprint, HookOwner, Occasion};
 use crate::offline::{Damage, Region, RegionState, Volume};
 use crate::runtime::Found;
-use crate::sys::inspect;
+use crate::sys::{bounded, inspect};
 
 /// How often the device is checked for writes of the victim.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -100,6 +101,26 @@ pub(super) fn await_quiesced(config: &FenceConfig, victim: &LogEntry) -> Result<
     Ok(())
 }
 
+/// Waits for the direct writes to the volume that a dead process of this host has left queued on NFS.
+///
+/// # Errors
+/// If one may still be queued.
+pub(super) fn await_queued_writes(config: &FenceConfig, victim: &LogEntry) -> Result<(), String> {
+    // A client never writes to the volume.
+    if is_client(victim) {
+        return Ok(());
+    }
+
+    let waited = bounded::call(&config.device, config.time_max, disk::await_queued_writes);
+    waited.and_then(|result| result).map_err(|error| {
+        format!(
+            "the former leader's process has ended, but its last write to {} may still be queued ({error}). \
+             Repair the connection to the file server, or reboot this host",
+            config.device.display()
+        )
+    })
+}
+
 /// Verifies that a victim that died on this host left nothing running or in flight. Runs its --on-deposed
 /// command if that is still due. Waits the full W regardless of the agent timeout, as no agent is
 /// involved.
@@ -107,6 +128,8 @@ pub(super) fn await_quiesced(config: &FenceConfig, victim: &LogEntry) -> Result<
 /// # Errors
 /// What is left, and what to do.
 pub(super) fn prove_gone(config: &FenceConfig, victim: &LogEntry) -> Result<(), String> {
+    await_queued_writes(config, victim)?;
+
     let rid = victim.ballot.rid;
     let hooked = config.runtime.hooked(config.volume, rid);
     let hook = DueHook {

@@ -11,6 +11,7 @@ use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::{Node, failed};
 use crate::clock;
+use crate::disk::await_queued_writes;
 use crate::offline::Volume;
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::{Seats, Signature};
@@ -70,7 +71,7 @@ impl Node {
                 "--seat {number}: another process on this host uses this seat. Stop it first"
             ))
         })?;
-        if !self.await_hung_requests(&lock) {
+        if !self.await_hung_requests(&lock, volume)? {
             return Ok(None);
         }
         let of_store =
@@ -110,9 +111,28 @@ impl Node {
     }
 
     /// Waits while a disk request of the previous mount hangs. `false` if shutdown was requested meanwhile.
-    fn await_hung_requests(&self, lock: &SeatLock) -> bool {
+    fn await_hung_requests(&self, lock: &SeatLock, volume: &Volume) -> Result<bool, Failure> {
+        if !self.wait_while(|| lock.last_mount() == LastMount::Hangs) {
+            return Ok(false);
+        }
+
+        // On NFS, such a request outlives its process.
+        let device = volume.device().path().to_owned();
+        let thread = std::thread::Builder::new().spawn(move || await_queued_writes(&device));
+        let thread = thread.map_err(failed("cannot create a thread"))?;
+        if !self.wait_while(|| !thread.is_finished()) {
+            return Ok(false);
+        }
+        let waited = thread.join().expect("a panic aborts the process");
+        waited.map_err(failed(
+            "cannot wait for the writes of the previous node with this seat",
+        ))?;
+        Ok(true)
+    }
+
+    fn wait_while(&self, hangs: impl Fn() -> bool) -> bool {
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
-        while lock.last_mount() == LastMount::Hangs {
+        while hangs() {
             if warn_at.take_if(|at| Instant::now() >= *at).is_some() {
                 log_error("waiting for a hung disk request from the previous node with this seat");
             }

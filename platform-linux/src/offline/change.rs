@@ -116,10 +116,14 @@ pub(super) fn open_locked(path: &Path) -> Result<DeviceFile, ChangeError> {
     let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;
     super::mirror::require_plain_volume(&device)?;
     match device.hold(Hold::Alone) {
-        Ok(true) => Ok(device),
-        Ok(false) => Err(ChangeError::Held),
-        Err(error) => Err(io_error(&device, 0, error)),
+        Ok(true) => {}
+        Ok(false) => return Err(ChangeError::Held),
+        Err(error) => return Err(io_error(&device, 0, error)),
     }
+
+    let waited = device.await_previous_holder();
+    waited.map_err(|error| io_error(&device, 0, error))?;
+    Ok(device)
 }
 
 pub(super) fn io_error(device: &DeviceFile, block: u64, error: IoError) -> ChangeError {

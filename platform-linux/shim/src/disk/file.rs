@@ -400,6 +400,13 @@ impl DeviceFile {
         }
     }
 
+    /// Waits for the writes of a dead process whose lock this device has just taken. Never call it on a witness.
+    #[doc(hidden)]
+    pub fn await_previous_holder(&self) -> Result<(), IoError> {
+        let waited = super::await_queued_writes(&self.path);
+        waited.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO).into())
+    }
+
     /// Reads whole blocks, starting at `first`. Blocks until the device responds.
     pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.read_physical(self.physical_block(first), bytes)?;

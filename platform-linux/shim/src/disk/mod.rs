@@ -13,6 +13,7 @@ mod error;
 mod file;
 mod hung;
 mod pool;
+mod queued_writes;
 #[cfg_attr(
     not(any(
         target_arch = "x86_64",
@@ -37,6 +38,8 @@ pub use error::IoError;
 pub use error::remedy;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
 pub use pool::{Completed, Outcome, Pool};
+#[doc(hidden)]
+pub use queued_writes::await_queued_writes;
 pub use stack::{Disk, Stack};
 #[doc(hidden)]
 pub use undo::{SavedBlocks, UndoFile};

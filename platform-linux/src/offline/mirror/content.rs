@@ -176,15 +176,22 @@ pub(super) fn open_exclusive(path: &Path) -> Result<DeviceFile> {
 pub(super) fn open_locked(path: &Path) -> Result<DeviceFile> {
     let device = open_exclusive(path)?;
     // Rule C1 needs a real lock on a replica. A witness may be on a share without locks.
-    let locked = match identify(&device) {
-        Some((_, Label::Witness(_))) => device.hold(Hold::Alone),
-        _ => device.lock(Hold::Alone),
+    let is_witness = matches!(identify(&device), Some((_, Label::Witness(_))));
+    let locked = if is_witness {
+        device.hold(Hold::Alone)
+    } else {
+        device.lock(Hold::Alone)
     };
-    match locked {
-        Ok(true) => Ok(device),
-        Ok(false) => Err(in_use(path)),
-        Err(error) => Err(cannot_lock(path, error)),
+    if !locked.map_err(|error| cannot_lock(path, error))? {
+        return Err(in_use(path));
     }
+
+    // Replication tolerates a late write to its witness.
+    if !is_witness {
+        let waited = device.await_previous_holder();
+        waited.map_err(|error| cannot_lock(path, error))?;
+    }
+    Ok(device)
 }
 
 fn cannot_lock(path: &Path, error: IoError) -> MirrorError {
