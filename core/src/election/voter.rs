@@ -66,6 +66,8 @@ pub(super) struct Inputs {
     pub(super) alarm_until: Instant,
     /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
     pub(super) holds_back: bool,
+    /// The named leader may have requested a power fence of this host, for one of its clients.
+    pub(super) may_be_fenced: bool,
     /// The client table says that this node was evicted.
     pub(super) is_evicted: bool,
     pub(super) lost: Option<Lost>,
@@ -202,6 +204,7 @@ impl Voter {
                 peer_was_alive: false,
                 alarm_until: Instant(0),
                 holds_back: false,
+                may_be_fenced: false,
                 is_evicted: false,
                 lost: None,
                 facts: LeaderFacts::default(),

@@ -1,8 +1,9 @@
-//! What a platform needs to know to fence the clients on a fenced predecessor's host.
+//! What a platform that fences an application's clients exchanges with the election and the server.
 
 use super::Mount;
 use crate::format::LogEntry;
 use crate::format::ids::Rid;
+use crate::platform::time::Instant;
 use crate::server::Memory;
 use crate::server::service::Service;
 
@@ -19,15 +20,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.server.is_connected(client)
     }
 
-    /// Whether a voter on a later boot of this predecessor's host is connected to this node's server. Cloned
-    /// machines may share a host ID, but not an address.
+    /// Sets whether the named leader may have requested a power fence of this host, for a lost client. A winner
+    /// then waits for that request as for a candidate's, or both hosts could end up off.
     #[doc(hidden)]
-    pub fn has_rebooted(&mut self, predecessor: &LogEntry) -> bool {
-        self.server.has_connected_voter(|voter| {
-            voter.host.0 != 0
-                && voter.host == predecessor.host
-                && voter.addr.is_some_and(|addr| addr.ip() == predecessor.addr.ip())
-                && voter.boot.differs_from(&predecessor.boot)
-        })
+    pub fn set_may_be_fenced(&mut self, now: Instant, may_be_fenced: bool) {
+        if let Some(election) = &mut self.election {
+            election.set_may_be_fenced(now, may_be_fenced);
+        }
     }
 }

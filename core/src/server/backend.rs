@@ -242,17 +242,6 @@ impl<M: Memory, S: Service> Server<M, S> {
         })
     }
 
-    #[cfg(feature = "voter")]
-    pub(crate) fn has_connected_voter(
-        &mut self,
-        is_wanted: impl Fn(&crate::format::ClientRecord) -> bool,
-    ) -> bool {
-        self.parts().is_some_and(|parts| {
-            let mut connected = parts.voters().filter(|voter| voter.conn != NONE);
-            connected.any(|voter| voter.record.as_ref().is_some_and(&is_wanted))
-        })
-    }
-
     /// Chooses the connection for the backend's next frame.
     pub(crate) fn choose_stream(&mut self, can_send: &mut dyn FnMut(ConnId) -> bool) -> Option<ConnId> {
         let parts = self.serving_parts()?;

@@ -1,20 +1,22 @@
 //! A program's handle to a durable application. It queues calls for the `Dispatcher`.
 
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
-use std::{fmt, io};
 
-use ostrakon_core::durable::{Client, Error, Problem, Spec};
+use ostrakon_core::durable::{Client, Error, Spec};
 use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{Duration, NoService, Rid};
 
-use super::dispatcher::{Call, Dispatcher, Operation, Shared};
+use super::data_disks::DataDisks;
+use super::dispatcher::{Dispatcher, Operation, Shared};
 use super::ended::ended_clients;
-use super::shutdown;
+use super::error::invalid;
+use super::reports::{keep_reporting, report_before_refusal};
+use super::{CallError, shutdown};
 use crate::clock;
 use crate::disk::Access;
 use crate::fence::is_address_of_this_host;
@@ -22,62 +24,31 @@ use crate::host::{Host, HostOptions, Order};
 use crate::offline::Volume;
 use crate::offline::reserved::check_owner;
 use crate::runtime::{MountLock, Note, RuntimeDir};
+use crate::sys::bounded;
+use crate::sys::root::Root;
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a report in the background may delay the program's own calls.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Effectively forever. A longer timeout could overflow.
 const TIMEOUT_MAX_MICROS: u128 = 1 << 62;
 
-/// Why a call has failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum CallError {
-    /// The request has failed.
-    Request(Error),
-    /// No response came in time, perhaps for this reason. The request may still be applied.
-    TimedOut(Option<Problem>),
-    /// The client was evicted or has lost its device, or this process's voter has stopped. What it held is
-    /// reclaimed, and the request may have been applied. Open a new connection.
-    Ended,
-    /// A fenced client was evicted, and the request may have been applied. Stop writing, and
-    /// [`close`](Connection::close) the connection before this host is fenced.
-    Evicted,
-}
-
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Request(error) => error.fmt(f),
-            Self::TimedOut(Some(problem)) => write!(f, "timed out, because {problem}"),
-            Self::TimedOut(None) => f.write_str("no leader has responded in time: see `ostrakon status`"),
-            Self::Ended => f.write_str(
-                "this client was evicted or has lost its device, or its voter has stopped, so it no longer \
-                 holds any resources",
-            ),
-            Self::Evicted => f.write_str(
-                "this client was evicted, because the leader could not reach it for its recovery time: stop \
-                 writing and close the connection, or this host is fenced",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for CallError {}
-
 /// A client of the application, whichever host leads. Its own thread keeps it in the cluster. Dropping it
-/// leaves the cluster, and the leader then reclaims what it held. A fenced client must [`close`](Self::close)
-/// instead.
+/// leaves the cluster, and the leader then reclaims what it held. A fenced client should [`close`](Self::close)
+/// instead: a drop waits only 1 s for the leader, and promises nothing if the client has named no disk.
 #[derive(Debug)]
 pub struct Connection {
     rid: Rid,
     spec: Spec,
     timeout: Duration,
     shared: Arc<Shared>,
-    calls: Sender<Call>,
     thread: Option<JoinHandle<()>>,
     /// A fenced client's lock file, which shows other processes of this host that it may still write.
     lock: Option<MountLock>,
+    disks: DataDisks,
 }
 
 impl Connection {
@@ -87,74 +58,122 @@ impl Connection {
     /// # Errors
     /// If the volume cannot be opened, or belongs to a store or another application.
     pub fn open(device: impl AsRef<Path>, spec: Spec, timeout: std::time::Duration) -> io::Result<Self> {
-        if spec.label().has_fenced_clients() {
-            return Err(invalid(
-                "the Spec has fenced clients: use Connection::open_fenced",
-            ));
-        }
-        let connection = Self::start(open_owned(device.as_ref(), spec)?, spec, limited(timeout))?;
-        shutdown::register(&connection.shared);
-        Ok(connection)
+        let device = device.as_ref();
+        Self::join(device, spec, limited(timeout)).inspect_err(|_| report_before_refusal(device, spec))
     }
 
-    /// Joins as a [fenced client](Spec::with_fenced_clients), and waits until the leader has registered it.
-    /// `address` is this host's, as the voters' fence maps list it. This also reports the earlier clients
-    /// that have closed or died on this host, so that they need no fence. All of them must use the same
-    /// runtime directory.
+    /// Joins as a [fenced client](Spec::with_fenced_clients) that writes to these shared `disks`, and waits until
+    /// the leader has registered it. `address` is this host's, as the voters' fence maps list it.
+    ///
+    /// The program must write to shared storage only through [`write_at`](Self::write_at). If all `disks` are
+    /// block devices, the end of its process then proves that its writes have ended, and its host needs no fence.
+    /// Each voter and fenced client reports such proof for its host, so all of them must use the same runtime
+    /// directory.
     ///
     /// Fenced clients are **experimental** until a release passes without a loss in them.
     ///
     /// # Errors
-    /// As for [`open`](Self::open), or if this host lacks the address. A failed registration has a
-    /// [`CallError`] as its inner error.
+    /// As for [`open`](Self::open). Also if a disk cannot be opened, or if this host lacks the address or has
+    /// artificial boot IDs. A failed registration has a [`CallError`] as its inner error. A report can delay the
+    /// error by 2 s.
+    pub fn open_with_disks(
+        device: impl AsRef<Path>,
+        spec: Spec,
+        address: IpAddr,
+        disks: &[impl AsRef<Path>],
+        timeout: std::time::Duration,
+    ) -> io::Result<Self> {
+        let device = device.as_ref();
+        Self::register(device, spec, address.to_canonical(), disks, limited(timeout))
+            .inspect_err(|_| report_before_refusal(device, spec))
+    }
+
+    /// Like [`open_with_disks`](Self::open_with_disks), for a program that makes its own writes. One of those could
+    /// outlive it, so **its host is fenced if it ends without a [`close`](Self::close)**.
+    ///
+    /// # Errors
+    /// As for `open_with_disks`.
     pub fn open_fenced(
         device: impl AsRef<Path>,
         spec: Spec,
         address: IpAddr,
         timeout: std::time::Duration,
     ) -> io::Result<Self> {
-        let address = address.to_canonical();
-        if !spec.label().has_fenced_clients() {
+        Self::open_with_disks(device, spec, address, &[] as &[&Path], timeout)
+    }
+
+    fn join(device: &Path, spec: Spec, timeout: Duration) -> io::Result<Self> {
+        if spec.label().has_fenced_clients() {
             return Err(invalid(
-                "the Spec has no fenced clients: add Spec::with_fenced_clients",
+                "the Spec has fenced clients: use Connection::open_with_disks",
             ));
-        } else if !is_address_of_this_host(address) {
-            return Err(invalid(format!(
-                "this host does not have the address {address}, so another host would be fenced in its place"
-            )));
         }
-        let volume = open_owned(device.as_ref(), spec)?;
-        let ended = ended_clients(&volume).unwrap_or_default();
+
+        let connection = Self::start(open_owned(device, spec)?, spec, timeout)?;
+        shutdown::register(&connection.shared);
+        Ok(connection)
+    }
+
+    fn register(
+        device: &Path,
+        spec: Spec,
+        address: IpAddr,
+        disks: &[impl AsRef<Path>],
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        check_fenceable(spec, address, &Root::default())?;
+        let volume = open_owned(device, spec)?;
+        let disks = DataDisks::open(disks, volume.device())?;
+
+        // The report precedes the registration, which may need the entries of those clients.
+        let ended = ended_clients(&volume);
         let runtime = RuntimeDir::default_dir();
         for &client in &ended {
             runtime.renew_client_record(volume.state().volume, client);
         }
         runtime.prune_client_records(volume.state().volume);
-        let mut connection = Self::start(volume, spec, limited(timeout))?;
-        connection.confirm(&ended).map_err(io::Error::other)?;
+        let mut connection = Self::start(volume, spec, timeout)?;
+        connection
+            .shared
+            .confirm(&ended, timeout)
+            .map_err(io::Error::other)?;
+
         let lock = runtime.lock(connection.shared.volume, connection.rid())?;
         lock.set_note(Note::Client, true);
-        if let Err(error) = connection.run(Operation::Register(address)) {
-            if matches!(
-                error,
-                CallError::Request(Error::NotFenceable | Error::TooManyFencedClients)
-            ) {
+        lock.set_note(Note::Direct, disks.end_with_process());
+        match connection.shared.run(Operation::Register(address), timeout) {
+            Ok(_) => {}
+            Err(error @ CallError::Request(Error::NotFenceable | Error::TooManyFencedClients)) => {
                 lock.remove();
-            } else {
+                return Err(io::Error::other(error));
+            }
+            Err(error) => {
                 // It may be registered, and must not cost its host a fence. It has written nothing.
                 lock.close_client();
-                connection.timeout = UNMOUNT_TIMEOUT;
-                let _ = connection.run(Operation::Release(None));
+                let _ = connection.shared.run(Operation::Release(None), UNMOUNT_TIMEOUT);
+                return Err(io::Error::other(error));
             }
-            return Err(io::Error::other(error));
         }
+
         connection.lock = Some(lock);
-        // The first read misses a client that died before its registration was committed.
-        if let Ok(volume) = Volume::open(device.as_ref(), Access::Read) {
-            let _ = connection.confirm(&ended_clients(&volume).unwrap_or_default());
-        }
+        connection.disks = disks;
+        connection.report_in_background();
         shutdown::register(&connection.shared);
         Ok(connection)
+    }
+
+    /// Uses this connection for the reports, because a second one would need another slot in the client table.
+    fn report_in_background(&self) {
+        let watched = Arc::downgrade(&self.shared);
+        let is_running = move || watched.strong_count() > 0;
+
+        let shared = Arc::downgrade(&self.shared);
+        let report = move |ended: &[Rid]| {
+            if let Some(shared) = shared.upgrade() {
+                let _ = shared.confirm(ended, REPORT_TIMEOUT);
+            }
+        };
+        keep_reporting(&self.shared.device, self.shared.volume, is_running, report);
     }
 
     /// Tells the leader that these clients of this application are fenced, or have ended.
@@ -166,22 +185,16 @@ impl Connection {
     ) -> io::Result<()> {
         let connection = Self::start(volume, spec, limited(timeout))?;
         shutdown::register(&connection.shared);
-        connection.confirm(clients).map_err(io::Error::other)
-    }
-
-    fn confirm(&self, clients: &[Rid]) -> Result<(), CallError> {
-        for &client in clients {
-            self.run(Operation::ConfirmFence(client))?;
-        }
-        Ok(())
+        let confirmed = connection.shared.confirm(clients, connection.timeout);
+        confirmed.map_err(io::Error::other)
     }
 
     fn start(volume: Volume, spec: Spec, timeout: Duration) -> io::Result<Self> {
-        let shared = Arc::new(Shared::new(&volume, spec));
-        let (calls, queue) = mpsc::channel();
+        let (shared, queue) = Shared::new(&volume, spec);
         let mut options = HostOptions::client(volume, shared.orders.clone())?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let rid = options.config.rid;
+
         let mut dispatcher = Dispatcher::new(queue, Arc::clone(&shared), &options.config);
         let service = WithStreams {
             service: NoService,
@@ -191,6 +204,7 @@ impl Connection {
         let mut event_loop = Host::start(options, service)
             .map_err(io::Error::other)?
             .into_embedded();
+
         let thread = std::thread::Builder::new()
             .name("ostrakon-client".to_owned())
             .spawn(move || {
@@ -204,9 +218,9 @@ impl Connection {
             spec,
             timeout,
             shared,
-            calls,
             thread: Some(thread),
             lock: None,
+            disks: DataDisks::default(),
         })
     }
 
@@ -216,19 +230,52 @@ impl Connection {
     /// # Errors
     /// See [`CallError`].
     pub fn call(&self, request: &[u8]) -> Result<Vec<u8>, CallError> {
-        self.run(Operation::Request(request.to_vec()))
+        if self.disks.has_failed_write() {
+            return Err(CallError::WriteFailed);
+        }
+        self.shared
+            .run(Operation::Request(request.to_vec()), self.timeout)
     }
 
-    fn run(&self, operation: Operation) -> Result<Vec<u8>, CallError> {
-        let (reply, response) = mpsc::channel();
-        let call = Call {
-            operation,
-            deadline: clock::now() + self.timeout,
-            reply,
-        };
-        self.calls.send(call).map_err(|_| self.shared.end_reason())?;
-        self.shared.orders.wake_up();
-        response.recv().unwrap_or_else(|_| Err(self.shared.end_reason()))
+    /// Writes to the data disk with this index in [`open_with_disks`](Self::open_with_disks), and returns once the
+    /// bytes are durable. Their length and `offset` are multiples of 4,096, and their address can be any. Several
+    /// threads can write at once.
+    ///
+    /// # Errors
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for a wrong index or range, which changes nothing. After any
+    /// error of the disk, the connection refuses all writes and calls with [`CallError::WriteFailed`]. It also
+    /// refuses writes once it has ended or was evicted. Such a refusal has the `CallError` as its inner error.
+    pub fn write_at(&self, disk: usize, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.disks
+            .write(disk, bytes, offset, || self.check_right_to_write())
+    }
+
+    /// Fills `bytes` from a data disk, past this host's cache. The arguments are as for
+    /// [`write_at`](Self::write_at).
+    ///
+    /// # Errors
+    /// For a wrong index or range, or if the disk fails. The connection stays usable.
+    pub fn read_at(&self, disk: usize, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        self.disks.read(disk, bytes, offset)
+    }
+
+    /// The size of a data disk, in bytes.
+    ///
+    /// # Errors
+    /// For a wrong index, or if the disk fails.
+    pub fn disk_bytes(&self, disk: usize) -> io::Result<u64> {
+        self.disks.size(disk)
+    }
+
+    fn check_right_to_write(&self) -> Result<(), CallError> {
+        let shared = &self.shared;
+        if self.disks.has_failed_write() {
+            Err(CallError::WriteFailed)
+        } else if shared.is_evicted.load(Ordering::SeqCst) || shared.has_ended.load(Ordering::SeqCst) {
+            Err(shared.end_reason())
+        } else {
+            Ok(())
+        }
     }
 
     /// The node ID, which the application sees as [`Request::client`](ostrakon_core::durable::Request::client).
@@ -236,33 +283,51 @@ impl Connection {
         self.rid
     }
 
-    /// Whether the connection has ended or was evicted, or this process's voter is stopping or has stopped. It
-    /// then stays true. A fenced client should stop writing, and [`close`](Self::close). This does not block,
-    /// and replaces no fence: a process may freeze right after it.
+    /// Whether the connection has ended or was evicted, a write has failed, or this process's voter is stopping or
+    /// has stopped. It then stays true. A fenced client should stop writing, and [`close`](Self::close). This does
+    /// not block, and replaces no fence: a process may freeze right after it.
     pub fn must_close(&self) -> bool {
-        self.shared.is_evicted.load(Ordering::SeqCst)
-            || self.shared.has_ended.load(Ordering::SeqCst)
-            || shutdown::has_begun_for(self.shared.volume)
+        self.check_right_to_write().is_err() || shutdown::has_begun_for(self.shared.volume)
     }
 
-    /// Leaves the cluster. A fenced client thereby promises that all its write calls have returned, and that it
-    /// makes no more. The leader reclaims what it holds after its `io-timeout`, because a failed write may still
-    /// land. This call does not wait for that, and also works after an eviction.
+    /// Leaves the cluster, also after an eviction. The leader reclaims what a fenced client holds after its
+    /// `io-timeout`, because a failed write may still land. This call does not wait for that.
+    ///
+    /// A client that makes its own writes thereby promises that all of them have returned, and that it makes no
+    /// more. This call first flushes the whole host's dirty pages for it, which can take long.
     ///
     /// # Errors
-    /// If no leader has recorded that promise. This host is then fenced, unless an
-    /// [`open_fenced`](Self::open_fenced) in this or another of its processes reports it in time.
+    /// If no leader has recorded the close. This host is then fenced, unless one of its voters or fenced clients
+    /// reports it in time.
     pub fn close(mut self) -> Result<(), CallError> {
+        self.release(self.timeout)
+    }
+
+    fn release(&mut self, timeout: Duration) -> Result<(), CallError> {
         let Some(lock) = self.lock.take() else {
             return Ok(());
         };
-        lock.close_client();
-        match self.run(Operation::Release(None)) {
+        self.shared.is_closing.store(true, Ordering::SeqCst);
+
+        let disks = std::mem::take(&mut self.disks);
+        if disks.end_with_process() {
+            lock.close_client();
+        } else {
+            // A flush that ends after the timeout still leaves its record, for a later report.
+            let flush = move |_: &Path| {
+                disks.flush_page_cache();
+                lock.close_client();
+            };
+            bounded::call("page cache".as_ref(), clock::std_duration(timeout), flush)
+                .map_err(|_| CallError::NotFlushed)?;
+        }
+
+        match self.shared.run(Operation::Release(None), timeout) {
             // A node ID can join only once.
             Err(CallError::Ended | CallError::Evicted) => {
                 let volume = Volume::open(&self.shared.device, Access::Read).map_err(|_| CallError::Ended)?;
-                let second = Self::start(volume, self.spec, self.timeout).map_err(|_| CallError::Ended)?;
-                second.run(Operation::Release(Some(self.rid)))?
+                let second = Self::start(volume, self.spec, timeout).map_err(|_| CallError::Ended)?;
+                second.shared.run(Operation::Release(Some(self.rid)), timeout)?
             }
             result => result?,
         };
@@ -272,16 +337,17 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // The process may go on writing, so only its end may free the lock.
-        std::mem::forget(self.lock.take());
+        if self.disks.is_empty() {
+            // The process may go on writing, so its lock stays.
+            std::mem::forget(self.lock.take());
+        } else {
+            let _ = self.release(UNMOUNT_TIMEOUT);
+        }
+
         self.shared.orders.give(Order::Unmount);
         // If the thread panicked, that has already been printed.
         let _ = self.thread.take().map(JoinHandle::join);
     }
-}
-
-fn invalid(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, why.into())
 }
 
 fn limited(timeout: std::time::Duration) -> Duration {
@@ -292,4 +358,48 @@ fn open_owned(device: &Path, spec: Spec) -> io::Result<Volume> {
     let volume = Volume::open(device, Access::Read).map_err(io::Error::other)?;
     check_owner(&volume, spec.label()).map_err(io::Error::other)?;
     Ok(volume)
+}
+
+/// Refuses a client whose registration would not identify its host and its boot.
+fn check_fenceable(spec: Spec, address: IpAddr, root: &Root) -> io::Result<()> {
+    if !spec.label().has_fenced_clients() {
+        return Err(invalid(
+            "the Spec has no fenced clients: add Spec::with_fenced_clients",
+        ));
+    }
+    // A loopback address means a trial on one machine.
+    if let Some(sandbox) = root.boot_id_faker()
+        && !address.is_loopback()
+    {
+        return Err(invalid(format!(
+            "{sandbox} generates artificial boot IDs, so a restart of this container would free what an earlier \
+             client holds while its writes may still land. Run the client outside the container"
+        )));
+    }
+    if !is_address_of_this_host(address) {
+        return Err(invalid(format!(
+            "this host does not have the address {address}, so another host would be fenced in its place"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn artificial_boot_ids_are_refused_except_in_a_trial() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("proc/vz")).unwrap();
+        let spec = Spec::new("any", 1, 8, 8).with_fenced_clients(1);
+        let check = |address: [u8; 4]| check_fenceable(spec, address.into(), &Root::at(dir.path()));
+
+        assert!(check([127, 0, 0, 1]).is_ok());
+        let refusal = check([192, 0, 2, 1]).unwrap_err().to_string();
+        assert!(
+            refusal.starts_with("OpenVZ generates artificial boot IDs"),
+            "{refusal}"
+        );
+    }
 }

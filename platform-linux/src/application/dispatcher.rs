@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 
 use ostrakon_core::durable::{Client, Error, Problem, Spec};
@@ -34,19 +34,47 @@ pub(super) struct Shared {
     pub(super) orders: Orders,
     pub(super) is_evicted: AtomicBool,
     pub(super) has_ended: AtomicBool,
+    pub(super) is_closing: AtomicBool,
+    calls: Sender<Call>,
 }
 
 impl Shared {
-    pub(super) fn new(volume: &Volume, spec: Spec) -> Self {
+    /// Also returns the [`Dispatcher`]'s end of the queue.
+    pub(super) fn new(volume: &Volume, spec: Spec) -> (Arc<Self>, Receiver<Call>) {
         let path = volume.device().path();
-        Self {
+        let (calls, queue) = mpsc::channel();
+        let shared = Self {
             device: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
             volume: volume.state().volume,
             is_fenced: spec.label().has_fenced_clients(),
             orders: Orders::default(),
             is_evicted: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
+            calls,
+        };
+        (Arc::new(shared), queue)
+    }
+
+    /// Queues an operation, and waits for its result.
+    pub(super) fn run(&self, operation: Operation, timeout: Duration) -> Result<Vec<u8>, CallError> {
+        let (reply, response) = mpsc::channel();
+        let call = Call {
+            operation,
+            deadline: crate::clock::now() + timeout,
+            reply,
+        };
+        self.calls.send(call).map_err(|_| self.end_reason())?;
+        self.orders.wake_up();
+        response.recv().unwrap_or_else(|_| Err(self.end_reason()))
+    }
+
+    /// Tells the leader that these clients issue no more writes.
+    pub(super) fn confirm(&self, clients: &[Rid], timeout: Duration) -> Result<(), CallError> {
+        for &client in clients {
+            self.run(Operation::ConfirmFence(client), timeout)?;
         }
+        Ok(())
     }
 
     pub(super) fn end_reason(&self) -> CallError {
@@ -66,9 +94,9 @@ pub(super) enum Operation {
 }
 
 pub(super) struct Call {
-    pub(super) operation: Operation,
-    pub(super) deadline: Instant,
-    pub(super) reply: Sender<Result<Vec<u8>, CallError>>,
+    operation: Operation,
+    deadline: Instant,
+    reply: Sender<Result<Vec<u8>, CallError>>,
 }
 
 pub(super) struct Dispatcher {

@@ -1,14 +1,20 @@
 //! The client of a durable application, which `durable` exports.
 //!
 //! - [`Connection`]: the handle of the program's threads.
-//! - `dispatcher`: its event loop's side.
-//! - `ended`: finds this host's fenced clients that need no fence.
+//! - `data_disks`: a fenced client's reads and writes.
+//! - `dispatcher`: the side of the connection's event loop.
+//! - `ended`: the evidence that a fenced client of this host needs no fence.
+//! - `reports`: passes that evidence on to the leader.
 //! - `shutdown`: ends the connections of a voter's own process when that voter stops.
 
 mod connection;
+mod data_disks;
 mod dispatcher;
 mod ended;
+mod error;
+mod reports;
 pub(crate) mod shutdown;
 
-pub use connection::{CallError, Connection};
-pub(crate) use ended::report_ended_clients;
+pub use connection::Connection;
+pub use error::CallError;
+pub(crate) use reports::{report_as_voter, report_before_refusal};

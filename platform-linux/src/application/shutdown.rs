@@ -14,6 +14,9 @@ use crate::sys::kernel;
 /// How long a program has to close its connections itself.
 const GRACE_TIME: Duration = Duration::from_secs(2);
 
+/// How long the exit waits for a close that has begun. Its flush can take seconds.
+const CLOSE_TIME: Duration = Duration::from_secs(10);
+
 /// A little more than a connection tries to unmount.
 const EXIT_TIME: Duration = Duration::from_millis(1_200);
 const EXIT_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(5);
@@ -111,6 +114,11 @@ extern "C" fn leave() {
     await_end(GRACE_TIME, || {
         connections_to(volume).iter().all(|open| !open.is_fenced)
     });
+    await_end(CLOSE_TIME, || {
+        let is_closing = |open: &Arc<Shared>| open.is_closing.load(Ordering::SeqCst);
+        !connections_to(volume).iter().any(is_closing)
+    });
+
     let connections = connections_to(volume);
     for connection in &connections {
         connection.orders.give(Order::Unmount);

@@ -49,6 +49,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use rustix::process::DumpableBehavior;
 
+use crate::application::report_before_refusal;
 use crate::fence::{FenceAgent, coverage};
 use crate::net::reporter;
 use crate::node::OwnApplication;
@@ -57,7 +58,7 @@ use crate::setup::{Cause, Failure};
 use crate::sys::{kernel, temp_dir};
 use daemon::Daemon;
 use service::file::ServiceFile;
-use target::advice;
+use target::{Configured, advice};
 
 #[doc(hidden)]
 pub use etcd::gateway as front;
@@ -233,6 +234,16 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
 
 /// Runs `line`, a `mount` command for a voter, with an application.
 pub(crate) fn mount_voter(line: Vec<OsString>, application: OwnApplication) -> Result<ExitCode, Exit> {
+    // Even a line with an unknown option names the device.
+    let subject = line.get(2).cloned();
+    parse_and_mount(line, application).inspect_err(|_| {
+        if let Some(Ok(configured)) = subject.map(|subject| Configured::resolve(subject.as_ref())) {
+            report_before_refusal(&configured.device, application.spec);
+        }
+    })
+}
+
+fn parse_and_mount(line: Vec<OsString>, application: OwnApplication) -> Result<ExitCode, Exit> {
     let (line, file) = expand(line).map_err(|failure| check::refuse(&failure))?;
     match parse(&line, &file)?.command {
         Command::Mount(args) if args.options().is_voter() => {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use super::Exit;
 use super::service::file::ServiceFile;
+use crate::application::report_before_refusal;
 use crate::node::{self, Outcome, OwnApplication};
 use crate::setup::{Failure, Options};
 
@@ -17,12 +18,16 @@ pub(super) fn run_with(
     file: &ServiceFile,
     application: Option<OwnApplication>,
 ) -> ExitCode {
-    match node::prepare(options) {
-        Ok((setup, warnings)) => exit_code(node::run(setup, warnings, None, application)),
-        Err(refusal) => Exit::from(refusal.cause)
-            .because(file.locate(&refusal.why))
-            .into(),
+    let device = options.device.clone();
+    let outcome = match node::prepare(options) {
+        Ok((setup, warnings)) => node::run(setup, warnings, None, application),
+        Err(refusal) => Err(refusal.cause.because(file.locate(&refusal.why))),
+    };
+
+    if let (Err(_), Some(application)) = (&outcome, application) {
+        report_before_refusal(&device, application.spec);
     }
+    exit_code(outcome)
 }
 
 pub(super) fn exit_code(outcome: Result<Outcome, Failure>) -> ExitCode {

@@ -17,7 +17,8 @@ use crate::sys::kernel;
 /// panic in [`Application::apply`] is logged instead, and fails its request with `Rejected(u16::MAX)`.
 ///
 /// If its stop takes more than 2 s, it ends this process's connections to the volume, for which it may be
-/// waiting. Call it once, and exit with its result. The exit waits up to 2 s for fenced clients to close.
+/// waiting. Call it once, and exit with its result. The exit waits up to 2 s for fenced clients to begin their
+/// close, and 10 s more for its end.
 pub fn run_voter(
     spec: Spec,
     application: impl Application + 'static,

@@ -14,7 +14,7 @@ use crate::fence::FenceReport;
 use crate::fence::coverage::Silencing;
 use crate::program::RunnerEvent;
 
-use super::{Copies, Fill, HookReport, Part, Waiting};
+use super::{AwaitedRequest, Copies, Fill, HookReport, Part, Waiting};
 
 /// An event of a host.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,8 +44,8 @@ pub enum Notice {
     VolatileCache(String),
     /// A warning from this host's preflight checks, with its remedy.
     SetUp(String),
-    /// This winner starts no fence while this earlier candidate's request may act. The text says until when.
-    AwaitsCandidate(Ballot, String),
+    /// This winner starts no fence while this predecessor's request may act. The text says until when.
+    AwaitsRequest(Ballot, AwaitedRequest, String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
     /// A fence agent is too slow or says that this host is off, or the leader reserves other disks. The

@@ -1,4 +1,4 @@
-//! Adjusts what the log says about fences: it explains a wait for an earlier candidate's request, and omits the
+//! Adjusts what the log says about fences: it explains a wait for a predecessor's request, and omits the
 //! repeated failures of a node that is leaving.
 
 use std::time::SystemTime;
@@ -17,6 +17,33 @@ use crate::fence::Fencer;
 
 /// A candidate that is alive gives up sooner.
 pub(crate) const CANDIDATE_REPORT_DELAY: Duration = Duration::from_secs(2);
+
+/// A predecessor's fence request that may still act.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum AwaitedRequest {
+    /// An earlier candidate's, for one of its own predecessors.
+    OfCandidate,
+    /// The former leader's, for a lost client on this host.
+    ForClient,
+}
+
+impl AwaitedRequest {
+    fn describe(self, predecessor: Ballot, time_left: Duration) -> String {
+        let reason = match self {
+            Self::OfCandidate => format!(
+                "The earlier candidate {predecessor} may have sent a fence request that can still act, or make a \
+                 running host seem \"already off\""
+            ),
+            Self::ForClient => format!(
+                "This host has a quarantined client, so the former leader {predecessor} may be powering it off. A \
+                 fence now could leave both hosts off"
+            ),
+        };
+        let end = humantime::format_rfc3339_seconds(SystemTime::now() + clock::std_duration(time_left));
+        format!("this host is elected, but waits until {end} (one fence-timeout) before it fences. {reason}")
+    }
+}
 
 #[derive(Default)]
 pub(super) struct FenceLog {
@@ -42,7 +69,8 @@ impl FenceLog {
     ) {
         let now = clock::now();
         if fencer.has_power_fence() {
-            self.report_wait(now, mount.awaited_fence_attempt(now), fencer, events);
+            let leader = mount.super_view().and_then(|view| view.state.server);
+            self.report_wait(now, mount.awaited_fence_attempt(now), leader, fencer, events);
         }
         self.omit_repeats(events, |victim| {
             mount.fence_status(victim, now) == FenceStatus::Leaving
@@ -58,23 +86,27 @@ impl FenceLog {
         &mut self,
         now: Instant,
         awaited: Option<(Ballot, Instant)>,
+        leader: Option<Ballot>,
         fencer: &Fencer,
         events: &mut Vec<HostEvent>,
     ) {
         self.wait = match (self.wait, awaited) {
             (CandidateWait::None, Some(_)) => CandidateWait::Since(now),
-            (CandidateWait::Since(since), Some((candidate, until)))
+            (CandidateWait::Since(since), Some((predecessor, until)))
                 if now.since(since) >= CANDIDATE_REPORT_DELAY =>
             {
-                let end = SystemTime::now() + clock::std_duration(until.since(now));
-                let text = format!(
-                    "this host is elected, but waits until {} (one fence-timeout) before it fences. The earlier \
-                     candidate {candidate} may have sent a fence request that can still act, or make a running host \
-                     seem \"already off\"",
-                    humantime::format_rfc3339_seconds(end)
-                );
+                let request = if leader == Some(predecessor) {
+                    AwaitedRequest::ForClient
+                } else {
+                    AwaitedRequest::OfCandidate
+                };
+                let text = request.describe(predecessor, until.since(now));
                 fencer.note_wait(Some(&text));
-                events.push(HostEvent::Notice(Notice::AwaitsCandidate(candidate, text)));
+                events.push(HostEvent::Notice(Notice::AwaitsRequest(
+                    predecessor,
+                    request,
+                    text,
+                )));
                 CandidateWait::Reported
             }
             (wait, Some(_)) => wait,

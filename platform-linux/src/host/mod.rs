@@ -53,6 +53,7 @@ pub(crate) use events::Notice;
 pub(crate) use extension::ExtensionPair;
 /// The released names of these two.
 pub(crate) use extension::{LoopExtension, ServicePolicy, Steering};
+pub use fence_log::AwaitedRequest;
 pub(crate) use fence_log::CANDIDATE_REPORT_DELAY;
 pub(crate) use guard::Guard;
 pub(crate) use hooks::{HookCommands, HookReport, Hooks, Occasion};

@@ -9,7 +9,7 @@ use ostrakon_core::durable::{
     Application, Buffer, Error, FencedClient, Label, Problem, Request, Server, Spec,
 };
 
-use crate::application::{report_ended_clients, shutdown};
+use crate::application::{report_as_voter, shutdown};
 use crate::fence::ClientHosts;
 use crate::offline::Volume;
 use crate::offline::reserved::{application_label, check_blank, check_owner};
@@ -76,9 +76,18 @@ impl OwnApplication {
             )));
         }
         check_blank(volume, &self.spec).map_err(|why| Cause::Unusable.because(why))?;
+        if let Ok(Some(state)) = read_state(volume)
+            && server.try_state(&state, geometry.clients_max) == Err(Problem::RestoreUnsupported)
+        {
+            return Err(Cause::Unusable.because(format_args!(
+                "{}: {}. See docs/direct-writers.md#backup-and-restore",
+                volume.device().path().display(),
+                Problem::RestoreUnsupported
+            )));
+        }
         shutdown::note_voter(volume.state().volume);
         if own.has_fenced_clients() {
-            report_ended_clients(volume.device().path(), self.spec);
+            report_as_voter(volume, self.spec);
         }
         Ok(server)
     }

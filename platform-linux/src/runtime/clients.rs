@@ -1,6 +1,6 @@
 //! Keeps the lock files of an application's fenced clients as records of their end.
 //!
-//! A free lock shows that its client has closed or died. The file outlasts the client's entry in the state,
+//! A free lock shows that its client has closed or died, and a note whether that has ended its writes. The file outlasts the client's entry in the state,
 //! because a restore may bring that entry back, also on another volume.
 
 use std::fs::{self, File};
@@ -16,7 +16,8 @@ use crate::sys::inspect;
 const RECORDS_MAX: usize = FENCED_CLIENTS_MAX as usize;
 
 impl MountLock {
-    /// Frees a fenced client's lock although its process continues, because it issues no more writes.
+    /// Frees a fenced client's lock although its process continues. It issues no more writes, and has none in
+    /// the page cache.
     pub(crate) fn close_client(self) {
         // Without the note, this removes the lock file, so the client stays quarantined.
         self.set_note(Note::Closed, true);
@@ -29,9 +30,28 @@ impl MountLock {
 impl RuntimeDir {
     /// Whether this client of any volume has closed. Unlike a free lock, that still counts after a reboot.
     pub(crate) fn has_closed(&self, rid: Rid) -> bool {
-        let note = format!("{rid}.{}", Note::Closed.extension());
+        self.has_client_note(rid, Note::Closed)
+    }
+
+    /// Whether this client's free lock proves that it issues no more writes. Otherwise one may remain in the page
+    /// cache, in a child process, in io_uring or on NFS.
+    pub(crate) fn is_free_lock_proof(&self, rid: Rid) -> bool {
+        self.has_client_note(rid, Note::Direct) || self.has_closed(rid)
+    }
+
+    /// After a restore, the note may be in the directory of the lost volume.
+    fn has_client_note(&self, rid: Rid, note: Note) -> bool {
+        let name = format!("{rid}.{}", note.extension());
         entries(&self.0.join("ostrakon"))
-            .any(|dir| check_trusted(&dir).is_ok() && inspect::exists(&dir.join(&note)))
+            .any(|dir| inspect::exists(&dir.join(&name)) && check_trusted(&dir).is_ok())
+    }
+
+    /// The fenced clients of this volume that have a record here, whether they run or not.
+    pub(crate) fn clients(&self, volume: VolumeId) -> impl Iterator<Item = Rid> {
+        self.files(volume, Note::Client.extension()).filter_map(|note| {
+            let digits = note.file_stem()?.to_str()?;
+            Rid::new(u64::from_str_radix(digits, 16).ok()?)
+        })
     }
 
     /// Makes this client's record the last to be pruned.
@@ -52,8 +72,9 @@ impl RuntimeDir {
         locks.sort_by_cached_key(|lock| inspect::metadata(lock).and_then(|file| file.modified()).ok());
         for lock in &locks[..locks.len().saturating_sub(RECORDS_MAX)] {
             if !matches!(probe_lock(lock), Found::Alive(_)) {
-                for extension in ["lock", Note::Closed.extension(), Note::Client.extension()] {
-                    let _ = fs::remove_file(lock.with_extension(extension));
+                let _ = fs::remove_file(lock);
+                for note in [Note::Closed, Note::Direct, Note::Client] {
+                    let _ = fs::remove_file(lock.with_extension(note.extension()));
                 }
             }
         }
@@ -103,7 +124,7 @@ mod tests {
         else {
             panic!("{found:?}");
         };
-        assert_eq!(dir.files(VOLUME, "closed").count(), RECORDS_MAX);
+        assert_eq!(dir.files(VOLUME, Note::Closed.extension()).count(), RECORDS_MAX);
         assert_eq!(
             [2, 3, 4].map(|number| dir.has_closed(rid(number))),
             [false, true, false]

@@ -30,14 +30,16 @@ pub(crate) enum Note {
     Device,
     /// The lock belongs to an application's fenced client, which never writes to the volume's own blocks.
     Client,
-    /// That client has closed its connection, perhaps after a failed write that may still land.
+    /// That client writes only through its connection, to block devices. So its writes end with its process.
+    Direct,
+    /// That client has closed its connection, and left no dirty page. A failed write may still land.
     Closed,
 }
 
 impl Note {
     /// The notes that are removed with the lock file. [`Self::Agent`] stays, to explain to the next node
     /// why the resource is running.
-    pub(super) const OF_LOCK: [Self; 8] = [
+    pub(super) const OF_LOCK: [Self; 9] = [
         Self::HasService,
         Self::Writes,
         Self::Addresses,
@@ -45,6 +47,7 @@ impl Note {
         Self::Unmounted,
         Self::Device,
         Self::Client,
+        Self::Direct,
         Self::Closed,
     ];
 
@@ -58,7 +61,9 @@ impl Note {
             Self::Unmounted => "unmounted",
             Self::Device => "device",
             Self::Client => "client",
-            Self::Closed => "closed",
+            Self::Direct => "direct",
+            // Not `closed`, which release 0.9.1 wrote without a flush.
+            Self::Closed => "flushed",
         }
     }
 }

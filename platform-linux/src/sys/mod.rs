@@ -8,6 +8,7 @@ pub(crate) mod boot_mounts;
 pub(crate) mod device_tag;
 pub(crate) mod echo;
 pub(crate) mod environment;
+pub(crate) mod file_id;
 pub(crate) mod kernel;
 pub(crate) mod memory_lock;
 pub(crate) mod memory_size;

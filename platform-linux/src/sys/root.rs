@@ -18,6 +18,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// These directories are in a service's PATH, but not always in a user's.
 const SYSTEM_PROGRAMS: [&str; 2] = ["/usr/sbin", "/sbin"];
 
+/// What gVisor's /proc/version contains: in older releases, only a fixed build date tells it apart.
+const GVISOR_VERSIONS: [&str; 2] = ["gvisor", "#1 SMP Sun Jan 10 15:06:54 PST 2016"];
+
 /// The host's root directory: `/`, except in tests.
 #[derive(Clone, Debug)]
 pub(crate) struct Root(PathBuf);
@@ -51,6 +54,19 @@ impl Root {
     pub(crate) fn text(&self, file: impl AsRef<Path>) -> String {
         let bytes = inspect::read(self.path(file)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).trim_end().to_owned()
+    }
+
+    /// The name of this container's runtime, if its /proc has a new boot ID at each start.
+    pub(crate) fn boot_id_faker(&self) -> Option<&'static str> {
+        let version = self.text("/proc/version");
+        // An OpenVZ host has both directories, and its containers only the first.
+        if self.has("/proc/vz") && !self.has("/proc/bc") {
+            Some("OpenVZ")
+        } else if GVISOR_VERSIONS.iter().any(|sign| version.contains(sign)) {
+            Some("gVisor")
+        } else {
+            None
+        }
     }
 
     /// The paths in a directory, sorted.

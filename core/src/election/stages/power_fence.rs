@@ -69,11 +69,21 @@ impl Election {
         }
 
         let until = silence.since + wait + CHECK_AGE_MAX;
-        // The named leader had all its answers before its claim. Any other predecessor may have requested a
-        // fence until this ballot was sealed, and that request outlives a crash.
-        let may_fence = |victim: &&Victim| !victim.is_silent() && voter.seen.server() != Some(victim.ballot);
+        // The named leader had all its answers before its claim, and fences only clients since. Any other
+        // predecessor may have requested a fence until this ballot was sealed, and that request outlives a crash.
+        let may_fence = |victim: &&Victim| {
+            !victim.is_silent() && (voter.inputs.may_be_fenced || voter.seen.server() != Some(victim.ballot))
+        };
         let victim = voter.victims.iter().find(may_fence)?;
         (now < until).then_some((victim.ballot, until))
+    }
+
+    /// See [`Mount::set_may_be_fenced`](crate::Mount::set_may_be_fenced).
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(crate) fn set_may_be_fenced(&mut self, now: Instant, may_be_fenced: bool) {
+        if core::mem::replace(&mut self.voter.inputs.may_be_fenced, may_be_fenced) != may_be_fenced {
+            self.wake(now);
+        }
     }
 
     /// Whether the named leader and every logged ballot are this board's own. It then switches no board off, and

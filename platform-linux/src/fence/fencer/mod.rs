@@ -20,6 +20,7 @@ use super::FenceAgent;
 use super::agent::AgentCall;
 use super::attempt::{Attempt, Supervisor};
 use super::chain::{Chain, Parties};
+use super::clients::is_client;
 use super::local_victim::{self, VictimState};
 use super::map::FenceMap;
 use super::reservation::{PreemptOutcome, Reservation};
@@ -289,7 +290,18 @@ impl Fencer {
             .config
             .runtime
             .has_note(self.config.volume, victim.ballot.rid, Note::Writes);
+        let may_outlive_process =
+            is_client(victim) && !self.config.runtime.is_free_lock_proof(victim.ballot.rid);
+
         match local_victim::classify(&self.config, victim) {
+            VictimState::Dead | VictimState::Alive if may_outlive_process => {
+                // In a trial, the operator has chosen a kill as the fence.
+                if self.config.agents.iter().any(FenceAgent::is_kill) {
+                    vec![run_agents]
+                } else {
+                    vec![refuse_local_client]
+                }
+            }
             // A kill proves nothing about writes that the victim left in the kernel, so skip the agents.
             VictimState::Dead | VictimState::Alive
                 if left_writes && self.config.agents.iter().any(FenceAgent::is_kill) =>
@@ -446,6 +458,14 @@ fn await_exit(config: &FenceConfig, victim: &LogEntry, _: &Attempt) -> MethodRes
     }
 }
 
+/// Only a power fence ends such a client's writes, and this host cannot fence itself.
+fn refuse_local_client(_: &FenceConfig, _: &LogEntry, _: &Attempt) -> MethodResult {
+    MethodResult::failed(
+        "a write of this client could outlive its process, and it ran on the host that would fence it. Run \
+         `ostrakon move`, so that another leader fences that host",
+    )
+}
+
 /// Waits until an earlier boot of this host is known not to write.
 fn await_earlier_boot(config: &FenceConfig, victim: &LogEntry, _: &Attempt) -> MethodResult {
     match local_victim::await_quiesced(config, victim) {
@@ -498,6 +518,12 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+    if confirmed.as_ref().is_some_and(|call| call.agent.is_kill())
+        && let Err(why) = local_victim::await_queued_writes(config, victim)
+    {
+        return MethodResult::failed(why);
+    }
+
     let how = if only_kills(config) {
         How::Killed
     } else {

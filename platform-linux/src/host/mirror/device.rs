@@ -17,13 +17,13 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_mirror::{Device, Mirror};
-use rustix::fs::{FileType, Stat};
 use rustix::io::Errno;
 
 use super::Wake;
 use crate::disk::{BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
 use crate::host::store::DISK_REQUESTS_MAX;
 use crate::offline::mirror::extend_replica;
+use crate::sys::file_id::identity;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -90,14 +90,6 @@ pub(super) struct DeviceDriver {
     /// The size in blocks to which the thread should extend the replica, or 0.
     missing_extent: Arc<AtomicU64>,
     pub(super) extension_error: Option<String>,
-}
-
-/// Distinguishes a file from a replacement at the same path.
-fn identity(found: &Stat) -> (u64, u64) {
-    match FileType::from_raw_mode(found.st_mode) {
-        FileType::BlockDevice => (found.st_rdev, 0),
-        _ => (found.st_dev, found.st_ino),
-    }
 }
 
 /// The helper thread: opens the device, and watches its path until asked to reopen it. Runs until the

@@ -31,15 +31,16 @@ struct StateCheck {
 }
 
 impl StateCheck {
-    fn poll(&mut self, now: Instant, server: &mut ApplicationServer, leads: bool) {
+    /// Returns the state after each read.
+    fn poll(&mut self, now: Instant, server: &mut ApplicationServer, leads: bool) -> Option<State> {
         let read = self.read.take().flatten();
         if leads {
             self.fault = None;
-            return;
+            return None;
         }
-        if let Some((state, clients)) = read {
+        if let Some((state, clients)) = &read {
             let found = state.label();
-            let result = server.try_state(&state, clients);
+            let result = server.try_state(state, *clients);
             self.servable = result.is_ok().then(|| found.to_string());
             self.fault = result.err().map(|problem| match problem {
                 Problem::OtherApplication => format!(
@@ -57,6 +58,7 @@ impl StateCheck {
                 Some((read_state(&volume).ok()??, volume.state().geometry.clients_max))
             });
         }
+        read.map(|(state, _)| state)
     }
 }
 
@@ -93,7 +95,7 @@ impl ApplicationWatch {
 
     pub(super) fn handle_event(&mut self, event: &HostEvent) {
         if let Some(fences) = &mut self.fences {
-            fences.fenced_hosts.handle_event(event);
+            fences.handle_event(event);
         }
     }
 
@@ -103,17 +105,18 @@ impl ApplicationWatch {
         now: Instant,
         mount: &mut VoterMount,
         own: &mut Voter,
+        roster: Option<&Roster>,
     ) -> Vec<Notice> {
-        let leads = mount.writes_until(now).is_some();
         let Some(fences) = &mut self.fences else {
             return Vec::new();
         };
-        fences.fenced_hosts.update(mount);
-        let Some(server) = &mut mount.service().application else {
-            return Vec::new();
-        };
-        let notices = fences.poll(now, server, leads);
+        if roster.is_some_and(|roster| roster.voters.values().any(|voter| voter.awaits_no_boots)) {
+            fences.boot_allowance.end();
+        }
+
+        let notices = fences.poll(now, mount);
         own.fence_obstacles.clone_from(&fences.obstacles);
+        own.awaits_no_boots = fences.boot_allowance.is_over(now);
         notices
     }
 
@@ -137,7 +140,9 @@ impl ApplicationWatch {
         let leads = matches!(mount.connected_to(), Some((_, None)));
         let is_elected = leads || mount.writes_until(now).is_some();
         if let (Some(server), Some(check)) = (&mut mount.service().application, &mut self.state_check) {
-            check.poll(now, server, is_elected);
+            if let (Some(state), Some(fences)) = (check.poll(now, server, is_elected), &mut self.fences) {
+                fences.boot_allowance.note_table(state.fenced_clients());
+            }
             own.servable_state.clone_from(&check.servable);
             own.application_usage =
                 (server.usage()).map(|usage| Fill::new(usage.used_bytes as u64, usage.used_bytes_max as u64));

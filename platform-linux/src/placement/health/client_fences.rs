@@ -6,17 +6,21 @@ use std::fmt;
 use std::sync::Arc;
 
 use ostrakon_core::durable::FencedClient;
+use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::{Rid, VolumeId};
 
-use super::fenced_hosts::{Fate, FencedHosts};
-use crate::fence::{ClientHosts, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
-use crate::host::{Notice, Orders};
+use super::boot_allowance::{BOOT_ALLOWANCE, BootAllowance};
+use super::fenced_hosts::FencedHosts;
+use super::own_clients::OwnClients;
+use crate::clock;
+use crate::fence::{ClientHosts, FenceAgent, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
+use crate::host::{HostEvent, Notice, Orders};
 use crate::leftovers::Disks;
-use crate::placement::ApplicationServer;
 use crate::placement::background::Background;
 use crate::placement::self_check::truncate_reason;
+use crate::placement::{ApplicationServer, VoterMount};
 use crate::runtime::{Note, RuntimeDir};
 
 /// The pause after a client's fence has failed.
@@ -29,6 +33,9 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 const OBSTACLES_MAX: usize = 3;
 
 const NOT_DUE: &str = "the leader fences only while it hears another voter, and waits one recovery time after a gap or a failover";
+
+const ON_OWN_HOST: &str = "it ran on the leader's host, which the leader cannot fence. Kill it if it still runs. If \
+    it then stays listed, run `ostrakon move`, so that another leader fences that host";
 
 /// What this leader has done about a quarantined client.
 #[derive(Default)]
@@ -45,7 +52,11 @@ pub(super) struct ClientFences {
     hosts: &'static ClientHosts,
     runtime: RuntimeDir,
     volume: VolumeId,
-    pub(super) fenced_hosts: FencedHosts,
+    /// This voter, unless its fence can kill a process on its own host.
+    unfenceable: Option<LogEntry>,
+    fenced_hosts: FencedHosts,
+    own_clients: OwnClients,
+    pub(super) boot_allowance: BootAllowance,
     reload: Background<()>,
     reload_at: Instant,
     clients: BTreeMap<Rid, Progress>,
@@ -74,7 +85,10 @@ impl ClientFences {
             map: config.map.clone(),
             runtime: config.runtime.clone(),
             volume: config.volume,
+            unfenceable: (!config.agents.iter().any(FenceAgent::is_kill)).then_some(config.own),
             fenced_hosts: FencedHosts::default(),
+            own_clients: OwnClients::new(&config, orders),
+            boot_allowance: BootAllowance::new(clock::now()),
             fencer: Fencer::of_node(config, Arc::new(move || wake.wake_up())),
             hosts,
             reload: Background::new(orders.clone()),
@@ -85,24 +99,45 @@ impl ClientFences {
         }
     }
 
-    /// `leads` says whether this node may act as the leader now.
-    pub(super) fn poll(&mut self, now: Instant, server: &mut ApplicationServer, leads: bool) -> Vec<Notice> {
+    pub(super) fn handle_event(&mut self, event: &HostEvent) {
+        self.fenced_hosts.handle_event(event);
+        self.own_clients.handle_event(event);
+    }
+
+    pub(super) fn poll(&mut self, now: Instant, mount: &mut VoterMount) -> Vec<Notice> {
         self.reload_hosts(now);
+        self.fenced_hosts.update(mount);
+        mount.set_may_be_fenced(now, self.own_clients.poll(now));
+        self.boot_allowance
+            .note_connections(|client| mount.is_client_connected(client));
+
+        let leads = mount.writes_until(now).is_some();
+        match &mut mount.service().application {
+            Some(server) => self.fence_quarantined(now, server, leads),
+            None => Vec::new(),
+        }
+    }
+
+    /// `leads` says whether this node may act as the leader now.
+    fn fence_quarantined(
+        &mut self,
+        now: Instant,
+        server: &mut ApplicationServer,
+        leads: bool,
+    ) -> Vec<Notice> {
+        if server.is_serving() && !self.boot_allowance.is_over(now) {
+            self.boot_allowance.note_table(server.fenced_clients());
+        }
+
         let mut quarantined: Vec<_> = server.quarantined(now).collect();
         if !leads {
             quarantined.clear();
         }
         for client in &mut quarantined {
-            match self.fenced_hosts.fate(client.rid) {
-                Some(Fate::Unknown(_)) => client.is_fence_due |= server.is_report_overdue(now),
-                Some(Fate::Rebooted) => {
-                    client.is_fence_due = false;
-                    // A busy server lists the client again.
-                    let _ = server.confirm_fence(client.rid, FenceOutcome::Done);
-                }
-                None => {}
-            }
+            client.is_fence_due |= self.fenced_hosts.has(client.rid) && server.is_report_overdue(now);
+            client.is_fence_due &= !self.boot_allowance.delays_fence(now, client.rid);
         }
+
         let find = |rid: Rid| quarantined.iter().find(|client| client.rid == rid);
         let mut notices = Vec::new();
         self.clients.retain(|&rid, _| find(rid).is_some());
@@ -131,12 +166,27 @@ impl ClientFences {
                 .take_if(|outcome| server.confirm_fence(rid, *outcome).is_ok());
         }
         let obstacles = quarantined.iter().filter_map(|client| {
-            let failure = self.clients.get(&client.rid)?.failure.as_deref();
-            let why = failure.or((!client.is_fence_due).then_some(NOT_DUE))?;
-            Some((client.rid.to_string(), truncate_reason(why)))
+            let why = self.obstacle(now, client)?;
+            Some((client.rid.to_string(), truncate_reason(&why)))
         });
         self.obstacles = obstacles.take(OBSTACLES_MAX).collect();
         notices
+    }
+
+    /// What this client's quarantine waits for, unless that is a running fence.
+    fn obstacle(&self, now: Instant, client: &FencedClient) -> Option<String> {
+        if self.unfenceable.is_some_and(|own| client.shares_host_with(&own)) {
+            return Some(ON_OWN_HOST.to_owned());
+        }
+        if self.boot_allowance.delays_fence(now, client.rid) {
+            return Some(format!(
+                "all voters have just started, so its host gets {} to boot and report it",
+                humantime::format_duration(clock::std_duration(BOOT_ALLOWANCE))
+            ));
+        }
+
+        let failure = self.clients.get(&client.rid)?.failure.clone();
+        failure.or_else(|| (!client.is_fence_due).then(|| NOT_DUE.to_owned()))
     }
 
     fn reload_hosts(&mut self, now: Instant) {

@@ -3,7 +3,7 @@
 //!
 //! A voter's fence may have cut only a process or a disk, so each client still needs its own.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use ostrakon_core::Rid;
 use ostrakon_core::format::LogEntry;
@@ -19,16 +19,7 @@ pub(super) struct FencedHosts {
     /// Their log entries, until this node has loaded the state.
     voters: Vec<LogEntry>,
     /// The clients on those hosts that have not connected since.
-    clients: BTreeMap<Rid, Fate>,
-}
-
-/// What this leader knows about a client on such a host.
-#[derive(Debug)]
-pub(super) enum Fate {
-    /// The client needs a fence. This voter ran on its host.
-    Unknown(LogEntry),
-    /// A voter has connected from a later boot of its host.
-    Rebooted,
+    clients: BTreeSet<Rid>,
 }
 
 impl FencedHosts {
@@ -51,30 +42,18 @@ impl FencedHosts {
             && server.is_serving()
         {
             for voter in self.voters.drain(..) {
-                for client in server
+                let neighbours = server
                     .fenced_clients()
-                    .filter(|client| client.shares_host_with(&voter))
-                {
-                    // Only the client's own boot ID can show that its boot has ended.
-                    let voter = LogEntry {
-                        boot: client.boot,
-                        ..voter
-                    };
-                    self.clients.insert(client.rid, Fate::Unknown(voter));
-                }
+                    .filter(|client| client.shares_host_with(&voter));
+                self.clients.extend(neighbours.map(|client| client.rid));
             }
         }
+
         // Such a client has survived the voter's fence, or has registered after it.
-        self.clients
-            .retain(|&client, _| !mount.is_client_connected(client));
-        for fate in self.clients.values_mut() {
-            if matches!(fate, Fate::Unknown(voter) if mount.has_rebooted(voter)) {
-                *fate = Fate::Rebooted;
-            }
-        }
+        self.clients.retain(|&client| !mount.is_client_connected(client));
     }
 
-    pub(super) fn fate(&self, client: Rid) -> Option<&Fate> {
-        self.clients.get(&client)
+    pub(super) fn has(&self, client: Rid) -> bool {
+        self.clients.contains(&client)
     }
 }

@@ -17,6 +17,7 @@
 //! | `self_check`, `fence_devices` | setup |
 
 mod application;
+mod boot_allowance;
 mod client_fences;
 mod cloned_disk;
 mod departures;
@@ -28,6 +29,7 @@ mod growth;
 mod handback;
 mod handover;
 mod marker_server;
+mod own_clients;
 mod ports;
 mod space;
 mod write_proof;
@@ -531,7 +533,8 @@ impl HealthMonitor {
         }
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);
-        notices.extend(self.application.fence_clients(now, mount, &mut self.own));
+        let roster = self.roster.as_ref();
+        notices.extend(self.application.fence_clients(now, mount, &mut self.own, roster));
         self.own.stop_obstacle = self.self_check.poll_stop(now, is_active);
         notices.extend(self.poll_risks(now, is_standby && leader.is_some()));
         // While the store reopens, this voter reconnects and has no roster.

@@ -135,6 +135,9 @@ pub(crate) struct Voter {
     /// Why the first few quarantined clients are not fenced yet, by their IDs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fence_obstacles: BTreeMap<String, String>,
+    /// Whether this voter knows that no fenced client's host is still booting after a start of all voters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_no_boots: bool,
     /// Which clients this voter's etcd gateway admits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<ClientAccess>,
@@ -209,6 +212,7 @@ impl Voter {
             application_usage: None,
             servable_state: None,
             fence_obstacles: BTreeMap::new(),
+            awaits_no_boots: false,
             access: None,
             has_invalid_certificate: false,
             checks_as_leader: true,

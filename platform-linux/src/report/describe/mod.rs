@@ -505,7 +505,9 @@ fn describe_notice(notice: &Notice) -> Description {
         Notice::StoreFill(fill) => health::fill(*fill),
         Notice::Copies(copies) => health::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),
-        Notice::AwaitsCandidate(candidate, text) => waiting::for_candidate(*candidate, text),
+        Notice::AwaitsRequest(predecessor, request, text) => {
+            waiting::for_request(*predecessor, *request, text)
+        }
         Notice::Hook(report) => new_description(
             "hook",
             json!({ "hook": report.occasion.name(), "error": report.error }),

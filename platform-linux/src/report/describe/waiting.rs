@@ -5,7 +5,7 @@ use ostrakon_core::format::ids::Ballot;
 use serde_json::json;
 
 use super::{Description, new_description};
-use crate::host::{CANDIDATE_REPORT_DELAY, Wait, Waiting};
+use crate::host::{AwaitedRequest, CANDIDATE_REPORT_DELAY, Wait, Waiting};
 
 pub(super) fn describe(waiting: &Waiting) -> Description {
     let (kind, about, mut text) = match &waiting.wait {
@@ -104,13 +104,16 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
     description
 }
 
-pub(super) fn for_candidate(candidate: Ballot, text: &str) -> Description {
+pub(super) fn for_request(predecessor: Ballot, request: AwaitedRequest, text: &str) -> Description {
     let fields = json!({
-        "for": "candidate",
+        "for": match request {
+            AwaitedRequest::OfCandidate => "candidate",
+            AwaitedRequest::ForClient => "client_fence",
+        },
         "seconds": CANDIDATE_REPORT_DELAY.as_millis_ceil() / 1000,
         "message": text,
-        "victim_rid": candidate.rid.to_string(),
-        "victim_term": candidate.term.0,
+        "victim_rid": predecessor.rid.to_string(),
+        "victim_term": predecessor.term.0,
     });
     new_description("waiting", fields, text)
 }

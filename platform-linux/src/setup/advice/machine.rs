@@ -17,9 +17,6 @@ use crate::sys::root::{CommandOutput, Root};
 /// The kernel's NFS client takes no port below this one.
 const SAFE_PORTS_END: u16 = 512;
 
-/// What gVisor's /proc/version contains: in older releases, only a fixed build date tells it apart.
-const GVISOR_VERSIONS: [&str; 2] = ["gvisor", "#1 SMP Sun Jan 10 15:06:54 PST 2016"];
-
 const SLEEP_SETTINGS: [&str; 2] = ["/etc/systemd/sleep.conf", "/etc/systemd/sleep.conf.d"];
 
 /// Agents that give ipmitool the password as an argument.
@@ -73,7 +70,7 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
             "Run `systemd-machine-id-setup`",
         );
     }
-    if let Some(sandbox) = boot_id_faker(root) {
+    if let Some(sandbox) = root.boot_id_faker() {
         about.hazard(
             Hazard::FakeBootId,
             format!(
@@ -108,19 +105,6 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
                 locks.display()
             ),
         );
-    }
-}
-
-/// The name of this container's runtime, if its /proc has a new boot ID at each start.
-fn boot_id_faker(root: &Root) -> Option<&'static str> {
-    let version = root.text("/proc/version");
-    // An OpenVZ host has both directories, and its containers only the first.
-    if root.has("/proc/vz") && !root.has("/proc/bc") {
-        Some("OpenVZ")
-    } else if GVISOR_VERSIONS.iter().any(|sign| version.contains(sign)) {
-        Some("gVisor")
-    } else {
-        None
     }
 }
 

@@ -89,8 +89,9 @@ impl Health<'_> {
         let advice = application.quarantined.iter().map(|client| {
             let obstacle = leader.and_then(|leader| leader.fence_obstacles.get(&client.rid.to_string()));
             format!(
-                "client {0} at {1} is lost, and keeps its resources until it is fenced{2}. If its process has \
-                 ended or its host is off, confirm that with `ostrakon fence NAME {0} --confirmed`",
+                "client {0} at {1} is lost, and keeps its resources until it is fenced{2}. If its host is off \
+                 or has rebooted, confirm that with `ostrakon fence NAME {0} --confirmed`. The end of its process is \
+                 not enough: see docs/direct-writers.md#end-a-quarantine",
                 client.rid,
                 client.address,
                 obstacle.map(|why| format!(": {why}")).unwrap_or_default()
