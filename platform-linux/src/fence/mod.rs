@@ -12,6 +12,7 @@
 //! - [`coverage`]: which failures each fencing method covers.
 //! - [`Reservation`]: persistent reservations. The disks accept writes from registrants only.
 //! - [`Trial`]: a periodic self-test that queries this host's power status.
+//! - [`QuerySchedule`]: when that test and the other periodic queries run.
 //! - [`kill`]: the built-in agent, which kills a local process.
 
 mod agent;
@@ -28,6 +29,7 @@ mod local_victim;
 mod map;
 mod params;
 mod reservation;
+mod schedule;
 mod secrets;
 mod trial;
 
@@ -41,5 +43,6 @@ pub(crate) use map::FenceMap;
 pub(crate) use params::{fence_param, published};
 pub(crate) use reservation::stall::{check as check_stall, lacks_keep_alive, longest_stall};
 pub(crate) use reservation::{Covered, Reservation, Victims, Volatile};
+pub(crate) use schedule::{Confidence, QuerySchedule};
 pub(crate) use trial::Fenceability;
 pub(crate) use trial::Trial;

@@ -5,15 +5,12 @@
 //! other hosts need to reach the device.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::sync::mpsc::{self, TryRecvError};
 
-use super::{FenceAgent, FenceConfig, HostStatus, Power, Slowness};
-use crate::entropy;
+use ostrakon_core::platform::time::Instant;
+
+use super::{Confidence, FenceAgent, FenceConfig, HostStatus, Power, QuerySchedule, Slowness};
 use crate::stderr_log::log_error;
-
-/// The mean pause between two tests. Each logs in to the fence device, which allows few connections.
-const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whether other hosts could fence this host.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +33,22 @@ struct Problems {
 }
 
 impl Problems {
+    /// Queries the agents. This blocks.
+    fn find(config: &FenceConfig) -> Self {
+        let check = config
+            .chain()
+            .check_host(config.volume, &config.own, config.time_max);
+        let (unanswered, answered) =
+            (check.statuses.into_iter()).partition(|status| matches!(status.power, Power::Failed(_)));
+
+        let missing_line = check.missing_line.map(Fenceability::NotInMap);
+        let failing = problem_in(answered).map(Fenceability::Failing);
+        Self {
+            certain: missing_line.into_iter().chain(failing).collect(),
+            unanswered: problem_in(unanswered),
+        }
+    }
+
     fn changes_since(&self, before: &Self) -> Vec<Fenceability> {
         let mut changes = if self.certain == before.certain {
             Vec::new()
@@ -51,61 +64,78 @@ impl Problems {
     }
 }
 
-/// A fence agent self-test that repeats in its own thread, until it is dropped.
+/// A fence agent self-test that the event loop polls. Each test runs in its own thread.
 #[doc(alias = "self-test")]
 pub(crate) struct Trial {
-    changes: mpsc::Receiver<Fenceability>,
-    /// Its disconnection ends the thread.
-    _alive: mpsc::Sender<()>,
+    config: Arc<FenceConfig>,
+    wake: Arc<dyn Fn() + Send + Sync>,
+    schedule: QuerySchedule,
+    running: Option<mpsc::Receiver<Problems>>,
+    reported: Problems,
 }
 
 impl Trial {
-    /// Starts the test, which repeats about once a minute. Calls `wake` when its result changes.
-    pub(crate) fn start(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
-        Self::with_interval(config, wake, INTERVAL)
-    }
-
-    pub(super) fn with_interval(
-        config: FenceConfig,
-        wake: Arc<dyn Fn() + Send + Sync>,
-        interval: Duration,
-    ) -> Self {
-        let (send, changes) = mpsc::channel();
-        let (alive, dropped) = mpsc::channel();
+    /// `wake` is called when a test has ended.
+    pub(crate) fn new(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         // The reservation and its open disks must not outlive the mount.
         let config = FenceConfig {
             reservation: None,
             ..config
         };
-        let can_change = config.map.is_some() || !config.agents.iter().all(FenceAgent::is_kill);
+        Self {
+            config: Arc::new(config),
+            wake,
+            schedule: QuerySchedule::default(),
+            running: None,
+            reported: Problems::default(),
+        }
+    }
+
+    /// Starts a test if one is due, and returns what a finished test has changed.
+    pub(crate) fn poll(&mut self, now: Instant, has_leader: bool) -> Vec<Fenceability> {
+        // The other periodic queries use the same agents, and one may be waiting for its turn.
+        for agent in &self.config.agents {
+            agent.allow_queries(has_leader);
+        }
+
+        let mut changes = Vec::new();
+        let is_due = self.schedule.is_due(now, has_leader);
+        match self.running.as_ref().map(mpsc::Receiver::try_recv) {
+            Some(Ok(found)) => {
+                self.running = None;
+                if self.schedule.record(now, found.unanswered.is_some()) == Confidence::Certain {
+                    changes = found.changes_since(&self.reported);
+                    self.reported = found;
+                }
+            }
+            Some(Err(TryRecvError::Disconnected)) => {
+                self.running = None;
+                self.schedule.record(now, true);
+            }
+            None if is_due && self.can_find_problems() => self.begin(),
+            Some(Err(TryRecvError::Empty)) | None => {}
+        }
+        changes
+    }
+
+    #[cfg(test)]
+    pub(super) const fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    fn can_find_problems(&self) -> bool {
+        self.config.map.is_some() || !self.config.agents.iter().all(FenceAgent::is_kill)
+    }
+
+    fn begin(&mut self) {
+        let (send, result) = mpsc::channel();
+        self.running = Some(result);
+
+        let config = Arc::clone(&self.config);
+        let wake = Arc::clone(&self.wake);
         let body = move || {
-            let mut before = Problems::default();
-            let mut has_passed = false;
-            loop {
-                let check = config
-                    .chain()
-                    .check_host(config.volume, &config.own, config.time_max);
-                let missing_line = check.missing_line.map(Fenceability::NotInMap);
-                let (unanswered, answered) =
-                    (check.statuses.into_iter()).partition(|status| matches!(status.power, Power::Failed(_)));
-                let failing = problem_in(answered).map(Fenceability::Failing);
-                let found = Problems {
-                    certain: missing_line.into_iter().chain(failing).collect(),
-                    unanswered: problem_in(unanswered),
-                };
-                let passes = found == Problems::default();
-                // One failure after a success may be a collision with another host's login.
-                let is_in_doubt = std::mem::replace(&mut has_passed, passes) && !passes;
-                let pause = if is_in_doubt { interval / 16 } else { interval };
-                if found != before && !is_in_doubt {
-                    if (found.changes_since(&before).into_iter()).all(|change| send.send(change).is_ok()) {
-                        wake();
-                    }
-                    before = found;
-                }
-                if !can_change || dropped.recv_timeout(jittered(pause)) != Err(RecvTimeoutError::Timeout) {
-                    return;
-                }
+            if send.send(Problems::find(&config)).is_ok() {
+                wake();
             }
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
@@ -114,21 +144,7 @@ impl Trial {
                 "the fence agents were not tested: cannot create a thread: {error}"
             ));
         }
-        Self {
-            changes,
-            _alive: alive,
-        }
     }
-
-    pub(crate) fn next_change(&self) -> Option<Fenceability> {
-        self.changes.try_recv().ok()
-    }
-}
-
-/// Varies a pause by up to an eighth. Hosts that have booted together would otherwise always log in at once.
-fn jittered(pause: Duration) -> Duration {
-    let [random] = entropy::bytes();
-    pause * 7 / 8 + pause * u32::from(random) / 1024
 }
 
 pub(super) fn problem_in(statuses: Vec<HostStatus>) -> Option<String> {

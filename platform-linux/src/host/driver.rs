@@ -183,7 +183,7 @@ impl<S: Service> Host<S> {
             device,
             fence_self_test: fence_config
                 .clone()
-                .map(|fence_config| Trial::start(fence_config, Arc::clone(&wake))),
+                .map(|fence_config| Trial::new(fence_config, Arc::clone(&wake))),
             fencer: fence_config.map(|fence_config| Fencer::of_node(fence_config, wake)),
             tasks: LeaderTasks::new(hooks, runner),
             write_time_max,

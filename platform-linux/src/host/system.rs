@@ -284,7 +284,9 @@ impl System {
     }
 
     fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        while let Some(change) = self.fence_self_test.as_ref().and_then(Trial::next_change) {
+        let has_leader = mount.connected_to().is_some();
+        let self_test = self.fence_self_test.iter_mut();
+        for change in self_test.flat_map(|trial| trial.poll(clock::now(), has_leader)) {
             self.pending_events.push(HostEvent::Notice(match change {
                 Fenceability::Restored => Notice::Fenceable,
                 Fenceability::NotInMap(line) => Notice::NotInMap(line),

@@ -103,6 +103,7 @@ fn texts(findings: &[Finding]) -> Vec<Reason> {
             Some(hazard) if finding.is_accepted => Reason {
                 text: finding.to_string(),
                 effect: Effect::Accepted(hazard.to_string()),
+                needs_confirmation: false,
             },
             _ => finding.to_string().into(),
         })
@@ -123,14 +124,24 @@ pub(super) fn self_check(
             Err(error) => return vec![error.to_string().into()],
         };
         let leader = volume.as_ref().and_then(leader);
-        let findings = match scope {
+        let (findings, has_failed_query) = match scope {
             CheckScope::Risks => return texts(&setup.risks(replicated)),
             CheckScope::ToolRisks => return texts(&setup.tool_risks()),
             CheckScope::DiskRisks => return texts(&setup.disk_risks()),
             CheckScope::Stop => return setup.stop_obstacle().into_iter().map(Reason::from).collect(),
-            CheckScope::StandbyFence(standby) => return texts(&setup.fence_problems(&standby)),
-            CheckScope::Vote => setup.vote_obstacles(),
-            CheckScope::Host | CheckScope::HostAndFence => setup.obstacles(leader.as_ref()),
+            CheckScope::StandbyFence(standby) => {
+                let found = setup.fence_problems(&standby);
+                let reasons = texts(&found.findings).into_iter().map(|reason| Reason {
+                    needs_confirmation: found.has_failed_query,
+                    ..reason
+                });
+                return reasons.collect();
+            }
+            CheckScope::Vote => (setup.vote_obstacles(), false),
+            CheckScope::Host | CheckScope::HostAndFence => {
+                let found = setup.obstacles(leader.as_ref());
+                (found.findings, found.has_failed_query)
+            }
         };
         findings
             .into_iter()
@@ -141,6 +152,7 @@ pub(super) fn self_check(
                     _ => Effect::WeakensFence,
                 },
                 text: finding.text,
+                needs_confirmation: has_failed_query,
             })
             .chain(
                 // A leader with a lease needs no fence.

@@ -13,6 +13,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::MountId;
 use super::background::Background;
+use crate::fence::{Confidence, QuerySchedule};
 use crate::host::Orders;
 use crate::untrusted::shorten;
 
@@ -34,6 +35,8 @@ pub(super) fn truncate_reason(why: &str) -> String {
 pub(crate) struct Reason {
     pub(crate) text: String,
     pub(crate) effect: Effect,
+    /// A query of a fence device has failed in this check, perhaps only because another host was logged in.
+    pub(crate) needs_confirmation: bool,
 }
 
 /// What a finding of the self-check prevents.
@@ -53,6 +56,7 @@ impl From<String> for Reason {
         Self {
             text,
             effect: Effect::BlocksTakeover,
+            needs_confirmation: false,
         }
     }
 }
@@ -85,7 +89,7 @@ pub(crate) enum CheckScope {
     Host,
     /// Also whether the leader can be fenced. Runs less often, as each agent logs in to its device.
     HostAndFence,
-    /// Whether this standby can be fenced. Only a leader checks that.
+    /// Whether this follower can be fenced. Only a leader checks that.
     StandbyFence(LogEntry),
     /// The settings that put data at risk. A leader checks these too.
     Risks,
@@ -98,15 +102,16 @@ pub(crate) enum CheckScope {
 }
 
 impl CheckScope {
-    const fn interval(self, has_findings: bool) -> Duration {
-        Duration::from_secs(match self {
+    /// `None` for a check that queries a fence device, and so follows a [`QuerySchedule`].
+    const fn interval(self, has_findings: bool) -> Option<Duration> {
+        Some(Duration::from_secs(match self {
             Self::Stop => 2,
             Self::Vote | Self::Host => 10,
-            Self::HostAndFence | Self::StandbyFence(_) => 60,
+            Self::HostAndFence | Self::StandbyFence(_) => return None,
             Self::Risks => 20,
             Self::ToolRisks | Self::DiskRisks if has_findings => 30,
             Self::ToolRisks | Self::DiskRisks => 300,
-        })
+        }))
     }
 }
 
@@ -129,6 +134,7 @@ struct PeriodicCheck {
     running: Background<((MountId, CheckScope), Vec<Reason>)>,
     /// When the last check began. `None` if the next one is due at once.
     began: Option<Instant>,
+    queries: QuerySchedule,
     /// The last result, which is empty if the check passed.
     found: Option<Vec<Reason>>,
 }
@@ -136,18 +142,42 @@ struct PeriodicCheck {
 impl PeriodicCheck {
     /// Collects a result, and starts the next check if due. Returns whether an earlier result has changed.
     fn poll(&mut self, now: Instant, leader: MountId, check: &SelfCheckFn) -> bool {
+        if self.began.is_none() {
+            self.queries = QuerySchedule::default();
+        }
         let result = self.running.take().filter(|(of, _)| *of == (leader, self.scope));
-        let before = result.and_then(|(_, found)| self.found.replace(found));
-        let interval = self
-            .scope
-            .interval(self.found.as_ref().is_some_and(|findings| !findings.is_empty()));
-        if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= interval) {
+        let result = result.and_then(|(_, found)| self.confirmed(now, found));
+        let before = result.and_then(|found| self.found.replace(found));
+
+        if !self.running.is_busy() && self.is_due(now) {
             let scope = self.scope;
             let run_check = Arc::clone(&check.0);
             self.running.begin(move || ((leader, scope), run_check(scope)));
             self.began = Some(now);
         }
         before.is_some() && before != self.found
+    }
+
+    /// The result to report. `None` keeps the earlier one, while a failed query is being repeated.
+    fn confirmed(&mut self, now: Instant, found: Vec<Reason>) -> Option<Vec<Reason>> {
+        let has_failed = found.iter().any(|reason| reason.needs_confirmation);
+        if self.queries.record(now, has_failed) == Confidence::Certain {
+            return Some(found);
+        }
+
+        // The first result need not wait for a failure that would block nothing.
+        let blocks_nothing = found.iter().all(|reason| reason.effect == Effect::WeakensFence);
+        (self.found.is_none() && blocks_nothing).then(Vec::new)
+    }
+
+    fn is_due(&mut self, now: Instant) -> bool {
+        let Some(began) = self.began else { return true };
+        let has_findings = self.found.as_ref().is_some_and(|findings| !findings.is_empty());
+        match self.scope.interval(has_findings) {
+            Some(interval) => now.since(began) >= interval,
+            // Only a follower of a leader polls this check.
+            None => self.queries.is_due(now, true),
+        }
     }
 }
 
@@ -170,6 +200,7 @@ impl SelfCheck {
             scope,
             running: Background::new(orders.clone()),
             began: None,
+            queries: QuerySchedule::default(),
             found: None,
         };
         Self {
@@ -333,6 +364,40 @@ mod tests {
     }
 
     #[test]
+    fn failed_query_of_the_leader_counts_only_once_it_is_confirmed() {
+        let refused = |effect| Reason {
+            text: "cannot log in".to_owned(),
+            effect,
+            needs_confirmation: true,
+        };
+        let failures = Arc::new(Mutex::new(Vec::new()));
+        let shared = Arc::clone(&failures);
+        let queries = SelfCheckFn(Arc::new(move |scope| match scope {
+            CheckScope::HostAndFence => shared.lock().unwrap().clone(),
+            _ => Vec::new(),
+        }));
+        let mut check = SelfCheck::new(queries, &Orders::default());
+
+        for (seconds, leader, failure, expected) in [
+            (0, 1, Some(Effect::BlocksTakeover), None),
+            (5, 1, None, Some(0)),
+            (65, 1, Some(Effect::BlocksTakeover), Some(0)),
+            (70, 1, Some(Effect::BlocksTakeover), Some(0)),
+            (85, 1, Some(Effect::BlocksTakeover), Some(1)),
+            (145, 1, None, Some(0)),
+            (146, 2, Some(Effect::WeakensFence), Some(0)),
+        ] {
+            *failures.lock().unwrap() = failure.map(refused).into_iter().collect();
+            let mut found = None;
+            until("the result", || {
+                found = check.poll(Instant(seconds * 1_000_000), leader, true);
+                !check.host.running.is_busy() && !check.fence.running.is_busy()
+            });
+            assert_eq!(found.map(|reasons| reasons.len()), expected, "{seconds}");
+        }
+    }
+
+    #[test]
     fn stop_obstacle_appears_and_clears_while_service_is_active() {
         let reasons = Arc::default();
         let mut check = finding(&reasons);
@@ -377,6 +442,7 @@ mod tests {
         let accepted = |name: &str| Reason {
             text: format!("accepted hazard {name}"),
             effect: Effect::Accepted(name.to_owned()),
+            needs_confirmation: false,
         };
         let found = vec![
             "new".to_owned().into(),

@@ -26,6 +26,13 @@ use crate::sys::signature::Signature;
 /// A placeholder for fence agent status queries when the volume is not open.
 const ANY_VOLUME: VolumeId = VolumeId([0; 16]);
 
+/// What a periodic check has found.
+pub(crate) struct Obstacles {
+    pub(crate) findings: Vec<Finding>,
+    /// A fence device has not answered, which may be a collision with another host's login.
+    pub(crate) has_failed_query: bool,
+}
+
 impl Setup {
     /// Checks everything except the volume. The setup is usable only if no finding is a refusal.
     pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
@@ -148,7 +155,7 @@ impl Setup {
 
     /// A standby's self-check: what would keep this host from taking over now. Findings about fencing
     /// `leader` have [`Topic::FenceStatus`], and include warnings. This blocks, and must not run on the leader.
-    pub(crate) fn obstacles(&self, leader: Option<&LogEntry>) -> Vec<Finding> {
+    pub(crate) fn obstacles(&self, leader: Option<&LogEntry>) -> Obstacles {
         let options = &self.options;
         let mut findings = Findings::default();
         if let Some(service) = &options.service {
@@ -175,27 +182,31 @@ impl Setup {
         if options.replica.is_none() {
             self.trial_write.examine(options, &mut findings);
         }
-        if let Some((leader, config)) = leader.zip(self.fence_config(ANY_VOLUME, entropy::rid())) {
-            power::query_leader(options, &config, leader, &mut findings);
-        }
-        findings
-            .iter()
-            .filter(|finding| finding.level.blocks_failover() || is_fence_problem(finding))
-            .cloned()
-            .collect()
+        let has_failed_query = leader
+            .zip(self.fence_config(ANY_VOLUME, entropy::rid()))
+            .is_some_and(|(leader, config)| power::query_leader(options, &config, leader, &mut findings));
+        Obstacles::among(&findings, has_failed_query)
     }
 
     /// What the fence agents report about a standby, if anything is wrong. This blocks.
-    pub(crate) fn fence_problems(&self, standby: &LogEntry) -> Vec<Finding> {
+    pub(crate) fn fence_problems(&self, standby: &LogEntry) -> Obstacles {
         let mut findings = Findings::default();
-        if let Some(config) = self.fence_config(ANY_VOLUME, entropy::rid()) {
-            power::query_standby(&config, standby, &mut findings);
-        }
-        findings
+        let has_failed_query = self
+            .fence_config(ANY_VOLUME, entropy::rid())
+            .is_some_and(|config| power::query_standby(&config, standby, &mut findings));
+        Obstacles::among(&findings, has_failed_query)
+    }
+}
+
+impl Obstacles {
+    fn among(findings: &Findings, has_failed_query: bool) -> Self {
+        let problems = findings
             .iter()
-            .filter(|finding| is_fence_problem(finding))
-            .cloned()
-            .collect()
+            .filter(|finding| finding.level.blocks_failover() || is_fence_problem(finding));
+        Self {
+            findings: problems.cloned().collect(),
+            has_failed_query,
+        }
     }
 }
 

@@ -71,36 +71,41 @@ pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut 
     }
 }
 
-/// Checks that the agents report the running leader as on.
+/// Checks that the agents report the running leader as on. Returns whether a query has failed.
 pub(super) fn query_leader(
     options: &Options,
     config: &FenceConfig,
     leader: &LogEntry,
     findings: &mut Findings,
-) {
+) -> bool {
     // With a lease, this host takes over without an agent.
     let needs_agent = options.lease().is_none() && leader.quiet_ms == 0;
-    if !needs_agent || is_in_map(options, config, leader, findings) {
-        query_peer(config, leader, needs_agent, findings);
+    if needs_agent && !is_in_map(options, config, leader, findings) {
+        return false;
     }
+    query_peer(config, leader, needs_agent, findings)
 }
 
 /// Checks that the agents report a standby as on. Their failure blocks nothing until that host leads.
-pub(super) fn query_standby(config: &FenceConfig, standby: &LogEntry, findings: &mut Findings) {
-    query_peer(config, standby, false, findings);
+/// Returns whether a query has failed.
+pub(super) fn query_standby(config: &FenceConfig, standby: &LogEntry, findings: &mut Findings) -> bool {
+    query_peer(config, standby, false, findings)
 }
 
-fn query_peer(config: &FenceConfig, peer: &LogEntry, needs_agent: bool, findings: &mut Findings) {
+fn query_peer(config: &FenceConfig, peer: &LogEntry, needs_agent: bool, findings: &mut Findings) -> bool {
     // A host never powers itself off.
-    if peer.addr.ip() != config.own.addr.ip() {
-        let check = config.chain().check_host(config.volume, peer, config.time_max);
-        evaluate(
-            &mut findings.about(Topic::FenceStatus),
-            &check.statuses,
-            Known::Running,
-            needs_agent,
-        );
+    if peer.addr.ip() == config.own.addr.ip() {
+        return false;
     }
+
+    let check = config.chain().check_host(config.volume, peer, config.time_max);
+    evaluate(
+        &mut findings.about(Topic::FenceStatus),
+        &check.statuses,
+        Known::Running,
+        needs_agent,
+    );
+    (check.statuses.iter()).any(|status| matches!(status.power, Power::Failed(_)))
 }
 
 /// Whether a takeover from this leader needs an agent, and one has parameters for it. Adds a finding if

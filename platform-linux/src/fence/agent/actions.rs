@@ -48,6 +48,13 @@ impl FenceAgent {
     pub(in crate::fence) fn is_rebooting(&self) -> bool {
         Arc::strong_count(&self.cache.reboots) > 1
     }
+
+    /// While queries are not allowed, they fail without running the agent.
+    pub(in crate::fence) fn allow_queries(&self, are_allowed: bool) {
+        self.cache
+            .are_queries_paused
+            .store(!are_allowed, Ordering::Relaxed);
+    }
 }
 
 impl AgentCall {
@@ -202,6 +209,11 @@ impl AgentCall {
     }
 
     fn query(&self, limit: Duration) -> (Power, Duration) {
+        if self.agent.cache.are_queries_paused.load(Ordering::Relaxed) {
+            let why = format!("{} was not run, because this host had no leader", self.agent);
+            return (Power::Failed(why), Duration::ZERO);
+        }
+
         let begun = Instant::now();
         let power = match self.run(&[("action", "status")], limit, None) {
             Ok(_) => Power::On,

@@ -80,6 +80,8 @@ struct AgentCache {
     /// Many devices allow only one login. A status query locks this exclusively. A fence shares it if it can,
     /// but never waits for it.
     device: RwLock<()>,
+    /// Set while this node has no leader. A query's login could then lock out another host's fence.
+    are_queries_paused: AtomicBool,
     /// Whether the last status query was too slow.
     was_slow: AtomicBool,
     /// Each reboot holds a clone until its victim is on again.

@@ -1,48 +1,37 @@
 //! Checks that each host can be fenced, from the hosts that would fence it.
 //!
 //! A host may be unable to reach its own fence device, for example a BMC that shares its network port. So
-//! the leader queries each standby's device here, and each standby queries the leader's in its self-check.
+//! the leader queries each follower's device here, and each follower queries the leader's in its self-check.
+//! That includes a voter without the service, because it too can be elected.
 
 use std::collections::BTreeMap;
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::platform::time::Instant;
 
 use super::HealthMonitor;
-use crate::fence::{fence_param, host_at};
+use crate::fence::{Confidence, QuerySchedule, fence_param, host_at};
 use crate::host::{HostEvent, Notice, Orders};
 use crate::placement::background::Background;
 use crate::placement::roster::Role;
 use crate::placement::self_check::truncate_reason;
-use crate::placement::{CheckScope, ClusterView, HostView, Member, MountId, SelfCheckFn, VoterMount};
-
-/// The pause between two queries of one device. Each logs in, and a device allows few connections.
-const INTERVAL: Duration = Duration::from_secs(60);
-
-/// A first failure may be a collision with another host's login, so the query is repeated after this time.
-const RETRY_TIME: Duration = Duration::from_secs(4);
-
-#[derive(Debug)]
-enum Outcome {
-    Good,
-    FailedOnce,
-    Failing(String),
-}
+use crate::placement::{CheckScope, ClusterView, HostView, Member, MountId, Reason, SelfCheckFn, VoterMount};
 
 #[derive(Debug)]
 struct Standby {
     entry: LogEntry,
-    due: Instant,
-    outcome: Outcome,
+    schedule: QuerySchedule,
+    failure: Option<String>,
 }
 
 #[derive(Debug)]
 pub(super) struct FenceDevices {
     check: SelfCheckFn,
-    /// One query at a time, with the problem that it finds.
-    query: Background<(MountId, Option<String>)>,
+    /// One query at a time, with the problems that it finds.
+    query: Background<(MountId, Vec<Reason>)>,
+    last_queried: MountId,
     /// Empty unless this host leads.
     standbys: BTreeMap<MountId, Standby>,
     /// Why this host's query of its own device fails.
@@ -68,6 +57,7 @@ impl FenceDevices {
         Self {
             check,
             query: Background::new(orders.clone()),
+            last_queried: MountId::default(),
             standbys: BTreeMap::new(),
             own_failure: None,
             lacks_peer: false,
@@ -85,7 +75,7 @@ impl FenceDevices {
     }
 
     /// Follows the cluster's hosts, as the voter `own` sees them.
-    fn follow(&mut self, now: Instant, view: &ClusterView<'_>, own: MountId) {
+    fn follow(&mut self, view: &ClusterView<'_>, own: MountId) {
         let Some(leader) = view.leader() else { return };
         if leader.id != own {
             // A leader without fence agents publishes no plug, and queries no fence device.
@@ -95,58 +85,59 @@ impl FenceDevices {
                 && view.standbys().any(|host| host.id == own && has_service(host));
             return;
         }
-        // A standby without fence agents publishes no plug, and queries no fence device.
+        // A follower without fence agents publishes no plug, and queries no fence device.
         self.lacks_peer = view
-            .standbys()
+            .possible_leaders()
             .all(|host| host.voter.is_none_or(|voter| voter.plug.is_none()));
         self.standbys
-            .retain(|&id, _| view.standbys().any(|host| host.id == id));
-        for entry in view.standbys().filter_map(entry_of) {
+            .retain(|&id, _| view.possible_leaders().any(|host| host.id == id));
+        for entry in view.possible_leaders().filter_map(entry_of) {
             self.standbys.entry(entry.ballot.rid.value()).or_insert(Standby {
                 entry,
-                due: now,
-                outcome: Outcome::Good,
+                schedule: QuerySchedule::default(),
+                failure: None,
             });
         }
     }
 
-    /// Collects a result, and starts the query that is most overdue.
-    fn poll(&mut self, now: Instant) {
-        if let Some((id, problem)) = self.query.take()
-            && let Some(standby) = self.standbys.get_mut(&id)
-        {
-            standby.outcome = match (problem, &standby.outcome) {
-                (None, _) => Outcome::Good,
-                (Some(_), Outcome::Good) => Outcome::FailedOnce,
-                (Some(why), _) => Outcome::Failing(why),
-            };
-            let is_in_doubt = matches!(standby.outcome, Outcome::FailedOnce);
-            standby.due = now + if is_in_doubt { RETRY_TIME } else { INTERVAL };
+    /// Collects a result, and starts the next query that is due.
+    fn poll(&mut self, now: Instant, has_leader: bool) {
+        if let Some((id, problems)) = self.query.take() {
+            self.last_queried = id;
+            let has_failed = problems.iter().any(|reason| reason.needs_confirmation);
+            if let Some(standby) = self.standbys.get_mut(&id)
+                && standby.schedule.record(now, has_failed) == Confidence::Certain
+            {
+                standby.failure = problems.into_iter().next().map(|reason| reason.text);
+            }
         }
-        let next = self.standbys.iter().min_by_key(|(_, standby)| standby.due);
-        if let Some((&id, standby)) = next
-            && standby.due <= now
+
+        // The followers take turns, so that devices that time out cannot starve the others.
+        let next = (self.standbys.iter_mut())
+            .filter_map(|(&id, standby)| {
+                standby
+                    .schedule
+                    .is_due(now, has_leader)
+                    .then_some((id, standby.entry))
+            })
+            .min_by_key(|&(id, _)| (id <= self.last_queried, id));
+        if let Some((id, entry)) = next
             && !self.query.is_busy()
         {
             let check = self.check.clone();
-            let scope = CheckScope::StandbyFence(standby.entry);
             self.query
-                .begin(move || (id, check.0(scope).into_iter().next().map(|reason| reason.text)));
+                .begin(move || (id, check.0(CheckScope::StandbyFence(entry))));
         }
     }
 
     pub(super) fn risks(&self) -> impl Iterator<Item = String> {
-        let failures = self
-            .standbys
-            .values()
-            .filter_map(|standby| match &standby.outcome {
-                Outcome::Failing(why) => Some(format!(
-                    "fencing the standby at {} may fail once it leads: {}",
-                    standby.entry.addr,
-                    truncate_reason(why)
-                )),
-                Outcome::Good | Outcome::FailedOnce => None,
-            });
+        let failures = self.standbys.values().filter_map(|standby| {
+            Some(format!(
+                "fencing the standby at {} may fail once it leads: {}",
+                standby.entry.addr,
+                truncate_reason(standby.failure.as_ref()?)
+            ))
+        });
         let unknown = match &self.own_failure {
             Some(why) if self.lacks_peer => Some(format!(
                 "whether this host can be fenced is unknown, because no other host queries its fence device, \
@@ -167,9 +158,9 @@ impl HealthMonitor {
         if self.has_response {
             let snapshot = member.and_then(|member| member.snapshot.as_ref());
             let view = ClusterView::new(0, self.roster.as_ref(), self.roster.as_ref().and(snapshot));
-            self.fence_devices.follow(now, &view, mount.rid().value());
+            self.fence_devices.follow(&view, mount.rid().value());
         }
-        self.fence_devices.poll(now);
+        self.fence_devices.poll(now, mount.connected_to().is_some());
     }
 }
 
@@ -197,27 +188,37 @@ mod tests {
     }
 
     #[test]
-    fn leader_queries_each_standby_once_a_minute_and_confirms_a_failure() {
+    fn leader_queries_each_follower_once_a_minute_and_confirms_a_failure() {
         static QUERIES: AtomicUsize = AtomicUsize::new(0);
         static FAILS: AtomicBool = AtomicBool::new(false);
         let check = SelfCheckFn(Arc::new(|_| {
             QUERIES.fetch_add(1, Relaxed);
-            let failure = FAILS.load(Relaxed).then(|| "wrong password".to_owned().into());
+            let failure = FAILS.load(Relaxed).then(|| Reason {
+                needs_confirmation: true,
+                .."wrong password".to_owned().into()
+            });
             failure.into_iter().collect()
         }));
         let mut devices = FenceDevices::new(check, &Orders::default());
-        devices.follow(Instant(0), &ClusterView::new(1, Some(&roster(3)), None), 1);
+        let mut roster = roster(3);
+        roster.voters.get_mut(&3).unwrap().role = Role::Server;
+        devices.follow(&ClusterView::new(1, Some(&roster), None), 1);
+
+        devices.poll(Instant(0), false);
+        assert!(!devices.query.is_busy(), "no query without a leader");
+
         for (seconds, fails, queries, risks) in [
             (0, false, 2, 0),
-            (59, true, 2, 0),
+            (44, true, 2, 0),
             (60, true, 4, 0),
-            (64, true, 6, 2),
-            (123, false, 6, 2),
-            (124, false, 8, 0),
+            (65, true, 6, 0),
+            (80, true, 8, 2),
+            (124, false, 8, 2),
+            (140, false, 10, 0),
         ] {
             FAILS.store(fails, Relaxed);
             until("the queries", || {
-                devices.poll(Instant(seconds * 1_000_000));
+                devices.poll(Instant(seconds * 1_000_000), true);
                 !devices.query.is_busy()
             });
             assert_eq!(
@@ -242,7 +243,7 @@ mod tests {
             (roster(2), 2, false),
             (old_leader, 2, true),
         ] {
-            devices.follow(Instant(0), &ClusterView::new(1, Some(&roster), None), own);
+            devices.follow(&ClusterView::new(1, Some(&roster), None), own);
             assert_eq!(
                 devices.risks().any(|risk| risk.contains("is unknown")),
                 is_unknown

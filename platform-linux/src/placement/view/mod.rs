@@ -95,6 +95,11 @@ impl<'a> ClusterView<'a> {
         self.followers().filter(|&host| self.role_blocker(host).is_none())
     }
 
+    /// The followers that can be elected, and would then have to be fenced. That needs no service.
+    pub(crate) fn possible_leaders(&self) -> impl Iterator<Item = HostView<'a>> {
+        self.followers().filter(|host| host.role() != Role::OnlyVotes)
+    }
+
     pub(crate) fn bulletin(&self) -> Option<&'a Bulletin> {
         Some(&self.snapshot?.bulletin)
     }

@@ -175,33 +175,50 @@ fn leaving_node_waits_until_its_victim_is_powered_on() {
     assert!(path.with_file_name("on").exists());
 }
 
-/// No host reaches its own fence device, as with a BMC that shares the host's network port.
+/// Starts a voter that does not reach its own fence device, as with a BMC that shares the host's network port.
+/// Nobody reaches the device of the host `wrong`, and the host `lost` reaches none.
+fn voter_with_shared_port(fixture: &Fixture, verb: &str, plug: &str) -> Node {
+    // Only a program with such a name is asked for a status.
+    let named = fixture.image().with_file_name("fence_test");
+    if !named.exists() {
+        let body = r#"awk -F= '{ is[$1] = $2 }
+            END { exit is["plug"] == is["caller"] || is["plug"] == "wrong" || is["caller"] == "lost" }'"#;
+        fs::rename(script(fixture, body).0, &named).unwrap();
+    }
+
+    let agent = format!("agent:{},caller={plug}", named.display());
+    let mut command = fixture.command(&[verb, "IMAGE", "--json", "--server-addr", &free_addr()]);
+    command
+        .args(["--fence", &agent, "--fence-param", plug])
+        .env("OSTRAKON_RUNTIME_DIR", named.with_file_name(plug));
+    fs::create_dir(named.with_file_name(plug)).unwrap();
+    if verb == "run" {
+        command.args(["--events", "/dev/stdout", "--disk", "none", "--", "sleep", "300"]);
+    }
+    Node::start(command)
+}
+
+/// The three clusters run at once, because each waits 20 s until a failed query is confirmed.
 #[test]
 fn peers_decide_whether_a_host_can_be_fenced() {
-    let fixture = Fixture::formatted("1");
-    let body =
-        r#"awk -F= '{ is[$1] = $2 } END { exit is["plug"] == is["caller"] || is["plug"] == "wrong" }'"#;
-    let (path, _) = script(&fixture, body);
-    // Only a program with such a name is asked for a status.
-    let named = path.with_file_name("fence_test");
-    fs::rename(path, &named).unwrap();
-    let map = write_map(&fixture, "* username=fence\n");
-    let start = |plug: &str| {
-        let agent = format!("agent:{},caller={plug}", named.display());
-        let map = map.to_str().unwrap();
-        voter(
-            &fixture,
-            plug,
-            &["--fence", &agent, "--fence-map", map, "--fence-param", plug],
-        )
-    };
-    let status = || fixture.json(&["status", "IMAGE", "--json"]);
-    let advises = |words: &str| status()["leader"]["advice"].to_string().contains(words);
-    let _leader = start("one");
-    until("an unknown result", || advises("can be fenced is unknown"));
-    let mut standby = start("two");
+    let [alone, pair, faulty] = [(); 3].map(|()| Fixture::formatted("1"));
+    let _leaders = [(&alone, "mount"), (&pair, "mount"), (&faulty, "run")].map(|(fixture, verb)| {
+        let mut leader = voter_with_shared_port(fixture, verb, "one");
+        leader.wait("serving");
+        leader
+    });
+    let mut standby = voter_with_shared_port(&pair, "mount", "two");
+    let _without_service = ["wrong", "lost"].map(|plug| voter_with_shared_port(&faulty, "mount", plug));
+
+    let status = |fixture: &Fixture| fixture.json(&["status", "IMAGE", "--json"]);
+    let advises = |fixture, words: &str| status(fixture).to_string().contains(words);
     standby.wait("fence_self_test");
-    until("a healthy verdict", || status()["verdict"] == "healthy");
-    let _unfenceable = start("wrong");
-    until("the leader's query", || advises("fencing the standby at"));
+    until("a healthy verdict", || status(&pair)["verdict"] == "healthy");
+    until("an unknown result", || {
+        advises(&alone, "can be fenced is unknown")
+    });
+    until("the leader's query", || {
+        advises(&faulty, "fencing the standby at")
+    });
+    until("a voter's query", || advises(&faulty, "if this voter is elected"));
 }

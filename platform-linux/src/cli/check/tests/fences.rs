@@ -64,6 +64,7 @@ fn standby_detects_takeover_blockers() {
     let topics = || {
         setup
             .obstacles(Some(&leader))
+            .findings
             .iter()
             .map(|finding| finding.topic)
             .collect::<Vec<_>>()
@@ -99,8 +100,12 @@ fn slow_or_untrusted_fence_device_gets_its_own_remedy() {
         FenceParam::default(),
     )));
     assert!(
-        obstacles.iter().any(|it| it.text.contains("raise fence-timeout")),
-        "{obstacles:?}"
+        obstacles
+            .findings
+            .iter()
+            .any(|it| it.text.contains("raise fence-timeout")),
+        "{:?}",
+        obstacles.findings
     );
     host.changes(
         "blocks fence_status: ssl_insecure=1",

@@ -81,7 +81,13 @@ impl Host {
         if !is_there {
             return;
         }
-        assert!(setup.obstacles(None).iter().all(|each| each.hazard.is_none()));
+        assert!(
+            setup
+                .obstacles(None)
+                .findings
+                .iter()
+                .all(|each| each.hazard.is_none())
+        );
 
         let accepting = self.options(&format!("--accept-hazard {name} {line}"));
         assert!(!refused(accepting.clone()).contains(&name.to_owned()));

@@ -285,6 +285,16 @@ impl Health<'_> {
         if only_votes && host.is_checking() {
             lines.push(Blocker::Checking.to_string());
         }
+        // Such a voter can still be elected. An unfit one without a fault of its own could not fence.
+        if let Some(voter) = host
+            .voter
+            .filter(|voter| voter.plug.is_some() && !voter.cannot_lead)
+            && let (true, Some(why)) = (only_votes, &voter.unfit)
+        {
+            lines.push(format!(
+                "if this voter is elected, its fence may fail, which delays the failover: {why}"
+            ));
+        }
         let blocker = view.host_blocker(host).filter(|blocker| match blocker {
             Blocker::NoSeat | Blocker::NoService => false,
             Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),

@@ -198,23 +198,40 @@ fn reboot_is_never_cancelled() {
     }
 }
 
+/// Runs the self-test that is due in this minute, and returns its changes.
+fn changes_at(trial: &mut Trial, minute: u64) -> Vec<Fenceability> {
+    let now = ostrakon_core::platform::time::Instant(minute * 60_000_000);
+    find("the end of the test", || {
+        let changes = trial.poll(now, true);
+        (!trial.is_running()).then_some(changes)
+    })
+}
+
 #[test]
 fn self_test_clears_and_returns() {
+    use Fenceability::{NotInMap, Restored, Unanswered};
+
     let rack = Rack::new("10.0.0.1 plug=1").agent("fence_x", POWER, "[ ! -e away ]");
+    let mut trial = Trial::new(rack.config.clone(), Arc::new(|| {}));
+
     rack.write("away", "");
-    let trial = Trial::with_interval(rack.config.clone(), Arc::new(|| {}), Duration::from_millis(20));
-    let next = || find("a change", || trial.next_change());
-    assert!(matches!(next(), Fenceability::Unanswered(Some(_))));
+    assert_eq!(changes_at(&mut trial, 0), []);
+    assert!(matches!(changes_at(&mut trial, 1)[..], [Unanswered(Some(_))]));
     rack.remove("away");
-    assert_eq!(next(), Fenceability::Unanswered(None));
+    assert_eq!(changes_at(&mut trial, 2), [Unanswered(None)]);
+
     rack.write("away", "");
-    assert!(matches!(next(), Fenceability::Unanswered(Some(_))));
+    assert_eq!(changes_at(&mut trial, 3), []);
+    assert!(matches!(changes_at(&mut trial, 4)[..], [Unanswered(Some(_))]));
     rack.write("map", "10.0.0.2 plug=2");
-    assert!(matches!(next(), Fenceability::NotInMap(_)));
-    assert_eq!(next(), Fenceability::Unanswered(None));
+    assert!(matches!(
+        changes_at(&mut trial, 5)[..],
+        [NotInMap(_), Unanswered(None)]
+    ));
+
     rack.remove("away");
     rack.write("map", "10.0.0.1 plug=1");
-    assert_eq!(next(), Fenceability::Restored);
+    assert_eq!(changes_at(&mut trial, 6), [Restored]);
 }
 
 #[test]
@@ -225,13 +242,15 @@ fn self_test_reads_a_changing_map_once() {
     rack.remove("map");
     // A pipe holds the first reader until the edited map is in place.
     mkfifoat(CWD, path("map"), Mode::RUSR | Mode::WUSR).unwrap();
-    let trial = Trial::start(rack.config.clone(), Arc::new(|| {}));
+    let mut trial = Trial::new(rack.config.clone(), Arc::new(|| {}));
+    trial.poll(ostrakon_core::platform::time::Instant(0), true);
     let mut pipe = fs::File::create(path("map")).unwrap();
     fs::rename(path("edited"), path("map")).unwrap();
     pipe.write_all(b"10.0.0.1 plug=1").unwrap();
     drop(pipe);
-    let change = find("a change", || trial.next_change());
-    assert!(matches!(change, Fenceability::Unanswered(Some(_))), "{change:?}");
+
+    assert_eq!(changes_at(&mut trial, 0), [], "the failure is not confirmed yet");
+    assert_eq!(rack.log().len(), 1, "the first map has this host");
 }
 
 #[test]
@@ -267,12 +286,18 @@ fn single_slow_query_or_slow_login_is_no_problem() {
 }
 
 #[test]
-fn self_test_ignores_single_failure_after_success() {
-    let second_fails = "echo >>count; [ $(wc -l <count) != 2 ]";
-    let rack = Rack::new("*").agent("fence_x", POWER, second_fails);
-    let trial = Trial::with_interval(rack.config.clone(), Arc::new(|| {}), Duration::from_millis(20));
-    until("four queries", || rack.log().len() >= 4);
-    assert_eq!(trial.next_change(), None);
+fn no_query_starts_without_a_leader() {
+    let rack = Rack::new("*").agent("fence_x", POWER, "");
+    let mut trial = Trial::new(rack.config.clone(), Arc::new(|| {}));
+
+    trial.poll(ostrakon_core::platform::time::Instant(0), false);
+    assert!(!trial.is_running());
+    // Like a query that was waiting for its turn when the leader went away.
+    assert!(find_problem(&rack.config).unwrap().contains("had no leader"));
+    assert_eq!(rack.log().len(), 0);
+
+    assert_eq!(changes_at(&mut trial, 0), []);
+    assert_eq!(rack.log().len(), 1);
 }
 
 #[test]
