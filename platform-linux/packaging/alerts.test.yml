@@ -331,3 +331,93 @@ tests:
         eval_time: 100s
         exp_samples:
           - {labels: '{alertname="OstrakonNoLeader"}', value: 1}
+  - name: a restarted leader has a new rid, and its successor is scraped 45 s later
+    interval: 15s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a",rid="1"}', values: 1 _ _ _ 1 _ _ _ stale}
+      - {series: 'ostrakon_leads{volume="v",instance="a",rid="2"}', values: _ _ _ _ _ _ _ _ 0 _ _ _ 0}
+      - {series: 'ostrakon_leads{volume="v",instance="b",rid="3"}', values: _ _ _ 0 _ _ _ 0 _ _ _ 1}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 4m
+        exp_samples: []
+  - name: a restarted leader has a new rid, and nobody takes over
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a",rid="1"}', values: 1x12 stale}
+      - {series: 'ostrakon_leads{volume="v",instance="a",rid="2"}', values: _x13 0x9}
+      - {series: 'ostrakon_leads{volume="v",instance="b",rid="3"}', values: 0x22}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 80s
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoLeader"}', value: 1}
+  - name: all hosts vanish, and one returns
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 1 stale _x5 1}
+      - {series: 'ostrakon_leads{volume="v",instance="b"}', values: 0 0 stale}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="OstrakonHostsVanished"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: []
+  - name: a stopped host vanishes, and returns with a new volume
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 0 0 0 stale}
+      - {series: 'ostrakon_stopped{volume="v",instance="a",file_name="ostrakon.prom"}', values: 0 1 1 1 stale}
+      - {series: 'ostrakon_leads{volume="w",instance="a"}', values: _x8 1}
+      - {series: 'ostrakon_stopped{volume="w",instance="a",file_name="ostrakon.prom"}', values: _x8 0}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="OstrakonNoLeader"}', value: 1}
+          - {labels: '{alertname="OstrakonHostsVanished"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: []
+  - name: only a voter without the service remains
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="c"}', values: 0 0 1x5}
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 1 1 stale}
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="OstrakonServiceDown"}', value: 1}
+  - name: hosts without a disk, beside their leader
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x5}
+      - {series: 'ostrakon_service_info{volume="v",instance="a",service="web"}', values: 1x5}
+      - {series: 'ostrakon_awaits_volume{instance="b",file_name="ostrakon.prom",service="web"}', values: 1x5}
+      - {series: 'ostrakon_awaits_volume{instance="c",file_name="ostrakon.prom",service="web"}', values: 1x5}
+      - {series: 'node_textfile_mtime_seconds{instance="b",file="ostrakon.prom"}', values: 0x5}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="OstrakonDisconnected"}', value: 2}
+  - name: hosts without a disk, beside the leader of another service
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x5}
+      - {series: 'ostrakon_service_info{volume="v",instance="a",service="web"}', values: 1x5}
+      - {series: 'ostrakon_awaits_volume{instance="b",file_name="ostrakon.prom",service="db"}', values: 1x5}
+      - {series: 'ostrakon_awaits_volume{instance="c",file_name="ostrakon.prom",service="db"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="OstrakonDisconnected"}', value: 2}
+          - {labels: '{alertname="OstrakonNoVolume"}', value: 1}

@@ -1,13 +1,26 @@
 # Alert rules for Prometheus. Add this file to rule_files.
 # OstrakonMetricsStale needs node_exporter, and "ostrakon" in the name of each metrics-file.
 # With a scrape and an evaluation every 5 s, a host failure raises its alert within 30 s.
-# The rules work with scrape intervals of up to 60 s. Those with `idelta` wait for a second scrape.
+# The rules work with scrape intervals of up to 60 s. OstrakonNoLeader and OstrakonOneCopy wait for
+# a second scrape.
 groups:
   - name: ostrakon
     rules:
+      # The volumes that a host has reported in the last 24 hours, and none reports now. A metrics file that
+      # has moved on to another volume, as after a restore, does not count.
+      - record: volume:ostrakon_unreported:bool
+        expr: >
+          group by (volume) (
+            last_over_time(ostrakon_leads[24h])
+            unless on (instance, volume) (
+              last_over_time(ostrakon_stopped[24h]) and on (instance, file_name) ostrakon_stopped{volume!=""}))
+          unless on (volume) ostrakon_leads
+      # The second part is for a voter without the service that outlives all hosts with it.
       - alert: OstrakonServiceDown
         expr: >
-          max by (volume) (ostrakon_service_ready) == 0
+          (max by (volume) (ostrakon_service_ready) == 0
+            or (group by (volume) (last_over_time(ostrakon_service_ready[24h]))
+              and on (volume) ostrakon_leads unless on (volume) ostrakon_service_ready))
           unless max by (volume) (ostrakon_maintenance unless ostrakon_connected == 0) == 1
         for: 2m
         labels: {severity: critical}
@@ -29,14 +42,37 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No standby can take over. Run `ostrakon status` for the reason.
+      # A successor shows only in its next scrape. So this waits until each host was scraped 5 s after the
+      # leader was last seen. It compares times, because a restarted host has new series, with a new rid.
+      # The alert does not resolve if the hosts then lose the disk or vanish.
       - alert: OstrakonNoLeader
         expr: >
-          max by (volume) (ostrakon_leads) == 0
-          unless min by (volume) (idelta(ostrakon_leads[3m]) and ostrakon_leads) < 0
+          (max by (volume) (ostrakon_leads) == 0
+            unless min by (volume) (timestamp(ostrakon_leads))
+              <= max_over_time(timestamp(max by (volume) (ostrakon_leads) == 1)[90s:1s]) + 5)
+          or (volume:ostrakon_unreported:bool and on (volume) ALERTS{alertname="OstrakonNoLeader"}) * 0
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader. Run `ostrakon status`, and read the log of each host.
+      - alert: OstrakonHostsVanished
+        expr: >
+          volume:ostrakon_unreported:bool
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No host reports this volume any more. Check the hosts, their shared disk and node_exporter.
+      # These hosts do not know their volume, so any leader may be theirs. In the second part, several hosts
+      # of one service wait, and only other services run.
+      - alert: OstrakonNoVolume
+        expr: >
+          (group by (service) (ostrakon_awaits_volume == 1) unless on () ostrakon_leads == 1)
+          or (count by (service) (ostrakon_awaits_volume{service!=""} == 1) > 1
+            unless on (service) ostrakon_service_info)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No host can start. Check the shared disk, and read the log of each host.
       - alert: OstrakonHostImpaired
         expr: >
           max by (volume, instance, part) (max_over_time(ostrakon_impaired{part!="room"}[1m])) == 1
@@ -83,6 +119,7 @@ groups:
       - alert: OstrakonDisconnected
         expr: >
           max by (volume, instance) (ostrakon_connected) == 0
+          or max by (instance, file_name) (ostrakon_awaits_volume) == 1
         for: 15s
         labels: {severity: warning}
         annotations:
@@ -92,7 +129,7 @@ groups:
           label_replace(
             time() - node_textfile_mtime_seconds{file=~".*ostrakon.*"} > 120,
             "file_name", "$1", "file", "(?:.*/)?(.*)")
-          unless on (instance, file_name) ostrakon_stopped == 1
+          unless on (instance, file_name) (ostrakon_stopped == 1 or ostrakon_awaits_volume == 1)
         for: 0m
         labels: {severity: critical}
         annotations:

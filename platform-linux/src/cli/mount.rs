@@ -20,7 +20,7 @@ pub(super) fn run_with(
 ) -> ExitCode {
     let device = options.device.clone();
     let outcome = match node::prepare(options) {
-        Ok((setup, warnings)) => node::run(setup, warnings, None, application),
+        Ok(prepared) => node::run(prepared, None, application),
         Err(refusal) => Err(refusal.cause.because(file.locate(&refusal.why))),
     };
 

@@ -2,11 +2,13 @@
 //! one *mount* after another. A mount is one membership of the cluster, under a fresh random ID (rid).
 //!
 //! - `mount` runs one, after `claim`, `reserve`, `seat` and `mirror` have acquired its storage.
+//! - `disk_wait` logs that a start waits for its disk.
 //! - `profile` describes this host to the others.
 //! - `signals`, `gateway` and `stall` handle signals, the etcd gateway process and a hung event loop.
 
 mod application;
 mod claim;
+mod disk_wait;
 mod gateway;
 mod mirror;
 mod mount;
@@ -24,6 +26,7 @@ use ostrakon_core::platform::time;
 use rustix::process::Resource;
 
 pub(crate) use application::{OwnApplication, applying_for};
+pub(crate) use disk_wait::DiskWait;
 pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
 pub(crate) use signals::{NOT_CLEAN, explain_blocked_exit, handle_signals, ignores_hangups};
 
@@ -95,25 +98,46 @@ impl CarriedState {
     }
 }
 
-/// Runs the preflight checks. Returns the validated setup and its warnings.
-pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure> {
+/// A node that has passed its preflight checks.
+pub(crate) struct Prepared {
+    pub(crate) setup: Setup,
+    warnings: Vec<Notice>,
+    /// `None` also if the file is in use or cannot be written. The node then tries again once it has its ports.
+    metrics: Option<Metrics>,
+}
+
+/// Runs the preflight checks.
+pub(crate) fn prepare(options: Options) -> Result<Prepared, Failure> {
+    // The metrics come first, because a missing or hung disk can keep the checks from passing. A second
+    // start by mistake must leave the running node's file alone.
+    let is_in_use = options.metrics_file.as_deref().is_some_and(Metrics::is_in_use);
+    let metrics = if is_in_use {
+        None
+    } else {
+        start_metrics(&options).unwrap_or_default()
+    };
+
     // Restore missing device symlinks first, or the checks would reject those disks.
+    let _wait = DiskWait::in_preflight(&options);
     options.inspect_device(restore_link);
     options.disks().restore_links();
     let (setup, findings) = Setup::examine_for_start(options);
     let warnings = findings.accept()?;
     mirror::record_paths(&setup.options)?;
-    Ok((setup, warnings))
+    Ok(Prepared {
+        setup,
+        warnings,
+        metrics,
+    })
 }
 
 /// Mounts and remounts until shutdown is requested, and runs the service while this host leads.
 pub(crate) fn run(
-    setup: Setup,
-    warnings: Vec<Notice>,
+    prepared: Prepared,
     gateway: Option<GatewayProcess>,
     application: Option<OwnApplication>,
 ) -> Result<Outcome, Failure> {
-    let options = &setup.options;
+    let options = &prepared.setup.options;
     let printer = printer(options).map_err(failed("cannot write the event log"))?;
     if let Some(warning) = options.disks().blind_spot()
         && options.has_workload()
@@ -136,16 +160,8 @@ pub(crate) fn run(
     let guard = guard
         .transpose()
         .map_err(failed("cannot create the lease guard thread"))?;
-    let outcome = Node::new(
-        setup,
-        warnings,
-        printer,
-        guard.clone(),
-        linger,
-        gateway,
-        application,
-    )
-    .and_then(Node::run);
+    let outcome =
+        Node::new(prepared, printer, guard.clone(), linger, gateway, application).and_then(Node::run);
     drop(guard.as_ref().map(Guard::release_watchdog));
     outcome
 }
@@ -168,23 +184,24 @@ pub(crate) fn run_gateway_only(gateway: GatewayProcess) -> Result<Outcome, Failu
 
 impl Node {
     fn new(
-        setup: Setup,
-        warnings: Vec<Notice>,
+        prepared: Prepared,
         printer: Printer,
         guard: Option<Guard>,
         linger: time::Duration,
         gateway: Option<GatewayProcess>,
         application: Option<OwnApplication>,
     ) -> Result<Self, Failure> {
+        let Prepared {
+            setup,
+            warnings,
+            metrics,
+        } = prepared;
         let options = &setup.options;
         let orders = Orders::default();
-        let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
-        let metrics = metrics.map_err(failed("--metrics-file cannot be written"))?;
-        let name = options
-            .service
-            .as_ref()
-            .and_then(|service| service.name.as_deref());
-        let metrics = metrics.map(|metrics| metrics.named(name));
+        let metrics = match metrics {
+            Some(metrics) => Some(metrics),
+            None => start_metrics(options).map_err(failed("--metrics-file cannot be written"))?,
+        };
         let mut reporter = Reporter::new(printer, options.json, metrics, orders.clone());
         if let Some(program) = &setup.program {
             reporter.watch(program);
@@ -230,6 +247,15 @@ impl Node {
 
 fn failed(what: &str) -> impl Fn(std::io::Error) -> Failure {
     move |error| Cause::Host.because(format_args!("{what}: {error}"))
+}
+
+fn start_metrics(options: &Options) -> std::io::Result<Option<Metrics>> {
+    let name = options
+        .service
+        .as_ref()
+        .and_then(|service| service.name.as_deref());
+    let start = |path| Metrics::start(path, name);
+    options.metrics_file.as_deref().map(start).transpose()
 }
 
 fn printer(options: &Options) -> std::io::Result<Printer> {

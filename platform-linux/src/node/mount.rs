@@ -15,7 +15,7 @@ use super::profile::{network_needs, profile, self_check, voter};
 use super::reserve::{self, other_local_mount};
 use super::seat::HeldSeat;
 use super::stall::{BEAT_INTERVAL, StallWatch};
-use super::{Node, failed};
+use super::{DiskWait, Node, failed};
 use crate::application::shutdown;
 use crate::disk::{Access, Stack};
 use crate::host::{
@@ -116,6 +116,7 @@ impl Node {
 
     /// Opens the volume. `None` if shutdown was requested meanwhile.
     fn open(&self) -> Result<Option<(Volume, Stack)>, Failure> {
+        let _wait = DiskWait::for_volume(&self.setup.options);
         self.setup
             .options
             .open(Access::ReadWrite, || self.keeps_waiting())

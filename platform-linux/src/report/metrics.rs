@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::{File, Permissions};
+use std::fs::{File, Permissions, TryLockError};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::store;
+use rustix::fs::{Mode, OFlags};
 
 use super::describe::kind_and_message;
 use super::service_gauges::ServiceGauges;
@@ -47,6 +48,8 @@ pub(crate) struct Metrics {
     is_stopped: bool,
     connected: bool,
     leads: bool,
+    /// The ballot under which this node has begun to serve, until its stop is on the disk.
+    ballot: Option<Ballot>,
     /// Whether the service's program is running.
     program: bool,
     term: u64,
@@ -56,46 +59,37 @@ pub(crate) struct Metrics {
     is_store_stuck: bool,
     service: Option<ServiceGauges>,
     voter: Option<VoterGauges>,
-    /// The name of the service, escaped for a label.
+    /// The name of the service, escaped for a label. It has its own metric, because a new label would break
+    /// all existing time series.
     name: Option<String>,
 }
 
 impl Metrics {
-    /// Starts the thread. It replaces this file at each change, and at the end.
-    pub(crate) fn start(path: &Path) -> std::io::Result<Self> {
+    /// Whether a running node writes this file.
+    pub(crate) fn is_in_use(path: &Path) -> bool {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        rustix::fs::open(path, flags, Mode::empty())
+            .is_ok_and(|file| matches!(File::from(file).try_lock(), Err(TryLockError::WouldBlock)))
+    }
+
+    /// Writes that this node awaits its volume, and starts the thread that replaces the file at each change
+    /// and at the end. `name` is the service's.
+    pub(crate) fn start(path: &Path, name: Option<&str>) -> std::io::Result<Self> {
         let (changed, changes) = mpsc::sync_channel(1);
         let (finished, done) = mpsc::channel();
-        let newest = Arc::new(Mutex::new(String::new()));
-        let shared = Arc::clone(&newest);
-        let file_name = escape(&path.file_name().unwrap_or_default().to_string_lossy());
-        let path = path.to_owned();
-        write(&path, "")?;
-        std::thread::Builder::new()
-            .name("ostrakon-metrics".to_owned())
-            .spawn(move || {
-                let mut ends = false;
-                while !ends {
-                    ends = changes.recv_timeout(REFRESH) == Err(RecvTimeoutError::Disconnected);
-                    let state = shared.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                    if let Err(error) = write(&path, &state) {
-                        log_error(format_args!("{}: {error}", path.display()));
-                    }
-                }
-                // The receiver is gone if this took too long.
-                let _ = finished.send(());
-            })?;
-        Ok(Self {
-            newest,
+        let metrics = Self {
+            newest: Arc::default(),
             changed: Some(changed),
             done,
             labels: String::new(),
             events: BTreeMap::new(),
             errors: BTreeMap::new(),
             fences: [0; 3],
-            file_name,
+            file_name: escape(&path.file_name().unwrap_or_default().to_string_lossy()),
             is_stopped: false,
             connected: false,
             leads: false,
+            ballot: None,
             program: false,
             term: 0,
             clients: 0,
@@ -103,8 +97,38 @@ impl Metrics {
             is_store_stuck: false,
             service: None,
             voter: None,
-            name: None,
-        })
+            name: name.map(escape),
+        };
+
+        metrics.publish();
+
+        let mut _locked_file = match write(path, &metrics.text()) {
+            Ok(file) => file,
+            Err(error) => {
+                // Dropping the metrics would otherwise wait for the thread's last write.
+                drop(finished);
+                return Err(error);
+            }
+        };
+
+        let newest = Arc::clone(&metrics.newest);
+        let path = path.to_owned();
+        std::thread::Builder::new()
+            .name("ostrakon-metrics".to_owned())
+            .spawn(move || {
+                let mut ends = false;
+                while !ends {
+                    ends = changes.recv_timeout(REFRESH) == Err(RecvTimeoutError::Disconnected);
+                    let state = newest.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                    match write(&path, &state) {
+                        Ok(file) => _locked_file = file,
+                        Err(error) => log_error(format_args!("{}: {error}", path.display())),
+                    }
+                }
+                // The receiver is gone if this took too long.
+                let _ = finished.send(());
+            })?;
+        Ok(metrics)
     }
 
     /// Adds the gauges of a service.
@@ -121,13 +145,6 @@ impl Metrics {
     pub(super) fn set_fill(&mut self, fill: Option<Fill>) {
         self.voter.get_or_insert_default().fill = fill;
         self.publish();
-    }
-
-    /// Sets the service name. It gets its own metric, because a new label would break all existing time
-    /// series.
-    pub(crate) fn named(mut self, name: Option<&str>) -> Self {
-        self.name = name.map(escape);
-        self
     }
 
     /// Marks the last state as that of a planned stop, so that the file does not count as stale.
@@ -150,16 +167,26 @@ impl Metrics {
             HostEvent::Mount(event) => match event {
                 Event::Connected { server, .. } => {
                     self.connected = true;
+                    self.leads |= self.ballot == Some(*server);
                     self.term = server.term.0;
                 }
-                Event::Disconnected { .. } | Event::Unmounted(_) => self.connected = false,
+                Event::Disconnected { server } => {
+                    self.connected = false;
+                    // A leader whose disk hangs closes its server, but cannot record that it has stopped.
+                    self.leads &= self.ballot != Some(*server);
+                }
+                Event::Unmounted(_) => self.connected = false,
                 Event::Elected(ballot) => self.term = ballot.term.0,
                 Event::Serving { ballot, .. } => {
                     self.leads = true;
+                    self.ballot = Some(*ballot);
                     self.term = ballot.term.0;
                 }
                 Event::Recovered { clients } => self.clients = (*clients).into(),
-                Event::StoppedServing { .. } => self.leads = false,
+                Event::StoppedServing { .. } => {
+                    self.leads = false;
+                    self.ballot = None;
+                }
                 Event::Fault(fault) => *self.errors.entry(kind_and_message(fault).0).or_default() += 1,
                 _ => {}
             },
@@ -191,6 +218,20 @@ impl Metrics {
         let _ = self.changed.as_ref().map(|changed| changed.try_send(()));
     }
 
+    /// The only gauge that can say that nothing serves before the volume's ID is known. So it has no
+    /// `volume`, and the alert rules tell services apart by their names.
+    fn awaits_volume(&self) -> String {
+        const NAME: &str = "ostrakon_awaits_volume";
+        let service = self.name.as_ref().map(|name| format!(",service=\"{name}\""));
+        format!(
+            "# HELP {NAME} Whether ostrakon has not opened its volume yet, or has failed to start.\n\
+             # TYPE {NAME} gauge\n{NAME}{{file_name=\"{}\"{}}} {}\n",
+            self.file_name,
+            service.unwrap_or_default(),
+            u8::from(self.labels.is_empty())
+        )
+    }
+
     fn text(&self) -> String {
         let labels = &self.labels;
         let mut text = format!(
@@ -200,6 +241,7 @@ impl Metrics {
             self.file_name,
             u8::from(self.is_stopped)
         );
+        text += &self.awaits_volume();
         if labels.is_empty() {
             return text;
         }
@@ -317,8 +359,8 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     writeln!(text, "{line}").expect("a String takes everything");
 }
 
-/// Replaces the file atomically.
-fn write(path: &Path, text: &str) -> std::io::Result<()> {
+/// Replaces the file atomically. It counts as [in use](Metrics::is_in_use) while the result stays open.
+fn write(path: &Path, text: &str) -> std::io::Result<File> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = PathBuf::from(name);
@@ -331,12 +373,15 @@ fn write(path: &Path, text: &str) -> std::io::Result<()> {
     // The collector runs as another user, and the umask of a service may be strict.
     file.set_permissions(Permissions::from_mode(0o644))?;
     file.write_all(text.as_bytes())?;
-    std::fs::rename(&new, path)
+    // On a filesystem without locks, a second start replaces the file until the next refresh.
+    let _ = file.try_lock();
+    std::fs::rename(&new, path)?;
+    Ok(file)
 }
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Ballot, Term};
+    use ostrakon_core::format::ids::Term;
     use ostrakon_core::platform::event::Fault;
 
     use super::*;
@@ -370,11 +415,25 @@ mod tests {
     }
 
     #[test]
+    fn first_content_says_that_the_volume_is_awaited() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("ostrakon.prom");
+        let gauge = "ostrakon_awaits_volume{file_name=\"ostrakon.prom\",service=\"db\"}";
+
+        let mut metrics = Metrics::start(&path, Some("db")).unwrap();
+        let first = std::fs::read_to_string(&path).unwrap();
+        assert!(first.contains(&format!("{gauge} 1\n")), "{first}");
+
+        metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
+        assert!(metrics.text().contains(&format!("{gauge} 0\n")));
+    }
+
+    #[test]
     fn stopped_host_marks_its_file_and_leaves_maintenance() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ostrakon.prom");
         for is_planned in [false, true] {
-            let mut metrics = Metrics::start(&path).unwrap();
+            let mut metrics = Metrics::start(&path, None).unwrap();
             metrics.service = Some(ServiceGauges::new(true));
             metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
             metrics.count(&HostEvent::Notice(Notice::Maintenance(true)), "maintenance");
@@ -402,7 +461,7 @@ mod tests {
     fn events_update_metrics() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ostrakon.prom");
-        let mut metrics = Metrics::start(&path).unwrap().named(Some("a\"\\\n"));
+        let mut metrics = Metrics::start(&path, Some("a\"\\\n")).unwrap();
         metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
         metrics.count(&serving(4), "serving");
         metrics.count(&HostEvent::Mount(Event::Fault(Fault::LogFull)), "error");

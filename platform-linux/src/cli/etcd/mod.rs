@@ -183,6 +183,7 @@ pub(super) fn cannot_start(error: &io::Error) -> String {
 /// Checks the device early. Every mount repeats the check, but only after the gateway has logged that it
 /// is serving.
 fn examine_device(setup: &Setup) -> Result<(), Failure> {
+    let _wait = node::DiskWait::for_volume(&setup.options);
     match setup.options.open(Access::ReadWrite, || true)? {
         Some((volume, stack)) => {
             setup.protect_images()?;
@@ -213,9 +214,10 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     options.client_addr = options
         .server_addr
         .and_then(|own| compared::client_addr(&settings, own.ip()));
-    let (setup, warnings) = node::prepare(options).map_err(refused)?;
-    if setup.options.is_voter() {
-        examine_device(&setup).map_err(refused)?;
+    let prepared = node::prepare(options).map_err(refused)?;
+    let is_voter = prepared.setup.options.is_voter();
+    if is_voter {
+        examine_device(&prepared.setup).map_err(refused)?;
     }
     let program = gateway_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))
         .map_err(|why| Exit::Failed.because(why))?;
@@ -229,8 +231,8 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
                 .into(),
         },
     })?;
-    let outcome = if setup.options.is_voter() {
-        node::run(setup, warnings, Some(gateway.clone()), None)
+    let outcome = if is_voter {
+        node::run(prepared, Some(gateway.clone()), None)
     } else {
         node::run_gateway_only(gateway.clone())
     };

@@ -11,6 +11,7 @@ mod common;
 
 mod advice;
 mod agents;
+mod alerts;
 mod clear_log;
 mod cluster;
 mod configuration;

@@ -22,7 +22,7 @@ exit 0
 "#;
 
 /// The hosts a and b share only the image.
-struct Pair(Fixture);
+pub(crate) struct Pair(Fixture);
 
 /// On a slow machine, the leader first reports that it has none.
 fn await_successors(leader: &mut Node) -> serde_json::Value {
@@ -32,7 +32,7 @@ fn await_successors(leader: &mut Node) -> serde_json::Value {
 
 impl Pair {
     /// Each host gets one more line in its file.
-    fn new(lines: [&str; 2]) -> Self {
+    pub(crate) fn new(lines: [&str; 2]) -> Self {
         let pair = Self(Fixture::formatted("1"));
         let mut map = String::new();
         pair.write("agent", AGENT);
@@ -55,20 +55,24 @@ impl Pair {
         pair
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn image(&self) -> PathBuf {
+        self.0.image()
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.image().with_file_name(name)
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).unwrap();
         fs::set_permissions(self.path(name), fs::Permissions::from_mode(0o700)).unwrap();
     }
 
-    fn command(&self, node: &str, verb: &str) -> Command {
+    pub(crate) fn command(&self, node: &str, verb: &str) -> Command {
         let mut command = self.0.command(&[verb]);
         let dir = self.path(node);
         command
@@ -79,7 +83,7 @@ impl Pair {
     }
 
     /// Host a leads.
-    fn start(&self) -> [Node; 2] {
+    pub(crate) fn start(&self) -> [Node; 2] {
         [("a", "program_started"), ("b", "connected")].map(|(node, event)| {
             let mut host = Node::start(self.command(node, "run"));
             host.wait(event);
@@ -89,7 +93,7 @@ impl Pair {
 
     /// Runs a command on a host, and expects this exit code and these words.
     #[track_caller]
-    fn expect(&self, node: &str, arguments: &[&str], code: i32, expected: &str) {
+    pub(crate) fn expect(&self, node: &str, arguments: &[&str], code: i32, expected: &str) {
         let output = self
             .command(node, arguments[0])
             .args(&arguments[1..])
@@ -343,7 +347,7 @@ mod slow {
         let _a = Node::start(pair.command("a", "run"));
         pair.await_gauge("ostrakon_service_ready", " 1");
         let rules = fs::read_to_string(format!("{packaging}/alerts.yml")).unwrap();
-        let expected = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let expected = rules.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
         let is_ours = |word: &&str| word.starts_with("ostrakon_") && !crate::mirror::GAUGES.contains(word);
         for metric in expected.filter(is_ours) {
             assert!(
