@@ -1,8 +1,8 @@
 //! Client certificate verification, compatible with etcd.
 //!
-//! rustls follows WebPKI rules. etcd also accepts X.509 v1 certificates, CA certificates, and any
-//! certificate that is itself in the trusted file. The gateway accepts these too, unless they need an
-//! intermediate CA.
+//! rustls follows WebPKI rules. etcd also accepts X.509 v1 certificates, CA certificates, those with critical
+//! certificate policies, and any certificate that is itself in the trusted file. The gateway accepts these too,
+//! unless they need an intermediate CA.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
 use x509_parser::certificate::X509Certificate;
-use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
+use x509_parser::extensions::{ParsedExtension, X509Extension};
+use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA, OID_SIG_ECDSA_WITH_SHA512};
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
 
@@ -93,7 +94,7 @@ fn check_usable(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), 
     let purposes = certificate
         .extended_key_usage()
         .map_err(|_| CertificateError::BadEncoding)?;
-    let is_unread = |extension: &x509_parser::extensions::X509Extension<'_>| {
+    let is_unread = |extension: &&X509Extension<'_>| {
         let parsed = extension.parsed_extension();
         extension.critical && (parsed.unsupported() || parsed.error().is_some())
     };
@@ -105,11 +106,76 @@ fn check_usable(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), 
         Err(refused(
             "not a client certificate: its extendedKeyUsage lacks clientAuth",
         ))
-    } else if certificate.extensions().iter().any(is_unread) {
-        Err(CertificateError::UnhandledCriticalExtension.into())
+    } else if let Some(extension) = certificate.extensions().iter().find(is_unread) {
+        Err(unknown_extension(extension))
     } else {
         Ok(())
     }
+}
+
+/// Like [`check_usable`], for the client's own certificate.
+fn check_leaf(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
+    check_usable(certificate, now)?;
+
+    let mut critical = certificate.extensions().iter().filter(|found| found.critical);
+    match critical.find(|extension| !may_be_critical(extension)) {
+        Some(extension) => Err(unknown_extension(extension)),
+        None => Ok(()),
+    }
+}
+
+/// The extensions that rustls understands, and the policies. Like etcd, the gateway requires no particular policy.
+fn may_be_critical(extension: &X509Extension<'_>) -> bool {
+    matches!(
+        extension.parsed_extension(),
+        ParsedExtension::BasicConstraints(_)
+            | ParsedExtension::CRLDistributionPoints(_)
+            | ParsedExtension::CertificatePolicies(_)
+            | ParsedExtension::ExtendedKeyUsage(_)
+            | ParsedExtension::KeyUsage(_)
+            | ParsedExtension::NameConstraints(_)
+            | ParsedExtension::SubjectAlternativeName(_)
+    )
+}
+
+fn unknown_extension(extension: &X509Extension<'_>) -> Error {
+    refused(&format!(
+        "the certificate or its CA has the critical extension {}, which the gateway does not support. Reissue it \
+         without `critical`",
+        extension.oid
+    ))
+}
+
+fn has_critical_policies(certificate: &X509Certificate<'_>) -> bool {
+    certificate.extensions().iter().any(|extension| {
+        extension.critical
+            && matches!(
+                extension.parsed_extension(),
+                ParsedExtension::CertificatePolicies(_)
+            )
+    })
+}
+
+/// Whether rustls refuses to parse this certificate, so that it must be given the bare public key.
+fn needs_raw_key(certificate: &X509Certificate<'_>) -> bool {
+    certificate.version() == X509Version::V1 || has_critical_policies(certificate)
+}
+
+/// Why rustls cannot verify a chain with this certificate, although etcd could.
+fn unsupported_feature(certificate: &X509Certificate<'_>) -> Option<Error> {
+    if certificate.signature_algorithm.algorithm == OID_SIG_ECDSA_WITH_SHA512 {
+        return Some(refused(
+            "the certificate or an intermediate one is signed with ECDSA and SHA-512, which the gateway cannot \
+             verify. Sign it again with SHA-256 or SHA-384, as with `openssl x509 -req -sha384`",
+        ));
+    }
+
+    has_critical_policies(certificate).then(|| {
+        refused(
+            "the certificate or an intermediate one has a critical certificatePolicies extension, so the CA that \
+             has signed the client's certificate must itself be in --trusted-ca-file. If you trust that CA, add it",
+        )
+    })
 }
 
 /// Whether this is a CA. X.509 v1 has no such flag, so there a self-issued certificate counts as one.
@@ -165,22 +231,41 @@ impl Verifier {
     ) -> Option<Result<(), Error>> {
         let certificate = parse(presented).ok()?;
         if self.trusted.contains(presented) {
-            return Some(check_usable(&certificate, now));
+            return Some(check_leaf(&certificate, now));
         }
         let trusted = self.trusted.iter().filter_map(|authority| parse(authority).ok());
         let signers = trusted.filter(|authority| has_signed(authority, &certificate));
         let best = signers
             .map(|authority| check_usable(&authority, now))
             .min_by_key(Result::is_err)?;
-        Some(best.and_then(|()| check_usable(&certificate, now)))
+        Some(best.and_then(|()| check_leaf(&certificate, now)))
     }
 
-    fn is_for_allowed_host(&self, presented: &CertificateDer<'_>) -> bool {
+    /// A more precise cause than rustls gives for a chain that it has refused.
+    fn diagnose(&self, presented: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Option<Error> {
+        (std::iter::once(presented).chain(chain))
+            .filter(|certificate| !self.trusted.contains(certificate))
+            .find_map(|certificate| unsupported_feature(&parse(certificate).ok()?))
+    }
+
+    fn check_hostname(&self, presented: &CertificateDer<'_>) -> Result<(), Error> {
         let is_for = |name| {
             ParsedCertificate::try_from(presented)
                 .is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
         };
-        self.hostnames.is_empty() || self.hostnames.iter().any(is_for)
+
+        if self.hostnames.is_empty() || self.hostnames.iter().any(is_for) {
+            Ok(())
+        } else if has_critical_policies(&parse(presented)?) {
+            Err(refused(
+                "--client-cert-allowed-hostname cannot be checked for a certificate with a critical \
+                 certificatePolicies extension. Reissue it without `critical`",
+            ))
+        } else {
+            Err(refused(
+                "no subjectAltName of the certificate matches --client-cert-allowed-hostname",
+            ))
+        }
     }
 }
 
@@ -200,7 +285,8 @@ impl ClientCertVerifier for Verifier {
             .as_ref()
             .map(|verifier| verifier.verify_client_cert(presented, chain, now));
         if let Err(error) = chained.unwrap_or(Err(CertificateError::UnknownIssuer.into())) {
-            self.verify_without_chain(presented, now).unwrap_or(Err(error))?;
+            self.verify_without_chain(presented, now)
+                .unwrap_or_else(|| Err(self.diagnose(presented, chain).unwrap_or(error)))?;
         }
         if !self.revoked.is_empty() {
             for certificate in chain.iter().chain([presented]) {
@@ -213,13 +299,8 @@ impl ClientCertVerifier for Verifier {
         if !self.common_names.is_empty() && !common_name(presented).is_some_and(is_allowed) {
             return Err(refused("the common name of the certificate is not in allowed-cn"));
         }
-        if self.is_for_allowed_host(presented) {
-            Ok(ClientCertVerified::assertion())
-        } else {
-            Err(refused(
-                "no subjectAltName of the certificate matches --client-cert-allowed-hostname",
-            ))
-        }
+        self.check_hostname(presented)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -229,7 +310,7 @@ impl ClientCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let certificate = parse(presented)?;
-        if certificate.version() != X509Version::V1 {
+        if !needs_raw_key(&certificate) {
             return verify_tls12_signature(message, presented, signed, &self.algorithms);
         }
         let key = &certificate.public_key().subject_public_key.data;
@@ -257,7 +338,7 @@ impl ClientCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let certificate = parse(presented)?;
-        if certificate.version() != X509Version::V1 {
+        if !needs_raw_key(&certificate) {
             return verify_tls13_signature(message, presented, signed, &self.algorithms);
         }
         verify_tls13_signature_with_raw_key(

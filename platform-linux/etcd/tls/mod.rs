@@ -27,7 +27,8 @@ const HTTP2: &[u8] = b"h2";
 
 const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 
-const KINDS_OF_KEYS: &str = "RSA with at least 2,048 bits, P-256, P-384 or Ed25519, and no SHA-1 signature";
+const KINDS_OF_KEYS: &str = "RSA with at least 2,048 bits, P-256, P-384 or Ed25519, and a signature \
+    with neither SHA-1 nor ECDSA with SHA-512";
 
 // rustls prefers aws-lc for its post-quantum key exchange. ring builds faster, and with fewer tools.
 #[allow(deprecated)]
@@ -35,27 +36,46 @@ fn ciphers() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
+/// The cause of a certificate error for which rustls has no variant.
+fn explain_parser_error(error: &webpki::Error) -> String {
+    match error {
+        webpki::Error::UnsupportedCertVersion => {
+            "the certificate has version 1, expected 3. Sign it again with an extension, as with `openssl x509 -req \
+             -extfile FILE`"
+                .to_owned()
+        }
+        webpki::Error::CaUsedAsEndEntity => {
+            "this is a CA certificate (CA:TRUE). Use a certificate that the CA has signed".to_owned()
+        }
+        webpki::Error::UnsupportedCriticalExtension => {
+            "a certificate has a critical extension that the gateway does not support there, such as \
+             certificatePolicies. Reissue it without `critical`"
+                .to_owned()
+        }
+        error => format!("a certificate is invalid: {error}"),
+    }
+}
+
 /// Formats a TLS error, with a remedy for the common causes.
 pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> String {
     use rustls::Error::{General, InconsistentKeys, InvalidCertificate, NoCertificatesPresented};
-    // rustls has no variants for some errors of its parser.
-    let is = |name: &str| format!("{error:?}").contains(name);
-    if is("UnsupportedCertVersion") {
-        return "the certificate has version 1, expected 3. Sign it again with an extension, as with `openssl x509 -req -extfile FILE`"
-            .to_owned();
-    }
-    if is("CaUsedAsEndEntity") {
-        return "this is a CA certificate (CA:TRUE). Use a certificate that the CA \
-            has signed"
-            .to_owned();
-    }
-    if is("UnsupportedSignatureAlgorithm") || is("BadSignature") {
-        return format!(
-            "a certificate signature is invalid or uses an unsupported algorithm. Expected \
-                {KINDS_OF_KEYS}"
-        );
-    }
-    match error.downcast_ref() {
+
+    // The source of an I/O error skips the error that it wraps.
+    let wrapped = error.downcast_ref().and_then(std::io::Error::get_ref);
+    let cause = wrapped.map_or_else(|| error.downcast_ref(), |wrapped| wrapped.downcast_ref());
+
+    match cause {
+        Some(InvalidCertificate(CertificateError::Other(other))) => other
+            .0
+            .downcast_ref()
+            .map_or_else(|| printable(other.to_string()), explain_parser_error),
+        Some(InvalidCertificate(
+            CertificateError::BadSignature
+            | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        )) => format!(
+            "a certificate signature is invalid or uses an unsupported algorithm. Expected {KINDS_OF_KEYS}"
+        ),
         Some(InconsistentKeys(_)) => "the key does not match the first certificate".to_owned(),
         Some(General(text)) if text.contains("private key") => {
             "unsupported key type, expected RSA with 2,048 to 4,096 bits, P-256, P-384 or Ed25519".to_owned()

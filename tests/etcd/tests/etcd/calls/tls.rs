@@ -309,6 +309,64 @@ fn accepts_and_validates_go_compatible_certificates() {
 }
 
 #[test]
+fn accepts_critical_policies_and_names_what_it_cannot_verify() {
+    const POLICIES: &str = "certificatePolicies=critical,1.2.3.4";
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    let sign = |name: &str, authority: &str, digest: &str, extensions: &str| {
+        std::fs::write(certs.path("more"), extensions).unwrap();
+        certs.openssl(&format!("req {} -out request", Certificates::new_key(name)));
+        certs.openssl(&format!(
+            "x509 -req -in request -CA {authority} -CAkey {authority}.key -{digest} -extfile more -out {name}"
+        ));
+    };
+    sign("policies", "ca", "sha256", POLICIES);
+    sign("stranger", "other-ca", "sha256", POLICIES);
+    sign("sha512", "ca", "sha512", "keyUsage=digitalSignature");
+    sign(
+        "netscape",
+        "ca",
+        "sha256",
+        &format!("{POLICIES}\nnsCertType=critical,client"),
+    );
+
+    let gateway = certs.gateway(&fixture, &[]);
+    for version in ["-tls1_2", "-tls1_3"] {
+        assert!(
+            certs.is_accepted(&gateway, "policies", version),
+            "{}",
+            gateway.log()
+        );
+    }
+
+    // The log limits the rate of refusals, so each has its own gateway.
+    for (name, options, cause) in [
+        ("stranger", &[][..], "must itself be in --trusted-ca-file"),
+        ("sha512", &[], "is signed with ECDSA and SHA-512"),
+        ("netscape", &[], "critical extension 2.16.840.1.113730.1.1"),
+        (
+            "policies",
+            &["--client-cert-allowed-hostname=db"],
+            "cannot be checked",
+        ),
+    ] {
+        let gateway = certs.gateway(&fixture, options);
+        assert!(!certs.is_accepted(&gateway, name, ""), "{name}");
+        gateway.wait_for_log(cause);
+    }
+
+    let [cert, key] = ["policies", "policies.key"].map(|name| certs.path(name));
+    let url = "--listen-client-urls=https://127.0.0.1:0";
+    let (_, error) = fixture.expect(
+        1,
+        &["etcd", "IMAGE", url, "--cert-file", &cert, "--key-file", &key],
+    );
+    assert!(error.contains("Reissue it without `critical`"), "{error}");
+}
+
+#[test]
 fn enforces_tls_restriction_options() {
     let fixture = store("8M");
     let Some(certs) = Certificates::new(&fixture) else {
