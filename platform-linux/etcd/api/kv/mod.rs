@@ -9,6 +9,7 @@ mod flat;
 mod get;
 mod guarded;
 mod list;
+mod nesting;
 mod overlap;
 mod permissions;
 mod read;
@@ -91,6 +92,11 @@ async fn run_single(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)>
     .await?;
     let only = response.responses.pop().ok_or(kv::Error::BadAnswer)?;
     Ok((revision_of(response.header.as_ref()), only))
+}
+
+/// Like `txn`, but knows why a request cannot be decoded.
+pub(crate) async fn encoded_txn(caller: &Caller, request: Incoming, wire: Wire) -> Result<Encoded> {
+    Ok(wire.encode(&txn(caller, nesting::decode(request)?).await?))
 }
 
 pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
