@@ -233,7 +233,7 @@ mod tests {
         sys.write("vda/dev", "253:0");
         sys.stack("dm-1", "LVM-a", &["dm-0", "vda"]);
         sys.stack("dm-2", "LVM-b", &["sdc/sdc2"]);
-        sys.write("dm-2/dm/name", "pool_tdata");
+        sys.write("dm-2/dm/name", "vg-pool_tdata");
         for (device, words) in [
             ("sda", "one path of the multipath device dm-0"),
             ("dm-1", "vda is not backed by a disk that supports reservations"),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::BlockDevice;
 use crate::sys::inspect;
 
-/// Names that LVM reserves for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
+/// What LVM reserves in the name of a logical volume, for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
 const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig", "_wcorig"];
 
 /// DRBD's major number, as a prefix of the `dev` attribute.
@@ -14,6 +14,18 @@ const DRBD_MAJOR: &str = "147:";
 
 /// cryptsetup starts the UUID of each of its mappings with `CRYPT-` and a type. These types do not encrypt.
 const PLAINTEXT_TYPES: [&str; 3] = ["VERITY-", "INTEGRITY-", "SUBDEV-"];
+
+/// The name of a logical volume's mapping, without its volume group.
+struct LvmName {
+    volume: String,
+    layer: String,
+}
+
+impl LvmName {
+    fn is_part(&self) -> bool {
+        LVM_PARTS.iter().any(|part| self.volume.contains(part))
+    }
+}
 
 /// How much of a device's data passes through dm-crypt on its way to the disks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -90,7 +102,7 @@ impl BlockDevice {
     pub fn has_host_local_state(&self) -> bool {
         let has = |attribute, test: fn(&str) -> bool| self.text(attribute).is_some_and(|text| test(&text));
         has("md/level", |level| !["raid0", "linear"].contains(&level))
-            || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
+            || self.lvm_name().is_some_and(|name| name.is_part())
             || self.backing_device().is_some()
             || self.has("bcache/cache_mode")
             || self.is_drbd()
@@ -107,8 +119,23 @@ impl BlockDevice {
     /// Whether this layer may write while nobody uses it: any layer with host-local state, an LVM
     /// `pvmove`, or a snapshot, which may be merging.
     pub fn writes_in_background(&self) -> bool {
+        let copies = |name: LvmName| name.volume.starts_with("pvmove") || name.layer == "cow";
+        self.has_host_local_state() || self.lvm_name().is_some_and(copies)
+    }
+
+    /// `None` if this is no logical volume. Other mappings, such as a multipath alias, may have any name.
+    fn lvm_name(&self) -> Option<LvmName> {
+        let uuid = self.text("dm/uuid").unwrap_or_default();
+        if !uuid.is_empty() && !uuid.starts_with("LVM-") {
+            return None;
+        }
+
         // LVM joins group, volume and layer with dashes, and doubles each dash within them.
-        let name = self.text("dm/name").unwrap_or_default().replace("--", "_");
-        self.has_host_local_state() || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")
+        let name = self.text("dm/name")?.replace("--", "+");
+        let mut parts = name.split('-').skip(1).map(str::to_owned);
+        Some(LvmName {
+            volume: parts.next()?,
+            layer: parts.next().unwrap_or_default(),
+        })
     }
 }

@@ -128,3 +128,24 @@ fn finds_encryption_at_any_depth_of_the_stack() {
         assert_eq!(device.encryption(), expected, "{}", device.name());
     }
 }
+
+#[test]
+fn reserved_lvm_strings_count_only_in_the_name_of_a_logical_volume() {
+    for (uuid, name, is_part) in [
+        ("LVM-a-tdata", "vg-pool_tdata", true),
+        ("LVM-a", "my--vg-my--data_rimage_0", true),
+        ("LVM-a", "vg_vdata-quorum", false),
+        ("LVM-a", "vg-old--tdata", false),
+        ("mpath-36", "ora_tdata01", false),
+        ("mpath-36", "db-ora_tdata01", false),
+        ("mpath-36", "db-pvmove0", false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let device = BlockDevice(folder.path().to_owned());
+        device.write("dm/uuid", uuid);
+        device.write("dm/name", name);
+
+        assert_eq!(device.has_host_local_state(), is_part, "{name}");
+        assert_eq!(device.writes_in_background(), is_part, "{name}");
+    }
+}
