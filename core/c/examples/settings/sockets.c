@@ -2,12 +2,13 @@
 
 #include "sockets.h"
 
-#include <errno.h>
 #include <string.h>
 #include <sys/socket.h>
 
-/* lwIP declares the rest in <sys/socket.h> too, and neither it nor newlib has all of these headers. */
+/* lwIP declares the rest in <sys/socket.h> too, and neither it nor newlib has all of these headers.
+ * With LWIP_PROVIDE_ERRNO it also has its own errno, which that of the C library must not replace. */
 #ifndef LWIP_SOCKET
+#include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
