@@ -20,7 +20,7 @@ use crate::entropy;
 pub(crate) enum ChangeError {
     /// The volume cannot be read or written.
     Volume(OfflineError),
-    /// A node on this host has locked the device.
+    /// A node has locked the device.
     Held,
     /// The superblock names a leader that was neither fenced nor stopped cleanly.
     ServerLive(Ballot),
@@ -41,7 +41,10 @@ impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Volume(error) => write!(f, "{error}"),
-            Self::Held => f.write_str("an ostrakon node on this host is using the device: stop it first"),
+            Self::Held => f.write_str(
+                "an ostrakon node on this host is using the device: stop it first. With an image file on NFS, that \
+                 node may run on any host",
+            ),
             Self::ServerLive(ballot) => write!(
                 f,
                 "the superblock names leader {ballot}, which is running or did not stop cleanly. \

@@ -235,7 +235,8 @@ impl fmt::Display for FormatError {
             Self::InUse(path) => write!(
                 f,
                 "{} is in use on this host by an ostrakon node, a filesystem, a volume manager or another \
-                 tool: release it first. --force formats it anyway, and destroys its data",
+                 tool: release it first. With an image file on NFS, a node on any host counts too. --force \
+                 formats it anyway, and destroys its data",
                 path.display()
             ),
             Self::TooSmall { found, expected } => write!(

@@ -91,7 +91,7 @@ pub fn salvage(volume: &Path) -> Result<Vec<u8>, Failure> {
 
 /// What a voter does for [`Output::Verify`](ostrakon_mirror::Output::Verify).
 pub fn verify_replica(replica: &Path, first_checkpoint: u64) -> ostrakon_mirror::Verification {
-    mirror::verify_replica(replica, first_checkpoint)
+    mirror::verify_replica(replica, &|| Volume::open(replica, Access::Read), first_checkpoint)
 }
 
 /// `ostrakon upgrade --copy`, which upgrades a replica's store format. Returns whether there was anything

@@ -3,7 +3,7 @@
 //! Other hosts write to the same device, so reads must bypass the page cache. For the tools, this module
 //! also remaps the superblocks of a replica or witness, whose first blocks hold mirror labels.
 
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +35,8 @@ pub enum Access {
     Exclusive,
 }
 
-/// The mode of a host-local advisory lock (flock(2)) on a device.
+/// The mode of an advisory lock (flock(2)) on a device. Only this host sees the lock of a block device. A
+/// network filesystem such as NFS may extend that of an image file to all hosts.
 #[doc(alias = "lock mode")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hold {
@@ -207,20 +208,27 @@ impl DeviceFile {
         if access == Access::Exclusive && kind == DeviceKind::Block {
             flags |= OFlags::EXCL;
         }
-        match Self::open_as(path, kind, flags, Caching::Direct) {
+        match Self::open_as(path, path, kind, flags, Caching::Direct) {
             Err(Errno::INVAL) if kind == DeviceKind::Image => {
-                Self::open_as(path, kind, flags, Caching::PageCache).map_err(os)
+                Self::open_as(path, path, kind, flags, Caching::PageCache).map_err(os)
             }
             opened => opened.map_err(os),
         }
     }
 
-    fn open_as(path: &Path, kind: DeviceKind, flags: OFlags, caching: Caching) -> Result<Self, Errno> {
+    /// Opens `source`, which is `path` or another name of the same file.
+    fn open_as(
+        source: &Path,
+        path: &Path,
+        kind: DeviceKind,
+        flags: OFlags,
+        caching: Caching,
+    ) -> Result<Self, Errno> {
         let cached = match caching {
             Caching::Direct => OFlags::DIRECT,
             Caching::PageCache => OFlags::SYNC,
         };
-        let fd = rustix::fs::open(path, flags | cached, Mode::empty())?;
+        let fd = rustix::fs::open(source, flags | cached, Mode::empty())?;
         let file = Descriptor::new(fd, (kind == DeviceKind::Block).then_some(path));
         if !flags.contains(OFlags::RDWR) {
             file.abandon_reads_at_exit();
@@ -236,6 +244,17 @@ impl DeviceFile {
             has_stalled_one: AtomicBool::new(false),
             mirrored: None,
             saved: None,
+        })
+    }
+
+    /// Opens the same file again for reading, even if it has been moved or deleted. The result holds no lock.
+    #[doc(hidden)]
+    pub fn reopen_for_reading(&self) -> Result<Self, OpenError> {
+        let own = PathBuf::from(format!("/proc/self/fd/{}", self.file.as_fd().as_raw_fd()));
+        let flags = OFlags::CLOEXEC | OFlags::RDONLY;
+        Self::open_as(&own, &self.path, self.kind, flags, self.caching).map_err(|error| OpenError::Os {
+            path: self.path.clone(),
+            error: error.into(),
         })
     }
 
@@ -367,7 +386,7 @@ impl DeviceFile {
         self.within_timeout(|file| Ok(rustix::fs::seek(file, SeekFrom::End(0))?))
     }
 
-    /// Takes an advisory lock until this file is closed. Returns `false` if another process on this host
+    /// Takes an advisory lock until this file is closed. Returns `false` if another process
     /// has a conflicting one. Always succeeds on a filesystem without locks: the lock only guards against
     /// operator mistakes, and safety does not depend on it.
     #[doc(alias = "flock")]

@@ -45,7 +45,14 @@ fn writes_are_visible_across_processes_without_direct_io() {
     let image = image(4);
     let open = || {
         let flags = OFlags::RDWR | OFlags::CLOEXEC;
-        DeviceFile::open_as(image.path(), DeviceKind::Image, flags, Caching::PageCache).unwrap()
+        DeviceFile::open_as(
+            image.path(),
+            image.path(),
+            DeviceKind::Image,
+            flags,
+            Caching::PageCache,
+        )
+        .unwrap()
     };
     let one = open();
     let two = open();

@@ -6,9 +6,9 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mio::{Registry, Token};
@@ -20,9 +20,10 @@ use ostrakon_mirror::{Device, Mirror};
 use rustix::io::Errno;
 
 use super::Wake;
-use crate::disk::{BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
+use crate::disk::{Access, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
 use crate::host::store::DISK_REQUESTS_MAX;
 use crate::offline::mirror::extend_replica;
+use crate::offline::{OfflineError, Volume};
 use crate::sys::file_id::identity;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -73,11 +74,29 @@ impl BlockIo for LockedFile {
     }
 }
 
+/// Lets another thread read the file that the mirror uses. Its path may name another file by now, or none.
+pub(super) struct FileInUse {
+    pub(super) path: PathBuf,
+    /// Weak, because a closed replica must be unlocked before it is reopened.
+    file: Weak<LockedFile>,
+}
+
+impl FileInUse {
+    pub(super) fn open(&self) -> Result<Volume, OfflineError> {
+        match self.file.upgrade().map(|file| file.0.reopen_for_reading()) {
+            Some(reopened) => Volume::on(reopened.map_err(OfflineError::Open)?),
+            // The mirror will reopen it by its path too.
+            None => Volume::open(&self.path, Access::Read),
+        }
+    }
+}
+
 pub(super) struct DeviceDriver {
     device: Device,
     pub(super) path: PathBuf,
     /// `None` while the device is closed.
     pool: Option<Pool>,
+    file: Weak<LockedFile>,
     events: Receiver<DeviceEvent>,
     /// Asks the thread to reopen the device after this delay.
     reopen: Sender<Duration>,
@@ -161,6 +180,7 @@ impl DeviceDriver {
             device,
             path: path.to_owned(),
             pool: None,
+            file: Weak::new(),
             events,
             reopen,
             wake,
@@ -205,6 +225,13 @@ impl DeviceDriver {
         self.missing_extent.store(blocks.unwrap_or(0), Ordering::Relaxed);
         if blocks.is_none() {
             self.extension_error = None;
+        }
+    }
+
+    pub(super) fn file_in_use(&self) -> FileInUse {
+        FileInUse {
+            path: self.path.clone(),
+            file: self.file.clone(),
         }
     }
 
@@ -258,11 +285,9 @@ impl DeviceDriver {
     }
 
     fn open(&mut self, now: Instant, file: DeviceFile, mirror: &mut Mirror) {
-        match Pool::start(
-            Arc::new(LockedFile(file)),
-            TRANSFER_BLOCKS_MAX,
-            Arc::clone(&self.wake),
-        ) {
+        let file = Arc::new(LockedFile(file));
+        self.file = Arc::downgrade(&file);
+        match Pool::start(file, TRANSFER_BLOCKS_MAX, Arc::clone(&self.wake)) {
             Ok(mut pool) => {
                 pool.allow_more(if self.device == Device::Copy {
                     DISK_REQUESTS_MAX

@@ -4,7 +4,6 @@
 //! long as the operator keeps any.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
@@ -13,6 +12,7 @@ use ostrakon_core::platform::time::Instant;
 use ostrakon_mirror::{ExportName, Mirror, Verification};
 
 use super::Wake;
+use super::device::FileInUse;
 use crate::offline::mirror::{Exports, UndoStorage, verify_replica};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ enum ExportEvent {
 }
 
 pub(super) struct ExportDriver {
-    requests: Sender<ExportRequest>,
+    requests: Sender<(ExportRequest, FileInUse)>,
     events: Receiver<ExportEvent>,
     pub(super) files: Vec<String>,
     pub(super) error: Option<String>,
@@ -42,12 +42,7 @@ pub(super) struct ExportDriver {
 }
 
 /// The thread. It runs until the driver is dropped.
-fn serve(
-    replica: &Path,
-    storage: &UndoStorage,
-    requests: &Receiver<ExportRequest>,
-    emit: &dyn Fn(ExportEvent),
-) {
+fn serve(storage: &UndoStorage, requests: &Receiver<(ExportRequest, FileInUse)>, emit: &dyn Fn(ExportEvent)) {
     let exports = Exports(storage);
     let mut listed = Vec::new();
     loop {
@@ -62,12 +57,14 @@ fn serve(
         } else {
             LIST_INTERVAL
         }) {
-            Ok(ExportRequest::Verify { first_checkpoint }) => {
-                emit(ExportEvent::Verified(verify_replica(replica, first_checkpoint)));
+            Ok((ExportRequest::Verify { first_checkpoint }, replica)) => {
+                let verification = verify_replica(&replica.path, &|| replica.open(), first_checkpoint);
+                emit(ExportEvent::Verified(verification));
             }
-            Ok(ExportRequest::Write(name)) => {
+            Ok((ExportRequest::Write(name), replica)) => {
                 let explain = |error| format!("{}: {error}", exports.path(name).display());
-                emit(ExportEvent::Ended(exports.write(name).map_err(explain)));
+                let written = exports.write(name, &|| replica.open());
+                emit(ExportEvent::Ended(written.map_err(explain)));
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -76,13 +73,13 @@ fn serve(
 }
 
 impl ExportDriver {
-    pub(super) fn start(replica: PathBuf, storage: Arc<UndoStorage>, wake: Wake) -> io::Result<Self> {
+    pub(super) fn start(storage: Arc<UndoStorage>, wake: Wake) -> io::Result<Self> {
         let (requests, queue) = mpsc::channel();
         let (sender, events) = mpsc::channel();
         let emit = move |event| sender.send(event).map_or((), |()| wake());
         std::thread::Builder::new()
             .name("ostrakon-export".to_owned())
-            .spawn(move || serve(&replica, &storage, &queue, &emit))?;
+            .spawn(move || serve(&storage, &queue, &emit))?;
         Ok(Self {
             requests,
             events,
@@ -93,11 +90,11 @@ impl ExportDriver {
         })
     }
 
-    pub(super) fn submit(&mut self, request: ExportRequest) {
+    pub(super) fn submit(&mut self, request: ExportRequest, replica: FileInUse) {
         self.is_running |= matches!(request, ExportRequest::Write(_));
         self.is_verifying |= matches!(request, ExportRequest::Verify { .. });
         // The thread lives as long as this value.
-        let _ = self.requests.send(request);
+        let _ = self.requests.send((request, replica));
     }
 
     /// Returns whether `files` or `error` may have changed.

@@ -143,7 +143,7 @@ impl MirrorDriver {
         Ok(Self {
             link: Link::listen(settings, registry, token)?,
             undo: UndoDriver::start(Arc::clone(&storage), Arc::clone(wake))?,
-            export: ExportDriver::start(replica.clone(), storage, Arc::clone(wake))?,
+            export: ExportDriver::start(storage, Arc::clone(wake))?,
             replica: driver(Device::Copy, replica)?,
             witness: driver(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
@@ -228,10 +228,12 @@ impl MirrorDriver {
                 Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
                 Output::Reopen => self.replica.close(),
                 Output::Verify { first_checkpoint } => {
-                    self.export.submit(ExportRequest::Verify { first_checkpoint });
+                    let request = ExportRequest::Verify { first_checkpoint };
+                    self.export.submit(request, self.replica.file_in_use());
                 }
                 Output::Export(name) => {
-                    self.export.submit(ExportRequest::Write(name));
+                    self.export
+                        .submit(ExportRequest::Write(name), self.replica.file_in_use());
                     self.diagnostics.invalidate();
                 }
                 Output::Connect(to) => self.link.connect(now, to),

@@ -13,20 +13,22 @@ use ostrakon_core::BlockNo;
 use ostrakon_mirror::{ExportName, Verification};
 
 use super::{MirrorError, Result, UndoStorage};
-use crate::disk::Access;
-use crate::offline::Volume;
 use crate::offline::archive::{Gaps, Leases, Users, Writer};
 use crate::offline::store::{Salvage, Source, StoreError, online};
+use crate::offline::{OfflineError, Volume};
 use crate::stderr_log::log_error;
 use crate::sys::durable::sync_with_name;
 
 const COMPLETE: &str = ".jsonl";
 const UNFINISHED: &str = ".part";
 
+/// Opens a replica for reading. A voter keeps using a file that was moved or deleted, so a path does not suffice.
+type OpenReplica<'a> = &'a dyn Fn() -> std::result::Result<Volume, OfflineError>;
+
 /// Executes [`Output::Verify`](ostrakon_mirror::Output::Verify), which decides whether the peer is exported.
-pub(crate) fn verify_replica(replica: &Path, first_checkpoint: u64) -> Verification {
+pub(crate) fn verify_replica(replica: &Path, open: OpenReplica<'_>, first_checkpoint: u64) -> Verification {
     let scan = || -> Result<Option<BlockNo>> {
-        let volume = Volume::open(replica, Access::Read)?;
+        let volume = open()?;
         Ok(online::find_corrupt_page(
             &Source::open(&volume)?,
             first_checkpoint,
@@ -107,7 +109,7 @@ impl Exports<'_> {
     }
 
     /// Durably writes what `kv export --salvage` would, with mode 600.
-    pub(crate) fn write(&self, name: ExportName) -> Result<()> {
+    pub(crate) fn write(&self, name: ExportName, open: OpenReplica<'_>) -> Result<()> {
         let failed = |error: io::Error| MirrorError::Refused(error.to_string());
         let path = self.path(name);
         if path.is_file() {
@@ -132,7 +134,7 @@ impl Exports<'_> {
             .suffix(UNFINISHED)
             .tempfile_in(&directory.path)
             .map_err(failed)?;
-        let volume = Volume::open(&self.0.replica, Access::Read)?;
+        let volume = open()?;
         let mut writer = Writer::new(BufWriter::new(file.as_file()));
         let gaps = match Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {})) {
             Ok(salvage) => {
