@@ -111,9 +111,8 @@ impl Alarms {
             && self.causes().corrupt_block.replace(block) != Some(block)
         {
             self.note_corruption(format_args!(
-                "block {block} of the store is corrupt. `ostrakon kv verify DEVICE` shows which keys a \
-                 repair would lose. To repair, stop all nodes, and run `ostrakon kv repair DEVICE` on one \
-                 host"
+                "block {block} of the store is corrupt. Run `ostrakon kv verify DEVICE`, which shows how to repair \
+                 it, and which keys that would lose"
             ));
         }
     }

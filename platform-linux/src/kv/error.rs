@@ -48,9 +48,8 @@ impl fmt::Display for Error {
             Self::System(message) => f.write_str(message),
             Self::Store(Failure::Stuck { block, .. }) if *block != Failure::NO_FREE_PAGE => write!(
                 f,
-                "block {block} is corrupt, so the store cannot continue. `ostrakon kv verify DEVICE` shows \
-                 which keys a repair would lose. To repair, stop all nodes, and run `ostrakon kv repair \
-                 DEVICE` on one host"
+                "block {block} is corrupt, so the store cannot continue. Run `ostrakon kv verify DEVICE`, \
+                 which shows how to repair it, and which keys that would lose"
             ),
             Self::Store(failure) => write!(f, "{failure}"),
             Self::NoServer(time) => write!(

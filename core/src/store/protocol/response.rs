@@ -173,21 +173,21 @@ impl fmt::Display for Failure {
             Self::TooManyWatches => f.write_str("too many watches on the leader: cancel one first"),
             Self::Damaged(block) => write!(
                 f,
-                "block {} of the store is corrupt: stop all nodes, and run `ostrakon kv repair DEVICE` on \
-                 one host. The repair may lose keys",
+                "block {} of the store is corrupt. Run `ostrakon kv verify DEVICE`, which shows how to repair it, \
+                 and which keys that would lose",
                 block.0
             ),
             Self::Stuck {
                 block: Self::NO_FREE_PAGE,
                 ..
             } => f.write_str(
-                "the store has no free page to replay its log: stop all nodes, and run `ostrakon kv repair \
-                 DEVICE` on one host",
+                "the store has no free page to replay its log. Run `ostrakon kv verify DEVICE`, which shows how to \
+                 repair it",
             ),
             Self::Stuck { block, revision } => write!(
                 f,
-                "block {} of the store is corrupt, so writes fail; revision {revision} can be read. Stop all \
-                 nodes, and run `ostrakon kv repair DEVICE` on one host, which may lose keys",
+                "block {} of the store is corrupt, so writes fail; revision {revision} can be read. Run \
+                 `ostrakon kv verify DEVICE`, which shows how to repair it, and which keys that would lose",
                 block.0
             ),
         }

@@ -91,17 +91,17 @@ impl fmt::Display for FlawKind {
                 `grow`; run that command again"
             }
             (Self::Label, _) => {
-                "the store label; no keys are lost, but the store needs `kv repair`, after which `kv usage` \
+                "the store label; no keys are lost, but the store needs a repair, after which `kv usage` \
                  may show different limits"
             }
             (Self::FirstCheckpoint, _) => {
-                "a leader's first checkpoint record; no keys are lost, but the store needs `kv repair`"
+                "a leader's first checkpoint record; no keys are lost, but the store needs a repair"
             }
             (Self::Checkpoint, _) => "the latest checkpoint record, and the revision history",
-            (Self::Map, _) => "the page allocation map; no keys are lost, but the store needs `kv repair`",
+            (Self::Map, _) => "the page allocation map; no keys are lost, but the store needs a repair",
             (Self::LogCopy, _) => "one of two copies of a write-ahead log block; no keys are lost",
             (Self::Log, _) => "the write-ahead log, which holds the latest changes",
-            (Self::Inner, _) => "an inner B+tree page; no keys are lost, but the store needs `kv repair`",
+            (Self::Inner, _) => "an inner B+tree page; no keys are lost, but the store needs a repair",
             (Self::Rows(..), _) => "a page with history, leases, users or parts of long keys or values",
             (Self::Reported, _) => {
                 "a page that a leader reported as corrupt; `kv verify` lists the affected keys"

@@ -132,9 +132,8 @@ impl fmt::Display for StoreError {
             Self::NoLabel => write!(f, "all copies of the store label are corrupt, or were written by a \
                 later release: use that release. Otherwise, {RESTORE}"),
             Self::Unrecoverable(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
-            Self::NeedsRepair(block) => write!(f, "block {block} is corrupt: stop all nodes, and run \
-                `ostrakon kv repair` first. `kv verify` shows in advance which data the repair would \
-                discard"),
+            Self::NeedsRepair(block) => write!(f, "block {block} is corrupt, and must be repaired first. Run \
+                `ostrakon kv verify`, which shows how, and which keys that would lose"),
             Self::Unreadable(block) => write!(f, "block {block} cannot be read, but may be intact, so nothing \
                 has changed. Check the device and its paths, and repeat this command. If the errors are \
                 permanent, add --accept-loss, which discards the data listed above"),

@@ -45,7 +45,7 @@ fn repair_recovers_puts_after_checkpoint_record_loss() {
     stop_with(&mut site, &killed);
     assert!(site.stdout(1, "kv verify IMAGE").contains("checkpoint record"));
     site.leader = site.fixture.voter(&[]);
-    site.expect_error(1, "kv put IMAGE next x", "kv repair");
+    site.expect_error(1, "kv put IMAGE next x", "kv verify");
     site.leader.expect_clean_stop();
     // A slow machine has made a second checkpoint, which costs the history.
     let repaired = site.feed("kv repair IMAGE", b"");

@@ -45,7 +45,7 @@ fn corrupt_leaf_is_shown_and_repaired() {
         0,
         "a clean stop leaves no log"
     );
-    site.expect_error(1, "kv put IMAGE k000900 again", "kv repair");
+    site.expect_error(1, "kv put IMAGE k000900 again", "kv verify");
     until("the status", || {
         site.stdout(0, "status IMAGE").contains("damaged")
     });

@@ -47,7 +47,7 @@ async fn store_whose_only_leaf_is_corrupt_has_alarm_until_its_repair() {
     assert!(client.get("readyz").await.1.contains("[-]data_corruption"));
     let status = client.call("maintenance/status", json!({})).await;
     assert!(status["errors"].to_string().contains("CORRUPT"), "{status}");
-    gateway.wait_for_log("ostrakon kv repair");
+    gateway.wait_for_log("ostrakon kv verify");
     gateway.command.signal(Signal::TERM);
     gateway.command.wait_exit();
     fixture.expect(10, &["kv", "repair", "IMAGE"]);
@@ -84,5 +84,5 @@ async fn corruption_found_by_other_client_raises_alarm() {
             .1
             .contains("ALARM CORRUPT")
     );
-    gateway.wait_for_log("of the store is corrupt. `ostrakon kv verify");
+    gateway.wait_for_log("of the store is corrupt. Run `ostrakon kv verify");
 }
