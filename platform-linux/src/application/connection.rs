@@ -22,7 +22,7 @@ use crate::disk::Access;
 use crate::fence::is_address_of_this_host;
 use crate::host::{Host, HostOptions, Order};
 use crate::offline::Volume;
-use crate::offline::reserved::check_owner;
+use crate::offline::reserved::check_owner_as_client;
 use crate::runtime::{MountLock, Note, RuntimeDir};
 use crate::sys::bounded;
 use crate::sys::root::Root;
@@ -356,7 +356,7 @@ fn limited(timeout: std::time::Duration) -> Duration {
 
 fn open_owned(device: &Path, spec: Spec) -> io::Result<Volume> {
     let volume = Volume::open(device, Access::Read).map_err(io::Error::other)?;
-    check_owner(&volume, spec.label()).map_err(io::Error::other)?;
+    check_owner_as_client(&volume, spec.label()).map_err(io::Error::other)?;
     Ok(volume)
 }
 

@@ -64,6 +64,18 @@ pub(crate) fn application_label(volume: &Volume) -> Option<Label> {
     StoreHead::read(volume).is_none().then_some(label)
 }
 
+/// Like [`check_owner`], for a client, which cannot upgrade the state.
+pub(crate) fn check_owner_as_client(volume: &Volume, own: Label) -> Result<(), String> {
+    match application_label(volume) {
+        Some(found) if found.precedes(&own) => Err(format!(
+            "{} belongs to the application {found}; expected {own}. This client is newer than the state, so it can \
+             connect only after a voter of the new build has led: see docs/direct-writers.md#upgrade",
+            volume.device().path().display()
+        )),
+        _ => check_owner(volume, own),
+    }
+}
+
 /// Fails if the area belongs to a store or to another application.
 pub(crate) fn check_owner(volume: &Volume, own: Label) -> Result<(), String> {
     let path = volume.device().path().display();
