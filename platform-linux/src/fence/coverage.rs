@@ -174,6 +174,17 @@ impl Silencing {
         }
     }
 
+    /// One line for the log, with the most likely failure that this combination does not cover.
+    pub(crate) fn summary(self) -> String {
+        let uncovered = self.row().with(|survives| survives == Survives::No);
+        let limit = match uncovered.first() {
+            _ if self.kill => "only for trials on one host".to_owned(),
+            Some(failure) => format!("NOT safe after {failure}, among others"),
+            None => "safe only under certain conditions".to_owned(),
+        };
+        format!("{self}: {limit}. See docs/fences.md#what-each-fence-covers")
+    }
+
     /// The failures that this combination covers.
     pub(crate) fn row(self) -> Row {
         Row(FAILURES.map(|failure| (failure, self.survives(failure))))
@@ -318,6 +329,23 @@ mod tests {
                 other => assert_eq!(other, Survives::No),
             }
         }
+    }
+
+    #[test]
+    fn summary_is_short_and_names_the_likeliest_gap() {
+        for silencing in COMBINATIONS {
+            assert!(silencing.summary().len() < 200, "{}", silencing.summary());
+        }
+        assert!(
+            COMBINATIONS[1]
+                .summary()
+                .starts_with("kill agent: only for trials")
+        );
+        assert!(
+            COMBINATIONS[3]
+                .summary()
+                .starts_with("lease: NOT safe after a frozen process")
+        );
     }
 
     #[test]

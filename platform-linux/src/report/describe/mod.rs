@@ -475,7 +475,7 @@ fn describe_notice(notice: &Notice) -> Description {
                     "survives_if": row.with(|survives| matches!(survives, Survives::If(_))),
                     "does_not_survive": row.with(|survives| survives == Survives::No),
                 }),
-                format!("{silencing}: {row}"),
+                silencing.summary(),
             )
         }
         Notice::Fence(report) => describe_report(report),
