@@ -157,6 +157,7 @@ mod tests {
                 how,
                 failures,
                 was_skipped: false,
+                covers_address: false,
             }))
         };
         let failure = [

@@ -471,6 +471,7 @@ mod tests {
                 how,
                 failures: Vec::new(),
                 was_skipped,
+                covers_address: false,
             };
             metrics.count(&HostEvent::Notice(Notice::Fence(report)), "fence_report");
         }

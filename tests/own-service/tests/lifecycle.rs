@@ -2,6 +2,8 @@
 
 #[path = "lifecycle/fenced.rs"]
 mod fenced;
+#[path = "lifecycle/shared_fence.rs"]
+mod shared_fence;
 
 use std::fs;
 use std::io::{PipeWriter, Write};
@@ -402,6 +404,7 @@ fn standby_counts_only_if_it_could_serve_the_state() {
 
     assert!(refusal(&fixture, &[("VERSION", "2")], &PATIENT, 3).contains("Application::upgrade"));
     let second: Build<'_> = &[("VERSION", "2"), ("CONVERTS", "1")];
+    assert!(client(&fixture, second).result().contains("This client is newer"));
     let _new = voter(&fixture, second, &PATIENT);
     wait::until("the move", || fixture.run(&["move", "IMAGE"]).status.success());
     assert_eq!(holder.call("1"), "Request(WrongApplication)");

@@ -37,6 +37,8 @@ pub(in crate::fence) struct AgentCall {
     pub(in crate::fence) volume: VolumeId,
     pub(in crate::fence) host: LogEntry,
     pub(in crate::fence) pairs: Pairs,
+    /// See [`FenceReport::covers_address`](crate::fence::FenceReport::covers_address).
+    pub(in crate::fence) covers_address: bool,
     /// Those of the whole map, because a script may read the file itself.
     secrets: Secrets,
     /// Marks the agent as rebooting, until this call is dropped.
@@ -70,6 +72,7 @@ impl AgentCall {
             volume,
             host,
             pairs,
+            covers_address: false,
             secrets,
             reboot: None,
         }
@@ -105,6 +108,12 @@ impl AgentCall {
         }
         if result.as_ref().is_err_and(AgentError::has_survived) {
             attempt.note_survivor();
+            if let Some(why) = attempt.cancellation() {
+                return Err(format!(
+                    "{agent} was cancelled, because {why}. This user cannot kill it, as behind sudo, so the host \
+                     may still lose power"
+                ));
+            }
         } else if let (Err(AgentError::TimedOut { .. }), Some(why)) = (&result, attempt.cancellation()) {
             attempt.await_timeout(agent);
             return Err(format!(

@@ -260,11 +260,6 @@ impl FenceAgent {
     /// Whether the agent implements the ClusterLabs interface. Any other program might treat every action
     /// as `off`, so it is never asked for metadata or status.
     fn is_standard(&self) -> bool {
-        let uses_library = |path: PathBuf| {
-            let mut head = Vec::new();
-            let _ = fs::File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
-            String::from_utf8_lossy(&head).contains("\nfrom fencing import")
-        };
         self.input == Input::Lines
             && match self.launched() {
                 [agent] => find_executable(agent).is_some_and(uses_library),
@@ -274,6 +269,17 @@ impl FenceAgent {
                             || find_executable(&self.program).is_some_and(uses_library))
                 }
             }
+    }
+
+    /// Whether a success proves that a whole machine was off. Any other program may use `ostrakon_rid` to stop only
+    /// one process, but the ClusterLabs library drops the parameters that an agent does not declare.
+    pub(super) fn powers_off_machine(&self) -> bool {
+        let program = self.launched().first().unwrap_or(&self.program);
+        self.effect() == FenceEffect::Power
+            && self
+                .metadata()
+                .is_some_and(|metadata| metadata.lacks("ostrakon_rid"))
+            && find_executable(program).is_some_and(uses_library)
     }
 
     /// The metadata of a ClusterLabs agent. Runs the agent, and so blocks, unless the result is cached.
@@ -390,6 +396,13 @@ impl FenceAgent {
             None => AgentError::TimedOut { agent, limit, stderr },
         })
     }
+}
+
+/// Whether this program is built on the Python library of the ClusterLabs agents.
+fn uses_library(path: PathBuf) -> bool {
+    let mut head = Vec::new();
+    let _ = fs::File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    String::from_utf8_lossy(&head).contains("\nfrom fencing import")
 }
 
 fn find_executable(program: &str) -> Option<PathBuf> {

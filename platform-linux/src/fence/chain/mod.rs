@@ -117,7 +117,12 @@ impl<'a> Chain<'a> {
         for mut call in calls {
             let limit = attempt.time_left().mul_f64(need(&call).div_duration_f64(needs));
             match call.fence(limit, attempt) {
-                Ok(()) => return Some(call),
+                Ok(()) => {
+                    call.covers_address = is_client(&host)
+                        && !sections.of(&call.agent).has_line_for(&host)
+                        && call.agent.powers_off_machine();
+                    return Some(call);
+                }
                 Err(why) => failures.push(why),
             }
             if attempt.is_obsolete() {

@@ -371,3 +371,28 @@ fn warns_about_excessive_delay_and_shared_login() {
         .agent("pdu", "", "")
         .expect_refusal("unknown section \"pud\"");
 }
+
+#[test]
+fn only_a_library_agent_that_fences_a_client_by_address_covers_that_address() {
+    const LIBRARY: &str = "exit 0\nfrom fencing import *";
+    const MAP: &str = "client 10.0.0.2 plug=2\n";
+    let covers = |name: &str, parameter: &str, body: &str, map: &str, port: u16| {
+        let rack = Rack::new(map).agent(name, &with_parameters(&["plug", parameter]), body);
+        let mut victim = victim(&format!("10.0.0.2:{port}"), "");
+        victim.ballot.term.0 = port.into();
+
+        let mut fencer = Fencer::new(rack.config.clone(), Arc::new(|| {}));
+        fencer.start(&FenceRequest { victim, attempt: 1 });
+        let report = ostrakon_harness::wait::find("the report", || fencer.next_report());
+        assert!(report.how.is_some(), "{report:?}");
+        report.covers_address
+    };
+
+    assert!(covers("fence_x", "ip", LIBRARY, MAP, 0));
+    assert!(!covers("fence_x", "ip", LIBRARY, MAP, 7), "a voter");
+    assert!(!covers("fence_x", "ip", "", MAP, 0), "it could read the ID");
+    assert!(!covers("fence_x", "ostrakon_rid", LIBRARY, MAP, 0));
+    assert!(!covers("fence_brocade", "ip", LIBRARY, MAP, 0));
+    let own_line = format!("{MAP}000000000000001f plug=3");
+    assert!(!covers("fence_x", "ip", LIBRARY, &own_line, 0));
+}

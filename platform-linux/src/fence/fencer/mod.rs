@@ -117,6 +117,9 @@ pub struct FenceReport {
     pub failures: Vec<String>,
     /// Whether the fence was skipped or cancelled, because it was no longer needed.
     pub was_skipped: bool,
+    /// The victim is a client, and an agent has powered off the machine that its address selects. The fence of
+    /// another client at that address would do exactly the same. A voter's port or plug may select less.
+    pub(crate) covers_address: bool,
 }
 
 impl FenceReport {
@@ -141,6 +144,7 @@ struct MethodResult {
     failures: Vec<String>,
     /// The call that powers the victim on again, once the result has been reported.
     restart: Option<AgentCall>,
+    covers_address: bool,
 }
 
 impl MethodResult {
@@ -149,6 +153,7 @@ impl MethodResult {
             how: Some(how),
             failures: Vec::new(),
             restart: None,
+            covers_address: false,
         }
     }
 
@@ -157,6 +162,7 @@ impl MethodResult {
             how: None,
             failures: vec![why.into()],
             restart: None,
+            covers_address: false,
         }
     }
 }
@@ -433,6 +439,7 @@ impl Fencer {
                 how: tried.how,
                 failures,
                 was_skipped,
+                covers_address: tried.covers_address,
             });
         }
         None
@@ -532,6 +539,7 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
     MethodResult {
         how: confirmed.as_ref().map(|call| how(call.agent.to_string())),
         failures,
+        covers_address: confirmed.as_ref().is_some_and(|call| call.covers_address),
         restart: confirmed.filter(AgentCall::needs_power_on),
     }
 }

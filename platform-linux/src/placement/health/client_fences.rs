@@ -14,6 +14,7 @@ use ostrakon_core::{Rid, VolumeId};
 use super::boot_allowance::{BOOT_ALLOWANCE, BootAllowance};
 use super::fenced_hosts::FencedHosts;
 use super::own_clients::OwnClients;
+use super::powered_off::PoweredOff;
 use crate::clock;
 use crate::fence::{ClientHosts, FenceAgent, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
 use crate::host::{HostEvent, Notice, Orders};
@@ -55,6 +56,7 @@ pub(super) struct ClientFences {
     /// This voter, unless its fence can kill a process on its own host.
     unfenceable: Option<LogEntry>,
     fenced_hosts: FencedHosts,
+    powered_off: PoweredOff,
     own_clients: OwnClients,
     pub(super) boot_allowance: BootAllowance,
     reload: Background<()>,
@@ -87,6 +89,7 @@ impl ClientFences {
             volume: config.volume,
             unfenceable: (!config.agents.iter().any(FenceAgent::is_kill)).then_some(config.own),
             fenced_hosts: FencedHosts::default(),
+            powered_off: PoweredOff::default(),
             own_clients: OwnClients::new(&config, orders),
             boot_allowance: BootAllowance::new(clock::now()),
             fencer: Fencer::of_node(config, Arc::new(move || wake.wake_up())),
@@ -110,6 +113,8 @@ impl ClientFences {
         mount.set_may_be_fenced(now, self.own_clients.poll(now));
         self.boot_allowance
             .note_connections(|client| mount.is_client_connected(client));
+        self.powered_off
+            .note_connections(now, |client| mount.is_client_connected(client));
 
         let leads = mount.writes_until(now).is_some();
         match &mut mount.service().application {
@@ -133,6 +138,9 @@ impl ClientFences {
         if !leads {
             quarantined.clear();
         }
+        // Only the leader sees whether a client has survived.
+        self.powered_off
+            .retain(|rid| leads && server.fenced_clients().any(|client| client.rid == rid));
         for client in &mut quarantined {
             client.is_fence_due |= self.fenced_hosts.has(client.rid) && server.is_report_overdue(now);
             client.is_fence_due &= !self.boot_allowance.delays_fence(now, client.rid);
@@ -149,7 +157,15 @@ impl ClientFences {
         }
         if let Some((report, client)) = self.fencer.next_report().zip(self.running) {
             self.running = None;
+            let table = server.fenced_clients().map(|other| client_as_victim(&other));
+            self.powered_off
+                .add(now, &client_as_victim(&client), &report, table);
             notices.extend(self.record(now, &client, report));
+        }
+        for client in &quarantined {
+            if let Some(report) = self.powered_off.take(client.rid) {
+                notices.extend(self.record(now, client, report));
+            }
         }
         if self.running.is_none() {
             notices.extend(self.start_next(now, &quarantined));
@@ -213,6 +229,7 @@ impl ClientFences {
                 how: None,
                 failures: vec![why],
                 was_skipped: false,
+                covers_address: false,
             };
             return self.record(now, client, report);
         }

@@ -31,6 +31,7 @@ mod handover;
 mod marker_server;
 mod own_clients;
 mod ports;
+mod powered_off;
 mod space;
 mod write_proof;
 

@@ -239,6 +239,7 @@ fn of_host() -> Vec<Notice> {
             how: Some(How::Operator),
             failures: vec![words()],
             was_skipped: false,
+            covers_address: false,
         }),
         Notice::Settling(TIME),
         Notice::ServiceFailed(words()),

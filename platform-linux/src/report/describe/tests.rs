@@ -246,6 +246,7 @@ fn platform_notices_have_event_names() {
         how: None,
         failures: vec!["no".to_owned()],
         was_skipped: false,
+        covers_address: false,
     };
     let notices = [
         (Notice::PageCache("/x".into()), "page_cache"),
@@ -290,6 +291,7 @@ fn untrusted_text_is_escaped_in_output() {
         how: None,
         failures: vec!["\u{1b}[2J off\u{9b}31m\nREADY=1".to_owned()],
         was_skipped: false,
+        covers_address: false,
     };
     let mut narrator = narrator();
     let told = narrator.describe(&HostEvent::Notice(Notice::Fence(report)));
