@@ -55,6 +55,7 @@ pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
         gateway: options.gateway_settings.clone(),
         client_addr: options.client_addr,
         plug: (!options.agents().is_empty()).then(|| plug(options)),
+        fence_timeout_ms: (!options.agents().is_empty()).then(|| options.fence_time().as_millis_ceil()),
         // Seat 2 opens the link, whichever host leads.
         replication_addr: if options.seat == Some(SeatNumber::One) {
             options.replica_addr()

@@ -45,6 +45,7 @@ impl Setup {
         fence::examine_agents(&options, &mut findings);
         device::examine_data_disks(&options, &mut findings);
         let map = fence::open_map(&options, &mut findings);
+        let has_derived_fence_timeout = options.fence_timeout.is_none();
         options.fence_timeout = Some(fence::examine_chain(&options, map.as_ref(), &mut findings));
         fence::examine_reservations(&options, &mut findings);
         if let Some(program) = &mut program {
@@ -59,6 +60,7 @@ impl Setup {
             options,
             map,
             program,
+            has_derived_fence_timeout,
             trial_write: Default::default(),
             accepted_on_disks: Default::default(),
         };

@@ -7,7 +7,10 @@ use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::clock;
 use crate::fence::{Chain, Covered, FenceEffect, FenceMap, Volatile};
 use crate::offline::witness;
+use crate::placement::roster::Roster;
 use crate::sys::bounded;
+
+const RESTART_VOTERS: &str = "Restart the voters, one at a time";
 
 pub(super) fn examine_agents(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::FenceAgent);
@@ -73,6 +76,43 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
         about.warn(warning.text, warning.remedy);
     }
     time
+}
+
+/// The map is reread for each fence, but the timeout that a voter has derived from it cannot follow: successors
+/// rely on all voters having the same.
+pub(super) fn examine_derived_timeout(options: &Options, map: Option<&FenceMap>, findings: &mut Findings) {
+    let needed = Chain::new(&options.agents(), map).time_needed();
+    let running = clock::std_duration(options.fence_time());
+
+    if needed > running {
+        findings.about(Topic::FenceAgent).risk(
+            format!(
+                "with the current fence map, a fence may need {} s, but this voter has started with a \
+                 fence-timeout of {} s",
+                needed.as_secs(),
+                running.as_secs()
+            ),
+            RESTART_VOTERS,
+        );
+    }
+}
+
+/// `check` derives the timeout from today's map, and so would miss that this host's voter still has a shorter one.
+pub(super) fn compare_running_timeout(options: &Options, roster: &Roster, findings: &mut Findings) {
+    let own = (roster.voters.values()).find(|voter| Some(voter.addr) == options.server_addr);
+    let configured_ms = options.fence_time().as_millis_ceil();
+
+    if let Some(running_ms) = own.and_then(|voter| voter.fence_timeout_ms)
+        && running_ms < configured_ms
+    {
+        findings.about(Topic::FenceAgent).warn(
+            format!(
+                "the running voter has a fence-timeout of {running_ms} ms, but the configuration and the fence \
+                 map now give {configured_ms} ms"
+            ),
+            RESTART_VOTERS,
+        );
+    }
 }
 
 /// Queries the disks without changing them. Rejects those that may lose their reservations on a storage

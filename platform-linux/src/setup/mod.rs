@@ -71,6 +71,8 @@ pub(crate) struct Setup {
     pub(crate) hooks: HookCommands,
     /// How to run the service, if there is one.
     pub(crate) program: Option<ProgramOptions>,
+    /// Whether the fence timeout was derived from the agents and their map.
+    has_derived_fence_timeout: bool,
     trial_write: trial_write::TrialWrite,
     accepted_on_disks: risks::AcceptedOnDisks,
 }

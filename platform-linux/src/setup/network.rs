@@ -120,6 +120,12 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
                 "this host is the leader, so only a check on another host can show that \
                 the disk is shared",
             );
+            if !options.agents().is_empty()
+                && let Ok(Some(reply)) = AdminClient::of(&options.device).query()
+                && let Some(roster) = &reply.roster
+            {
+                super::fence::compare_running_timeout(options, roster, findings);
+            }
         } else {
             about.warn(
                 format!(
@@ -162,6 +168,7 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
     }
     if let Some(roster) = reply.ok().flatten().and_then(|reply| reply.roster) {
         examine_own_report(&roster, options.server_addr, findings);
+        super::fence::compare_running_timeout(options, &roster, findings);
     }
 }
 

@@ -98,6 +98,9 @@ impl Setup {
         for risk in Chain::new(&options.agents(), self.map.as_ref()).risks(time_max) {
             findings.about(Topic::FenceAgent).risk(risk.text, risk.remedy);
         }
+        if self.has_derived_fence_timeout {
+            fence::examine_derived_timeout(options, self.map.as_ref(), &mut findings);
+        }
         fence::examine_dummies(options, &mut findings);
 
         let mut risks = self.beyond_advice(findings);

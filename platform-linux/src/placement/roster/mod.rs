@@ -105,6 +105,9 @@ pub(crate) struct Voter {
     /// Findings that put data at risk, with their remedies. Not in `impaired`, which blocks a switchover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) risks: Vec<String>,
+    /// The fence timeout with which this voter has started, if it has an agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fence_timeout_ms: Option<u64>,
     /// Whether this standby accepts probes at `addr`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) listens: bool,
@@ -202,6 +205,7 @@ impl Voter {
             settings: Settings::new(),
             gateway: None,
             risks: Vec::new(),
+            fence_timeout_ms: None,
             listens: false,
             replication_addr: None,
             unreachable: BTreeSet::new(),

@@ -121,7 +121,7 @@ fn agent_dies_with_its_node_and_status_names_the_pending_fence() {
         "--fence-timeout-ms",
         "600000",
     ];
-    let (second, _) = second_after_crash(&fixture, &options);
+    let (second, serving) = second_after_crash(&fixture, &options);
     let pid = find("the agent", || {
         fs::read_to_string(path.with_file_name("pid")).ok()
     });
@@ -139,6 +139,44 @@ fn agent_dies_with_its_node_and_status_names_the_pending_fence() {
     status.env("OSTRAKON_RUNTIME_DIR", path.with_file_name("two"));
     until("the advice for an ended candidate", || {
         String::from_utf8_lossy(&status.output().unwrap().stdout).contains("enough voters are")
+    });
+
+    // The device may still act on the dead candidate's request, whatever the operator confirms.
+    let _third = voter(&fixture, "three", &options);
+    let mut confirm = fixture.command(&["fence", "IMAGE", serving["rid"].as_str().unwrap(), "--confirmed"]);
+    confirm.env("OSTRAKON_RUNTIME_DIR", path.with_file_name("three"));
+    until("the wait in the confirmation", || {
+        String::from_utf8_lossy(&confirm.output().unwrap().stdout).contains("takes effect after a wait")
+    });
+}
+
+#[test]
+fn check_notices_a_delay_that_was_added_while_the_voter_runs() {
+    let fixture = Fixture::formatted("1");
+    let metadata = r#"<resource-agent><parameter name="delay"/><parameter name="power_timeout">
+        <content default="20"/></parameter><action name="off"/></resource-agent>"#;
+    let (path, _) = script(&fixture, &format!("echo '{metadata}'"));
+    let named = path.with_file_name("fence_test");
+    fs::rename(path, &named).unwrap();
+    let map = write_map(&fixture, "* power_timeout=20\n");
+    let line = format!(
+        "IMAGE --server-addr {} --fence agent:{} --fence-map {}",
+        free_addr(),
+        named.display(),
+        map.display()
+    );
+    let command = |name| fixture.command(&[vec![name], line.split(' ').collect()].concat());
+    let mut node = Node::start({
+        let mut mount = command("mount");
+        mount.arg("--json");
+        mount
+    });
+    node.wait("connected");
+
+    write_map(&fixture, "* power_timeout=20 delay=10\n");
+    until("the warning", || {
+        let printed = command("check").arg("--json").output().unwrap().stdout;
+        String::from_utf8_lossy(&printed).contains("fence-timeout of 30000 ms, but")
     });
 }
 

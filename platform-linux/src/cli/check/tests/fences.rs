@@ -53,6 +53,24 @@ fn queries_fence_status_of_each_mapped_host() {
 }
 
 #[test]
+fn running_voter_reports_a_map_that_has_outgrown_its_derived_timeout() {
+    let host = Host::new();
+    let metadata = r#"<resource-agent><action name=\"off\"/></resource-agent>"#;
+    host.sh(&format!("program fence_mock \"echo '{metadata}'\"; {GOOD_MAP}"));
+    let (setup, _) = Setup::examine(host.options(MAPPED));
+    let is_reported = || {
+        let risks = setup.risks(None);
+        risks
+            .iter()
+            .any(|risk| risk.to_string().contains("has started with a fence-timeout"))
+    };
+
+    assert!(!is_reported());
+    host.sh("echo '* power_timeout=20 delay=10' >>map");
+    assert!(is_reported());
+}
+
+#[test]
 fn standby_detects_takeover_blockers() {
     let host = Host::new();
     let all = format!("agent fence_mock; program served :; rm -rf dev/sdb proc; disk sdb; {GOOD_MAP}");
