@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_mirror::blocks::{CopyLabel, Label, WitnessView};
+use ostrakon_mirror::blocks::{CopyLabel, Label, WitnessView, other};
 use ostrakon_mirror::rules::{Standing, WitnessId};
 
 use super::Options;
@@ -139,6 +139,12 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
             [LocalReplica { label, .. }] if label.head.epoch > 0 && shows_no_rank(&view) => {
                 by_replica(&label)
             }
+            [
+                LocalReplica {
+                    label: CopyLabel { seat: Some(seat), .. },
+                    ..
+                },
+            ] if own.is_none() && view.standing(seat) != Standing::Behind => after_restore(&view, seat),
             // The witness has the last address of each seat, which is wrong if the disks were swapped.
             [
                 LocalReplica {
@@ -146,7 +152,15 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
                     ..
                 },
             ] => {
-                format!("This host has the replica of seat {seat}. {}", by_witness(&view))
+                let state = if own.is_none() {
+                    ", which is out of date"
+                } else {
+                    ""
+                };
+                format!(
+                    "This host has the replica of seat {seat}{state}. {}",
+                    by_witness(&view)
+                )
             }
             _ => by_witness(&view),
         },
@@ -182,6 +196,21 @@ fn by_replica(label: &CopyLabel) -> String {
             "Only the other host has the up-to-date replica. Start its voter. If that replica is permanently \
              lost, {PROMOTE}"
         ),
+    }
+}
+
+/// The witness has last seen this seat's replica up to date, but it has since lost writes.
+fn after_restore(view: &WitnessView, seat: SeatNumber) -> String {
+    const CAUSE: &str = "This host's replica is out of date: the witness knows of newer writes, as after a restore \
+        from a snapshot";
+
+    if view.standing(other(seat)) == Standing::Behind {
+        format!(
+            "{CAUSE}. The other replica lacks them too. Put the newer replica back. If it is permanently lost, \
+             {PROMOTE}"
+        )
+    } else {
+        format!("{CAUSE}. Start the voter of the other host. If its replica is permanently lost, {PROMOTE}")
     }
 }
 

@@ -36,11 +36,18 @@ struct Status {
     exit: Exit,
 }
 
+/// The JSON for a cluster that cannot be checked. The cause is on stderr.
+fn unknown_document() -> Value {
+    service_document(Verdict::Unknown, UNKNOWN, &[], &ClusterView::default(), None)
+}
+
 /// Prints the status of one service.
 pub(in crate::cli) fn run(service: &Path, options: StatusOptions) -> Result<Exit, Exit> {
     let cluster = Cluster::of(service)?;
     repeat(options, || query(&cluster, options)).inspect_err(|_| {
-        if !options.json && cluster.device != service {
+        if options.json {
+            show::print_line(&unknown_document().to_string());
+        } else if cluster.device != service {
             let name = printable(&cluster.name);
             show::print_line(&format!(
                 "{name}: {UNKNOWN}. The cluster may still be serving: check from another host"
@@ -96,7 +103,7 @@ pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
                 Ok(None) => return Ok(None),
                 Err(exit) => Status {
                     text: printable(format!("{name}: {UNKNOWN}")),
-                    document: service_document(Verdict::Unknown, UNKNOWN, &[], &ClusterView::default(), None),
+                    document: unknown_document(),
                     exit,
                 },
             };

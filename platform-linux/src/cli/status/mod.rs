@@ -83,8 +83,11 @@ pub(super) fn run(args: &Args) -> Exit {
         let volume = match Volume::open(device, Access::Read) {
             Ok(volume) => volume,
             Err(error) => {
-                let missing = ServiceFile::missing(device.as_os_str());
-                return Exit::of(&error).because(missing.unwrap_or_else(|| error.to_string()));
+                let why = ServiceFile::missing(device.as_os_str()).unwrap_or_else(|| error.to_string());
+                if args.json {
+                    print_unknown(device, &why);
+                }
+                return Exit::of(&error).because(why);
             }
         };
         let mut status = gather(&volume, begun);
@@ -101,6 +104,16 @@ pub(super) fn run(args: &Args) -> Exit {
         }
         std::thread::sleep(Duration::from_millis(args.interval_ms));
     }
+}
+
+/// A monitor needs a verdict even if the device cannot be read.
+fn print_unknown(device: &Path, why: &str) {
+    let status = json!({
+        "device": device.display().to_string(),
+        "verdict": Verdict::Unknown.to_string(),
+        "summary": why,
+    });
+    show::print_line(&printable_json(&status.to_string()));
 }
 
 /// Adds the verdict and the leader's report to the document, and returns them as text.

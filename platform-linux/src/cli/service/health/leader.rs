@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ostrakon_core::format::ids::{Ballot, WriteNr};
 
@@ -16,6 +16,12 @@ use crate::setup::recovery::{live_standalone_leader, local_replicas};
 
 /// How long the store's log is watched for new writes.
 const WATCH_TIME: Duration = Duration::from_secs(1);
+
+/// A standby that has lost its link asks the leader through the disk, but the answers can be seconds apart. This
+/// covers such a gap, and still gives a monitor its verdict within ten seconds.
+const DISK_ANSWER_TIME: Duration = Duration::from_secs(6);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) enum LeaderStatus {
     /// The superblock names no live leader.
@@ -42,17 +48,36 @@ fn last_write(volume: &Volume) -> Option<(Ballot, WriteNr)> {
     Some((server, Region::read(volume).voters().get(&server.rid)?.write_nr))
 }
 
-/// Whether connections to the leader get no response, although its store's log grows. A firewall that drops
-/// packets otherwise looks like a host without power.
-fn serves_behind_firewall(volume: &mut Volume, addr: SocketAddr) -> bool {
+/// Waits until the deadline for a later write of the leader to the quorum region.
+fn writes_after(volume: &Volume, written: Option<(Ballot, WriteNr)>, deadline: Instant) -> bool {
+    while last_write(volume) <= written {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
+}
+
+/// Whether connections to the leader get no response, although it writes to the disk. A cut link, or a firewall
+/// that drops packets, otherwise looks like a host without power.
+fn serves_behind_cut(
+    volume: &mut Volume,
+    addr: SocketAddr,
+    written: Option<(Ballot, WriteNr)>,
+    deadline: Instant,
+) -> bool {
     let replica = local_replicas(volume, None).pop();
     let log_end = || {
         let source = Source::open(replica.as_ref().unwrap_or(volume)).ok()?;
         Some(Survey::scan(&source, Scope::Quick, &mut |_, _| {}).ok()?.log_end)
     };
-    let Some(before) = log_end() else { return false };
-    TcpStream::connect_timeout(&addr, WATCH_TIME).is_err_and(|error| error.kind() == ErrorKind::TimedOut)
-        && log_end() > Some(before)
+    let before = log_end();
+
+    let is_cut = TcpStream::connect_timeout(&addr, WATCH_TIME)
+        .is_err_and(|error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable));
+    is_cut
+        && (before.is_some() && log_end() > before || writes_after(volume, written, deadline))
         && volume.reread().is_ok()
         && leader_addr(volume) == Some(addr)
 }
@@ -64,6 +89,13 @@ impl LeaderStatus {
         client: &AdminClient<'_>,
         is_settled: impl Fn(&ClusterView<'_>) -> bool,
     ) -> Result<Self, String> {
+        // A leader with a replica has a heartbeat on the witness instead.
+        let patience = if volume.mirror().is_some() {
+            Duration::ZERO
+        } else {
+            DISK_ANSWER_TIME
+        };
+        let deadline = Instant::now() + patience;
         let before = last_write(volume);
         let named = leader_addr(volume).and(volume.view().live_server());
         // For a service, wait out an election in progress. A witness may be stale, so ask the replicas too.
@@ -83,17 +115,18 @@ impl LeaderStatus {
         if let Some(reply) = reply {
             return Ok(Self::Answers(reply.addr, Box::new(reply)));
         }
+        let written = last_write(volume);
         let silent = match (leader_addr(volume), client.no_reply.get()) {
             (None, _) => Self::None,
             (Some(addr), NoReplyReason::TableFull) => return Ok(Self::TableFull(addr)),
             (Some(addr), NoReplyReason::Stopping) => return Ok(Self::Stopping(addr)),
             // Write numbers of two leaders cannot be compared.
-            (Some(addr), _) if volume.view().live_server() == named && last_write(volume) > before => {
+            (Some(addr), _) if volume.view().live_server() == named && written > before => {
                 return Ok(Self::Unreachable(addr));
             }
             (Some(addr), _) if is_cut_off_from(addr) => Self::CutOff(addr),
             (Some(addr), NoReplyReason::Unexplained)
-                if sends_challenge(addr) || serves_behind_firewall(volume, addr) =>
+                if sends_challenge(addr) || serves_behind_cut(volume, addr, written, deadline) =>
             {
                 return Ok(Self::Unreachable(addr));
             }

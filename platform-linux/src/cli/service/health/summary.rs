@@ -168,7 +168,9 @@ impl Health<'_> {
         let manual_mount = bulletin.mounted_by_hand();
         let age = Duration::from_secs(clock::unix_ms().saturating_sub(host.since_ms) / 1000);
         let mut text = match (&host.activity, &host.obstacle) {
-            (Activity::Idle, _) if bulletin.directives.maintenance || manual_mount.is_some() => {
+            (Activity::Idle | Activity::Settling, _)
+                if bulletin.directives.maintenance || manual_mount.is_some() =>
+            {
                 "stopped".to_owned()
             }
             (Activity::Idle, _) if view.is_leader_stopping() => {

@@ -3,9 +3,10 @@ use ostrakon_core::format::ids::{Ballot, Rid, Term};
 use super::*;
 use crate::disk::Access;
 use crate::placement::roster::{Role, Voter};
+use crate::placement::{Activity, ServiceSnapshot};
 
-/// The verdict and the advice for leader h1, standby h2, and h3, which only votes.
-fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<String>) {
+/// Inspects the health of leader h1, standby h2, and h3, which only votes, after a change of the leader's reply.
+fn inspect<T>(change: impl FnOnce(&mut LeaderReply), read: impl FnOnce(&Health<'_>) -> T) -> T {
     let image = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(
         &image,
@@ -21,9 +22,8 @@ fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<St
         let voter = Voter::new(format!("h{id}"), ([10, 0, 0, id], 340).into(), role);
         roster.voters.insert(id.into(), voter);
     }
-    roster.voters.get_mut(&host).unwrap().release = release.map(str::to_owned);
 
-    let reply = LeaderReply {
+    let mut reply = LeaderReply {
         server: Ballot {
             term: Term(1),
             rid: Rid::new(1).unwrap(),
@@ -35,6 +35,8 @@ fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<St
         shares_disk: Some(true),
         lacks_admin: false,
     };
+    change(&mut reply);
+
     let health = Health {
         import: super::Import::None,
         name: "test",
@@ -50,7 +52,31 @@ fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<St
         device_advice: None,
     };
 
-    (health.verdict(), health.advice())
+    read(&health)
+}
+
+fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<String>) {
+    let set_release = |reply: &mut LeaderReply| {
+        let voters = &mut reply.roster.as_mut().unwrap().voters;
+        voters.get_mut(&host).unwrap().release = release.map(str::to_owned);
+    };
+    inspect(set_release, |health| (health.verdict(), health.advice()))
+}
+
+#[test]
+fn service_is_not_about_to_start_after_a_fence_during_maintenance() {
+    for (maintenance, expected) in [(false, "about to start"), (true, "stopped")] {
+        let mut snapshot = ServiceSnapshot::default();
+        snapshot.bulletin.leader = 1;
+        snapshot.bulletin.directives.maintenance = maintenance;
+        snapshot.bulletin.hosts.entry(1).or_default().activity = Activity::Settling;
+
+        let summary = inspect(
+            |reply| reply.snapshot = Some(snapshot),
+            |health| health.service_summary(),
+        );
+        assert!(summary.starts_with(expected), "{summary}");
+    }
 }
 
 #[test]

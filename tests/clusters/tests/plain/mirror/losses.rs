@@ -54,6 +54,7 @@ fn restored_replica_waits_for_current_replica() -> Result<()> {
         .into_iter()
         .try_for_each(|host| hosts.stop(host))?;
     fs::write(&path, snapshot).unwrap();
+    expect_output(&hosts, restored, 0, "status WITNESS", "is out of date")?;
     start_stale_replica(&mut hosts, restored)?;
     expect_output(
         &hosts,
@@ -293,4 +294,23 @@ mod slow {
         hosts.wait_until_in_sync()?;
         await_output(&hosts, leader, 0, "kv get WITNESS long", &long)
     }
+}
+
+#[test]
+fn standalone_leader_resyncs_from_its_deleted_replica_without_an_export() -> Result<()> {
+    let (mut hosts, leader) = paired()?;
+    let standby = 1 - leader;
+    hosts.stop(standby)?;
+    hosts.run(leader, "kv put WITNESS town Delphi")?;
+
+    hosts.delete(leader, Device::Copy)?;
+    let mark = hosts.cluster.log().mark();
+    hosts.boot(standby)?;
+    // The leader gives up the deleted file once the other replica has everything.
+    hosts.wait_for(standby, mark, "store_ready", |_| true)?;
+    hosts.wait_until_in_sync()?;
+
+    let status = hosts.run(standby, "status WITNESS")?;
+    assert!(!status.contains(".abandoned-"), "{status}");
+    has_town(&hosts, standby, "Delphi")
 }
