@@ -22,7 +22,7 @@ use crate::fence::{Chain, FenceAgent, FenceConfig, FenceMap, Fencer, How, client
 use crate::machine;
 use crate::offline::state::read_state;
 use crate::offline::{Region, Table, Volume};
-use crate::runtime::RuntimeDir;
+use crate::runtime::{Found, RuntimeDir};
 use crate::stderr_log::log_error;
 
 /// How long the confirmation of a client's fence waits for a leader.
@@ -70,9 +70,9 @@ fn parse_victim(text: &str) -> Result<(Option<u64>, Rid), String> {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    let device = match Configured::resolve(&args.device) {
+    let device = match Configured::existing(&args.device) {
         Ok(configured) => configured.device,
-        Err(why) => return Exit::Usage.because(why),
+        Err(exit) => return exit,
     };
     let volume = match Volume::open(&device, Access::Read) {
         Ok(volume) => volume,
@@ -131,10 +131,21 @@ pub(super) fn run(args: &Args) -> Exit {
              hosts may write at once"
         ));
     }
-    print_line(&format!(
-        "node {} at {}: {how}; nodes on this host now treat it as fenced",
-        rid, victim.addr
-    ))
+    // The confirmation does not recall a request that a fence device has already accepted.
+    let effect = match local_fence_wait(&volume, &runtime) {
+        Some(why) => format!("this is recorded, and takes effect after a wait: {why}"),
+        None => "nodes on this host now treat it as fenced".to_owned(),
+    };
+    print_line(&format!("node {rid} at {}: {how}; {effect}", victim.addr))
+}
+
+/// Why a candidate on this host waits before its first fence, and until when.
+fn local_fence_wait(volume: &Volume, runtime: &RuntimeDir) -> Option<String> {
+    let id = volume.state().volume;
+    let log = Region::read(volume).live_entries(volume.view().silent_up_to());
+    (log.keys())
+        .filter(|candidate| matches!(runtime.look(id, candidate.rid), Found::Alive(_)))
+        .find_map(|candidate| runtime.fence_wait(id, candidate.rid))
 }
 
 fn find_client(volume: &Volume, rid: Rid) -> Option<(Label, FencedClient)> {

@@ -68,7 +68,7 @@ fn parse_volume_size(text: &str) -> Result<u64, String> {
 }
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
-    let (device, _) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
+    let (device, _) = args.target.paths()?;
     super::hung_devices::refuse(&device, super::hung_devices::ACTION_TIMEOUT)?;
     if args.store {
         args.limits

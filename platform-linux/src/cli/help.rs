@@ -1,6 +1,8 @@
 //! The layout of `--help`: groups subcommands and options, and keeps only the first paragraph about each
 //! option. The man pages come from the same definitions, and keep the full text.
 
+use std::ffi::OsString;
+
 use clap::{Arg, Command};
 
 // The groups of options.
@@ -60,8 +62,52 @@ or in /etc/ostrakon/NAME.toml, which groups them into tables such as [program]. 
 
 Try the same arguments with `ostrakon check` first. Details: `man ostrakon-run`, docs/services.md.";
 
+/// The commands with so many options that `-h` shows only the common ones.
+const DAEMON_COMMANDS: [&str; 4] = ["mount", "run", "etcd", "check"];
+
+const COMMON_OPTIONS: [&str; 12] = [
+    "server-addr",
+    "copy",
+    "seat",
+    "fence",
+    "fence-map",
+    "filesystem",
+    "address",
+    "user",
+    "check",
+    "listen-client-urls",
+    "cert-file",
+    "key-file",
+];
+
+/// The command with the help that these arguments may ask for.
+pub(super) fn for_arguments(command: Command, arguments: &[OsString]) -> Command {
+    let command = shorten(command);
+    let mut options = arguments.iter().take_while(|word| *word != "--");
+    if !options.any(|word| word == "-h") {
+        return command;
+    }
+
+    DAEMON_COMMANDS
+        .into_iter()
+        .fold(command, |command, name| command.mut_subcommand(name, summarize))
+}
+
+fn summarize(command: Command) -> Command {
+    let hide_rare = |argument: Arg| match argument.get_long() {
+        Some(name) if !COMMON_OPTIONS.contains(&name) => argument.hide(true),
+        _ => argument,
+    };
+    let about = command.get_about().cloned().unwrap_or_default();
+
+    command
+        .before_help(about)
+        .mut_args(hide_rare)
+        .after_help("These are the common options. --help lists all, and the exit codes.")
+}
+
 /// Strips the text that belongs only in the man pages from a command and its subcommands.
-pub(super) fn shorten(command: Command) -> Command {
+fn shorten(command: Command) -> Command {
     let description = match command.get_name() {
         "mount" => Some(MOUNT.into()),
         "run" => Some(RUN.into()),
@@ -160,6 +206,21 @@ mod tests {
     fn short_help_fits_length_limit() {
         let found = too_long(&mut shorten(crate::cli::command()));
         assert!(found.is_empty(), "move details to a second paragraph: {found:?}");
+    }
+
+    #[test]
+    fn short_flag_summarizes_the_daemons() {
+        for name in DAEMON_COMMANDS {
+            let [summary, all] = ["-h", "--help"].map(|flag| {
+                let arguments = ["ostrakon", name, flag].map(OsString::from);
+                let command = for_arguments(crate::cli::command(), &arguments);
+                command.try_get_matches_from(arguments).unwrap_err().to_string()
+            });
+
+            assert!(summary.lines().count() <= 45, "{summary}");
+            assert!(summary.contains("--server-addr") && !summary.contains("--must-reach"));
+            assert!(all.contains("--must-reach"), "{all}");
+        }
     }
 
     #[test]

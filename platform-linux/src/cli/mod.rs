@@ -155,7 +155,7 @@ pub fn main() -> ExitCode {
 /// Parses the command line. For `--help`, `--version` or a usage error, prints the text and returns the
 /// exit code as the error.
 fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
-    let parsed = help::shorten(command())
+    let parsed = help::for_arguments(command(), arguments)
         .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
     parsed.map_err(usage_error::sanitize).map_err(|error| {

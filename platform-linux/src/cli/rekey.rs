@@ -45,7 +45,7 @@ fn refusal(device: &Path, error: StoreError) -> Exit {
 }
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
-    let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
+    let (device, replica) = args.target.paths()?;
     let name = device.display();
     let voters = args.stopped.voters();
     // Other users must not read the new key.

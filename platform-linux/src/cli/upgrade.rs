@@ -63,7 +63,7 @@ pub(super) fn run(args: &Args) -> Exit {
 }
 
 fn convert(args: &Args) -> Result<Exit, Exit> {
-    let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
+    let (device, replica) = args.target.paths()?;
     let name = device.display();
     let voters = args.stopped.voters();
     let leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);

@@ -8,6 +8,8 @@ use crate::untrusted::printable;
 /// Options whose whole value may be a secret, or a piece of one.
 const SECRET_OPTIONS: [&str; 3] = ["--environment", "--fence-param", "--ocf-parameter"];
 
+const HOW_TO_STOP: &str = "to stop a node, stop its unit with `systemctl stop`, or send it SIGTERM";
+
 pub(super) fn sanitize(mut error: clap::Error) -> clap::Error {
     let argument = text(&error, ContextKind::InvalidArg).unwrap_or_default();
     let option = argument.split(' ').next().unwrap_or_default();
@@ -34,6 +36,15 @@ pub(super) fn sanitize(mut error: clap::Error) -> clap::Error {
     }
 
     if let Some(name) = text(&error, ContextKind::InvalidSubcommand) {
+        if ["umount", "unmount"].contains(&&*name) {
+            // The most similar command does the opposite.
+            error.remove(ContextKind::SuggestedSubcommand);
+            error.insert(
+                ContextKind::Suggested,
+                ContextValue::StyledStrs(vec![HOW_TO_STOP.into()]),
+            );
+        }
+
         let shown = printable(&name);
         if shown != name {
             error.remove(ContextKind::Suggested);

@@ -43,8 +43,7 @@ impl Cluster {
     /// `argument` is the name of a service or a unit, its file, or its device. Also installs the signal
     /// handlers.
     pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
-        let Configured { device, file, unit } =
-            Configured::resolve(argument).map_err(|why| Exit::Usage.because(why))?;
+        let Configured { device, file, unit } = Configured::existing(argument)?;
         let has_service = (file.as_ref().and_then(ServiceFile::has_service))
             .or(unit.as_ref().map(UnitFile::has_service))
             .or_else(|| {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::cli::Exit;
 use crate::cli::service::file::ServiceFile;
 use crate::cli::service::unit_file::UnitFile;
 use crate::offline::mirror::assume_undo_dir;
@@ -30,6 +31,17 @@ impl Configured {
             assume_undo_dir(directory.as_ref());
         }
         Ok(configured)
+    }
+
+    /// Like [`resolve`](Self::resolve), and prints the error. Also fails if nothing has that name.
+    pub(in crate::cli) fn existing(argument: &Path) -> Result<Self, Exit> {
+        let configured = Self::resolve(argument).map_err(|why| Exit::Usage.because(why))?;
+        match ServiceFile::missing(configured.device.as_os_str()) {
+            Some(why) if configured.file.is_none() && configured.replica().is_none() => {
+                Err(Exit::Failed.because(why))
+            }
+            _ => Ok(configured),
+        }
     }
 
     /// The value of a daemon's option, named without its dashes.

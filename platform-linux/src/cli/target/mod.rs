@@ -36,8 +36,12 @@ pub(super) struct Target {
 
 impl Target {
     /// The device, and this host's replica if it has one.
-    pub(super) fn paths(&self) -> Result<(PathBuf, Option<PathBuf>), String> {
-        let configured = Configured::resolve(&self.device)?;
+    pub(super) fn paths(&self) -> Result<(PathBuf, Option<PathBuf>), Exit> {
+        // A witness may be missing.
+        let configured = match self.copy {
+            Some(_) => Configured::resolve(&self.device).map_err(|why| Exit::Usage.because(why))?,
+            None => Configured::existing(&self.device)?,
+        };
         let replica = self.copy.clone().or_else(|| configured.replica());
         Ok(match replica {
             Some(replica) if is_undone(&configured.device, &replica) => (replica, None),

@@ -140,9 +140,6 @@ impl ServiceFile {
     /// Like [`find`](Self::find), plus the device. An error in another setting is only a warning.
     pub(in crate::cli) fn with_device(argument: &Path) -> Result<(Option<Self>, PathBuf), String> {
         let name = argument.as_os_str();
-        if let Some(message) = Self::missing(name) {
-            log_error(message);
-        }
         let file = Self::find(name).or_else(|error| Self::load_despite_error(error, name).map(Some))?;
         let device = file.as_ref().map(Self::device).transpose()?;
         let device = device.map_or(argument, Path::new).to_owned();
