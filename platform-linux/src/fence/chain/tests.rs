@@ -380,6 +380,7 @@ fn only_a_library_agent_that_fences_a_client_by_address_covers_that_address() {
         let rack = Rack::new(map).agent(name, &with_parameters(&["plug", parameter]), body);
         let mut victim = victim(&format!("10.0.0.2:{port}"), "");
         victim.ballot.term.0 = port.into();
+        victim.ballot.rid = ostrakon_core::Rid::new(0x2a).unwrap();
 
         let mut fencer = Fencer::new(rack.config.clone(), Arc::new(|| {}));
         fencer.start(&FenceRequest { victim, attempt: 1 });
@@ -393,6 +394,6 @@ fn only_a_library_agent_that_fences_a_client_by_address_covers_that_address() {
     assert!(!covers("fence_x", "ip", "", MAP, 0), "it could read the ID");
     assert!(!covers("fence_x", "ostrakon_rid", LIBRARY, MAP, 0));
     assert!(!covers("fence_brocade", "ip", LIBRARY, MAP, 0));
-    let own_line = format!("{MAP}000000000000001f plug=3");
+    let own_line = format!("{MAP}000000000000002a plug=3");
     assert!(!covers("fence_x", "ip", LIBRARY, &own_line, 0));
 }

@@ -310,10 +310,10 @@ fn refusals(guest: &mut Guest) -> Result<()> {
     start(guest)?;
     guest.wait("sdb is exported by tgt")?;
     guest.run_ok(&format!("echo 0 >{limit}"))?;
-    guest.run_ok("dmsetup --noudevsync create pool_tdata --table '0 8 linear /dev/sdb 0'")?;
+    guest.run_ok("dmsetup --noudevsync create vg-pool_tdata --table '0 8 linear /dev/sdb 0'")?;
     start(guest)?;
     guest.wait("sdb holds dm-0")?;
-    guest.run_ok("dmsetup --noudevsync remove pool_tdata")?;
+    guest.run_ok("dmsetup --noudevsync remove vg-pool_tdata")?;
     guest.start("run /dev/volume --fence scsi:volatile --disk none -- true")?;
     guest.wait("uses different disks")?;
     guest.run_ok("kill $!; wait $!")
