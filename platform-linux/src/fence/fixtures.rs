@@ -45,7 +45,8 @@ pub(super) fn config(agents: &[&str], runtime: &Path) -> FenceConfig {
         time_max: Duration::from_secs(10),
         write_time_max: Duration::from_millis(150),
         own,
-        device: "/nonexistent".into(),
+        // It must exist, or a dead process's queued writes cannot be ruled out.
+        device: runtime.to_owned(),
         volume: VolumeId([1; 16]),
         runtime: RuntimeDir::at(runtime),
         on_deposed: None,
