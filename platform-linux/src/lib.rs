@@ -39,6 +39,7 @@ mod leftovers;
 mod node;
 pub mod offline;
 pub mod placement;
+mod problem;
 mod program;
 mod report;
 mod runtime;

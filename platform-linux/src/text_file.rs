@@ -4,6 +4,8 @@ use std::fmt;
 
 use encoding_rs::UTF_8;
 
+use crate::problem::Problem;
+
 /// The message for a character that [`is_unusual_space`].
 pub(crate) const UNUSUAL_SPACE: &str =
     "found a no-break or invisible space, expected a plain one. Type the line again";
@@ -45,16 +47,24 @@ enum Cause {
 
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = match self.cause {
-            Cause::Encoding => {
-                "unsupported encoding, expected UTF-8, or UTF-16 with a byte order mark. Save the file as UTF-8"
-            }
-            Cause::InnerMark => {
-                "found a byte order mark inside the file, as in concatenated files. Remove this invisible character"
-            }
-            Cause::CtrlZ => "found Ctrl-Z, the end-of-file character of DOS. Remove it",
+        Problem::from(*self).fmt(f)
+    }
+}
+
+impl From<DecodeError> for Problem {
+    fn from(error: DecodeError) -> Self {
+        let why = match error.cause {
+            Cause::Encoding => Problem::new(
+                "unsupported encoding, expected UTF-8, or UTF-16 with a byte order mark",
+                "Save the file as UTF-8",
+            ),
+            Cause::InnerMark => Problem::new(
+                "found a byte order mark inside the file, as in concatenated files",
+                "Remove this invisible character",
+            ),
+            Cause::CtrlZ => Problem::new("found Ctrl-Z, the end-of-file character of DOS", "Remove it"),
         };
-        write!(f, "line {}: {why}", self.line)
+        why.after(format_args!("line {}: ", error.line))
     }
 }
 

@@ -25,6 +25,7 @@ use super::clients::{ClientCertificate, Revoked, Verifier};
 use super::validity::TlsContent;
 use super::{HTTP2, TlsFile, ciphers, explain};
 use crate::log::RateLimitedLog;
+use ostrakon_linux::cli::front::Problem;
 
 const HTTP1: &[u8] = b"http/1.1";
 
@@ -87,7 +88,7 @@ struct TlsOptions {
 type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 impl TlsOptions {
-    fn new(settings: &Settings, cert: PathBuf, key: PathBuf) -> Result<Self, String> {
+    fn new(settings: &Settings, cert: PathBuf, key: PathBuf) -> Result<Self, Problem> {
         let allowed = settings.tls_min_version..=settings.tls_max_version;
         let versions = [(TlsVersion::V13, &TLS13), (TlsVersion::V12, &TLS12)].into_iter();
         let versions: Vec<_> = versions
@@ -131,22 +132,22 @@ impl TlsOptions {
         files.chain(&self.crl_file).map(stamp).collect()
     }
 
-    fn read_identity(&self) -> Result<Arc<CertifiedKey>, String> {
+    fn read_identity(&self) -> Result<Arc<CertifiedKey>, Problem> {
         let cert = TlsFile("--cert-file", &self.cert);
         let chain = cert.certificates()?;
         let key = TlsFile("--key-file", &self.key).key()?;
 
         let identity = CertifiedKey::from_der(chain, key, self.builder.crypto_provider());
         identity.map(Arc::new).map_err(|error| {
-            format!(
+            cert.error(format!(
                 "{} (with --key-file {})",
-                cert.error(explain(&error)),
+                explain(&error),
                 self.key.display()
-            )
+            ))
         })
     }
 
-    fn read_verifier(&self) -> Result<Option<Verifier>, String> {
+    fn read_verifier(&self) -> Result<Option<Verifier>, Problem> {
         let Some(path) = &self.ca_file else {
             return Ok(None);
         };
@@ -159,7 +160,7 @@ impl TlsOptions {
         Ok(Some(verifier))
     }
 
-    fn read_revoked(&self) -> Result<Revoked, String> {
+    fn read_revoked(&self) -> Result<Revoked, Problem> {
         match &self.crl_file {
             Some(path) => TlsFile("--client-crl-file", path).revoked().map(Arc::new),
             None => Ok(Revoked::default()),
@@ -195,7 +196,7 @@ struct Parts {
 }
 
 impl Parts {
-    fn read(options: &TlsOptions) -> Result<Self, String> {
+    fn read(options: &TlsOptions) -> Result<Self, Problem> {
         Ok(Self {
             verifier: options.read_verifier()?,
             revoked: options.read_revoked()?,
@@ -210,7 +211,11 @@ impl Parts {
             options.read_revoked().map(|revoked| self.revoked = revoked),
             options.read_identity().map(|identity| self.identity = identity),
         ];
-        outcomes.into_iter().filter_map(Result::err).collect()
+        outcomes
+            .into_iter()
+            .filter_map(Result::err)
+            .map(String::from)
+            .collect()
     }
 
     fn content(&self) -> TlsContent {
@@ -243,7 +248,7 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     /// `None` if no server certificate is configured.
-    pub(crate) fn new(settings: &Settings) -> Result<Option<Arc<Self>>, String> {
+    pub(crate) fn new(settings: &Settings) -> Result<Option<Arc<Self>>, Problem> {
         let Some((cert, key)) = settings.cert_file.clone().zip(settings.key_file.clone()) else {
             return Ok(None);
         };
@@ -294,9 +299,9 @@ impl Acceptor {
         };
         let mut found = content.inspect(UnixTime::now().as_secs() as i64);
         if let Some(why) = error {
-            found.risk = Some(format!(
-                "the etcd gateway would fail to restart with its current TLS files: {why}"
-            ));
+            found.risk = Some(
+                format!("the etcd gateway would fail to restart with its current TLS files: {why}").into(),
+            );
         }
         found
     }

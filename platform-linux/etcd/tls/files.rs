@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use super::explain;
+use ostrakon_linux::cli::front::Problem;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
@@ -32,12 +33,13 @@ enum Content {
 }
 
 impl TlsFile<'_> {
-    pub(super) fn error(self, why: impl std::fmt::Display) -> String {
-        format!("{} {}: {why}", self.0, self.1.display())
+    pub(super) fn error(self, why: impl Into<Problem>) -> Problem {
+        why.into()
+            .after(format_args!("{} {}: ", self.0, self.1.display()))
     }
 
-    fn read(self) -> Result<Content, String> {
-        let bytes = read_bytes(self.1).map_err(|error| self.error(error))?;
+    fn read(self) -> Result<Content, Problem> {
+        let bytes = read_bytes(self.1).map_err(|error| self.error(error.to_string()))?;
         match decode_text(&bytes) {
             Ok(text) => Ok(Content::Pem(text)),
             Err(_) if bytes.starts_with(&[DER_SEQUENCE]) => Ok(Content::Der(bytes)),
@@ -45,7 +47,7 @@ impl TlsFile<'_> {
         }
     }
 
-    fn pem(self) -> Result<String, String> {
+    fn pem(self) -> Result<String, Problem> {
         match self.read()? {
             Content::Pem(text) => Ok(text),
             Content::Der(_) => Err(self.error("found binary data, expected PEM. Convert DER with `openssl`")),
@@ -54,7 +56,7 @@ impl TlsFile<'_> {
 
     /// Every block with one of these labels. The parser skips a block that does not begin its line, which
     /// could drop a revocation list. So the blocks are also counted.
-    fn blocks<T: PemObject>(self, text: &str, labels: &[&str]) -> Result<Vec<T>, String> {
+    fn blocks<T: PemObject>(self, text: &str, labels: &[&str]) -> Result<Vec<T>, Problem> {
         let begun: usize = labels
             .iter()
             .map(|label| text.matches(&format!("{BEGIN}{label}-")).count())
@@ -63,28 +65,34 @@ impl TlsFile<'_> {
         let blocks: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
         match (blocks, misplaced_marker_line(text)) {
             (Ok(blocks), _) if blocks.len() == begun => Ok(blocks),
-            (_, Some(line)) => Err(self.error(format_args!(
-                "line {line}: found indentation or other text before -----BEGIN or -----END, expected it at \
-                 the start of a line. If it is commented out, delete it. Otherwise remove the indentation, or \
-                 add a line break"
+            (_, Some(line)) => Err(self.error(Problem::new(
+                format!(
+                    "line {line}: found indentation or other text before -----BEGIN or -----END, expected it \
+                     at the start of a line"
+                ),
+                "If it is commented out, delete it. Otherwise remove the indentation, or add a line break",
             ))),
-            (_, None) => Err(self.error("a PEM block is truncated or corrupt. Copy the file again")),
+            (_, None) => Err(self.error(Problem::new(
+                "a PEM block is truncated or corrupt",
+                "Copy the file again",
+            ))),
         }
     }
 
-    pub(super) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, String> {
+    pub(super) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, Problem> {
         let found = self.blocks(&self.pem()?, CERTIFICATE)?;
         let none =
             || self.error("found no certificate, expected one that begins with -----BEGIN CERTIFICATE-----");
         (!found.is_empty()).then_some(found).ok_or_else(none)
     }
 
-    pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, String> {
+    pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, Problem> {
         let text = self.pem()?;
         if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
-            return Err(self.error(
-                "the key is encrypted, which is not supported. Remove its password with `openssl pkey`",
-            ));
+            return Err(self.error(Problem::new(
+                "the key is encrypted, which is not supported",
+                "Remove its password with `openssl pkey`",
+            )));
         }
         self.blocks(&text, PRIVATE_KEY)?
             .into_iter()
@@ -96,7 +104,7 @@ impl TlsFile<'_> {
             })
     }
 
-    pub(super) fn authorities(self) -> Result<Arc<RootCertStore>, String> {
+    pub(super) fn authorities(self) -> Result<Arc<RootCertStore>, Problem> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
             roots
@@ -107,7 +115,7 @@ impl TlsFile<'_> {
     }
 
     /// The revoked serial numbers in a CRL file. Accepts DER, which etcd uses, and PEM, which openssl writes.
-    pub(super) fn revoked(self) -> Result<HashSet<Vec<u8>>, String> {
+    pub(super) fn revoked(self) -> Result<HashSet<Vec<u8>>, Problem> {
         let damaged = || {
             self.error(
                 "found no complete certificate revocation list, expected one as written by `openssl crl`",
@@ -186,7 +194,7 @@ mod tests {
                 (format!("{BEGIN}{label}-----\n{block}"), "truncated"),
             ] {
                 let why = load(text, error);
-                assert!(why.contains(expected), "{why}");
+                assert!(why.to_string().contains(expected), "{why}");
             }
         }
     }
@@ -210,6 +218,6 @@ mod tests {
     fn revocation_list_in_legacy_encoding_is_not_taken_for_der() {
         let bytes = [b"# M\xfcller\n", block("X509 CRL").as_bytes()].concat();
         let why = load(bytes, |file| file.revoked()).unwrap_err();
-        assert!(why.contains("line 1: unsupported encoding"), "{why}");
+        assert!(why.to_string().contains("line 1: unsupported encoding"), "{why}");
     }
 }

@@ -10,13 +10,17 @@ use ostrakon_linux::gateway_support::warn;
 use tokio::sync::watch;
 
 use super::Acceptor;
+use ostrakon_linux::cli::front::Problem;
 
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks up the admitted users, loads the TLS files, and prints their [`Certificates`] as JSON.
 pub(crate) fn examine(settings: &Settings) -> Result<(), String> {
-    settings.local_uids()?;
-    let found = Acceptor::new(settings)?.map(|acceptor| acceptor.inspect());
+    let acceptor = settings
+        .local_uids()
+        .map_err(Problem::from)
+        .and_then(|_| Acceptor::new(settings));
+    let found = acceptor.map(|acceptor| acceptor.map(|acceptor| acceptor.inspect()));
     writeln!(io::stdout(), "{}", serde_json::json!(found)).map_err(|error| error.to_string())
 }
 

@@ -9,6 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 
 use super::clients::parse;
+use ostrakon_linux::cli::front::Problem;
 
 const DAY_SECONDS: i64 = 86_400;
 const WARNING_SECONDS: i64 = 30 * DAY_SECONDS;
@@ -93,14 +94,20 @@ fn check_period(
         }
     };
     finding.get_or_insert(if now < period.start {
-        format!(
-            "{what} is not valid until {start}, so TLS clients cannot connect. Check the clocks, or replace \
-             the certificate"
+        Problem::new(
+            format!("{what} is not valid until {start}, so TLS clients cannot connect"),
+            "Check the clocks, or replace the certificate",
         )
     } else if now >= period.end {
-        format!("{what} expired at {end}, so TLS clients cannot connect. Renew it: no restart is needed")
+        Problem::new(
+            format!("{what} expired at {end}, so TLS clients cannot connect"),
+            "Renew it: no restart is needed",
+        )
     } else {
-        format!("{what} expires at {end}. Renew it before then: no restart is needed")
+        Problem::new(
+            format!("{what} expires at {end}"),
+            "Renew it before then: no restart is needed",
+        )
     });
 }
 
@@ -111,10 +118,10 @@ impl TlsContent {
             [&self.chain, &self.trusted].map(|all| all.iter().map_while(|der| parse(der).ok()).collect());
         let mut found = Certificates::default();
         let Some(server) = chain.first() else {
-            found.risk = Some(
-                "--cert-file: the certificate cannot be parsed, so its validity is unknown. Reissue it"
-                    .to_owned(),
-            );
+            found.risk = Some(Problem::new(
+                "--cert-file: the certificate cannot be parsed, so its validity is unknown",
+                "Reissue it",
+            ));
             return found;
         };
         found.names = names(server);
@@ -129,7 +136,10 @@ impl TlsContent {
         );
         if matches!(server.extended_key_usage(), Ok(Some(usage)) if !usage.value.server_auth && !usage.value.any)
         {
-            found.fault = Some("--cert-file: the certificate's extendedKeyUsage lacks serverAuth, so TLS clients reject it. Reissue it".to_owned());
+            found.fault = Some(Problem::new(
+                "--cert-file: the certificate's extendedKeyUsage lacks serverAuth, so TLS clients reject it",
+                "Reissue it",
+            ));
         }
         let mut current: &X509Certificate<'_> = server;
         for depth in 0..CHAIN_LENGTH_MAX {

@@ -151,7 +151,7 @@ impl Daemon {
             }
             None => (words.to_vec(), ServiceFile::default()),
         };
-        host_name::resolve(&mut words).map_err(|failure| failure.cause.because(file.locate(&failure.why)))?;
+        host_name::resolve(&mut words).map_err(|failure| failure.cause.because(file.locate(failure.why)))?;
         Ok((words, file))
     }
 }

@@ -10,6 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use crate::machine;
+use crate::problem::Problem;
 use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 
@@ -48,10 +49,14 @@ fn resolve_with(
                 Ipv4Addr::LOCALHOST.into()
             } else {
                 only_address(name, look_up(name)).map_err(|why: String| {
-                    Cause::Host.because(format_args!(
-                        "{option} {value}: {why}. Specify the IP address by which the other hosts reach \
-                         this one, or correct /etc/hosts or DNS"
-                    ))
+                    Cause::Host.because(
+                        Problem::new(
+                            format!("{option} {value}: {why}"),
+                            "Specify the IP address by which the other hosts reach this one, or correct \
+                             /etc/hosts or DNS",
+                        )
+                        .on(option),
+                    )
                 })?
             };
             *word = text.replace(value, &SocketAddr::new(ip, port).to_string()).into();
@@ -68,9 +73,12 @@ fn resolve_with(
             || resolved.iter().filter(|other| other == addr).count() > 1
     };
     resolved.iter().find(is_taken).map_or(Ok(()), |addr| {
-        Err(Cause::Host.because(format_args!(
-            "a host name resolves to {addr}, but --server-addr, --copy-addr and --must-reach must all differ. Correct \
-             these options, /etc/hosts or DNS"
+        Err(Cause::Host.because(Problem::new(
+            format!(
+                "a host name resolves to {addr}, but --server-addr, --copy-addr and --must-reach must all \
+                 differ"
+            ),
+            "Correct these options, /etc/hosts or DNS",
         )))
     })
 }

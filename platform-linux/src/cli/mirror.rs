@@ -132,7 +132,7 @@ impl Paths {
                 .filter(|&addr| sends_challenge(addr))
         };
         match leader(&self.witness).or_else(|| leader(&self.copy)) {
-            Some(addr) => Err(MirrorError::Refused(format!(
+            Some(addr) => Err(MirrorError::refused(format!(
                 "{}: the leader at {addr} is still running. Stop both voters first",
                 self.witness.display()
             ))),
@@ -145,7 +145,7 @@ impl Paths {
             --voters-are-stopped";
         self.refuse_leader()?;
         if !stopped.voters_are_stopped {
-            return Err(MirrorError::Refused(why.to_owned()));
+            return Err(MirrorError::refused(why.to_owned()));
         }
         Ok(())
     }
@@ -314,7 +314,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
                     "{} does not exist. Add --size, such as 2G, to create it",
                     paths.copy.display()
                 );
-                return Err(MirrorError::Refused(why));
+                return Err(MirrorError::refused(why));
             }
             if limits.leaders() == Leaders::Firmware {
                 log_error("--store-for-firmware is ignored: only Linux hosts can lead a replicated store");

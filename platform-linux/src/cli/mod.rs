@@ -160,7 +160,7 @@ fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
         .and_then(|matches| Cli::from_arg_matches(&matches));
     parsed.map_err(usage_error::sanitize).map_err(|error| {
         if error.use_stderr() && file.name().is_some() {
-            return check::refuse(&Cause::Options.because(file.locate(&etcd::first_paragraph(&error))));
+            return check::refuse(&Cause::Options.because(file.locate(usage_error::problem(&error))));
         }
         if !error.use_stderr()
             && let Err(why) = kv::hyphens::refuse_stray_help(&command(), &arguments[1..])
@@ -200,7 +200,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         return check::run(words).map(ExitCode::from);
     }
     let (arguments, file) = expand(arguments).map_err(|failure| check::refuse(&failure))?;
-    let for_clap = etcd::expand(arguments.clone()).map_err(|why| Exit::Usage.because(file.locate(&why)))?;
+    let for_clap = etcd::expand(arguments.clone()).map_err(|why| Exit::Usage.because(file.locate(why)))?;
     let cli: Cli = parse(&for_clap, &file)?;
     let exit = match cli.command {
         Command::Format(args) => format::run(&args),

@@ -21,7 +21,7 @@ pub(super) fn run_with(
     let device = options.device.clone();
     let outcome = match node::prepare(options) {
         Ok(prepared) => node::run(prepared, None, application),
-        Err(refusal) => Err(refusal.cause.because(file.locate(&refusal.why))),
+        Err(refusal) => Err(refusal.cause.because(file.locate(refusal.why))),
     };
 
     if let (Err(_), Some(application)) = (&outcome, application) {

@@ -79,7 +79,7 @@ impl Args {
     fn service_options(&self, file: &ServiceFile) -> Result<Options, String> {
         let service = self.service.options(file);
         Ok(Options {
-            service: Some(service.map_err(|why| file.locate(&why))?),
+            service: Some(service.map_err(|why| file.locate(why.into()))?),
             events_file: self.events.clone(),
             ..self.mount.options()
         })

@@ -42,7 +42,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     {
         return Err(Exit::Refused.because(format_args!(
             "{device}: this volume's leader is running, and {}",
-            Part::COPIED_DISK
+            Part::copied_disk()
         )));
     }
     let service_works = reply.is_some_and(|reply| reply.view().service_works());

@@ -53,6 +53,15 @@ pub(super) fn is_client(victim: &LogEntry) -> bool {
     victim.ballot.term.0 == 0 && victim.addr.port() == 0 && victim.ballot.rid.value() != u64::MAX
 }
 
+/// What messages call this victim.
+pub(super) fn role_of(victim: &LogEntry) -> &'static str {
+    if is_client(victim) {
+        "client"
+    } else {
+        "former leader"
+    }
+}
+
 /// With `ip_nonlocal_bind`, only the route tells. A loopback address always has the source 127.0.0.1.
 pub(crate) fn is_address_of_this_host(address: IpAddr) -> bool {
     let unspecified = IpAddr::from([0; 4]);

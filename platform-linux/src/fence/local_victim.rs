@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
+use ostrakon_core::format::ids::{HostId, WriteNr};
 
-use super::clients::is_client;
+use super::clients::{is_client, role_of};
 use super::{FenceAgent, FenceConfig};
 use crate::clock;
 use crate::disk::{self, Access};
@@ -74,9 +74,10 @@ pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
 /// then runs elsewhere, and its filesystems may stay mounted there after its last write.
 pub(super) fn await_quiesced(config: &FenceConfig, victim: &LogEntry) -> Result<(), String> {
     let rid = victim.ballot.rid;
+    let role = role_of(victim);
     let runs_elsewhere = format!(
-        "the former leader appears to be from an earlier boot of this host, but has written since this boot: \
-         a clone of this machine is running elsewhere. Power the clone off, then confirm that with `ostrakon \
+        "the {role} appears to be from an earlier boot of this host, but has written since this boot: a \
+         clone of this machine is running elsewhere. Power the clone off, then confirm that with `ostrakon \
          fence DEVICE {rid} --confirmed`"
     );
     // This marker file records that an earlier call saw the victim write.
@@ -87,11 +88,11 @@ pub(super) fn await_quiesced(config: &FenceConfig, victim: &LogEntry) -> Result<
     }
     let time = clock::std_duration(DEAD_AFTER_MIN) + config.write_time_max;
     let volume = Volume::open(&config.device, Access::Read).map_err(|error| error.to_string())?;
-    let first = read_writes(&volume, rid)?;
+    let first = read_writes(&volume, victim)?;
     let begun = Instant::now();
     while begun.elapsed() < time {
         std::thread::sleep(POLL_INTERVAL.min(time));
-        if has_written(&first, &read_writes(&volume, rid)?)? {
+        if has_written(&first, &read_writes(&volume, victim)?, role)? {
             return Err(match std::fs::write(&note, "") {
                 Ok(()) => runs_elsewhere,
                 Err(error) => format!("{runs_elsewhere}; cannot record this: {error}"),
@@ -160,21 +161,21 @@ pub(super) fn prove_gone(config: &FenceConfig, victim: &LogEntry) -> Result<(), 
 type Writes = BTreeMap<usize, Option<WriteNr>>;
 
 /// Whether the victim wrote between two reads. An error if that is not known.
-fn has_written(first: &Writes, now: &Writes) -> Result<bool, String> {
+fn has_written(first: &Writes, now: &Writes, role: &str) -> Result<bool, String> {
     let newest = first.values().copied().max().flatten();
     let newer = || now.iter().filter(|(_, write)| **write > newest);
     let is_sure = newer().any(|(block, _)| first.contains_key(block));
     if !is_sure && newer().next().is_some() {
-        return Err(
-            "the former leader may still be writing: its newest block was unreadable in the first check"
-                .to_owned(),
-        );
+        return Err(format!(
+            "the {role} may still be writing: its newest block was unreadable in the first check"
+        ));
     }
     Ok(is_sure)
 }
 
 /// Reads the quorum region. Like the election, it tolerates up to `LEFT_OUT_MAX` unreadable blocks.
-fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
+fn read_writes(volume: &Volume, victim: &LogEntry) -> Result<Writes, String> {
+    let rid = victim.ballot.rid;
     let write = |(block, state): (usize, &RegionState)| match state {
         RegionState::Damaged(Damage::Unreadable(_)) => None,
         RegionState::Written(head, _) if head.writer == rid => Some((block, Some(head.write_nr))),
@@ -186,7 +187,8 @@ fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
         .filter(|(_, damage)| matches!(damage, Damage::Unreadable(_)));
     match unreadable.nth(LEFT_OUT_MAX) {
         Some((_, damage)) => Err(format!(
-            "the former leader may still be writing, because the quorum region is {damage}"
+            "the {} may still be writing, because the quorum region is {damage}",
+            role_of(victim)
         )),
         None => Ok(region.blocks.iter().enumerate().filter_map(write).collect()),
     }
@@ -195,7 +197,7 @@ fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::{config, victim};
-    use ostrakon_core::format::ids::BootId;
+    use ostrakon_core::format::ids::{BootId, Rid};
 
     use super::*;
 
@@ -205,7 +207,7 @@ mod tests {
         let with = |writes: &[(usize, _)]| {
             let mut now = first.clone();
             now.extend(writes.iter().map(|&(block, nr)| (block, Some(WriteNr(nr)))));
-            has_written(&first, &now).ok()
+            has_written(&first, &now, "former leader").ok()
         };
         assert_eq!(with(&[(2, 4)]), Some(false));
         assert_eq!(with(&[(2, 6)]), None);

@@ -11,6 +11,7 @@ use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::format::{FenceParam, LogEntry};
 
 use super::keys;
+use crate::problem::Problem;
 use crate::untrusted::printable;
 
 /// Keys and values for an agent.
@@ -107,7 +108,7 @@ pub(super) fn pair_of(key: &str, value: &str) -> (String, String) {
 }
 
 /// Parses a pair for an agent.
-pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+pub(super) fn pair(text: &str) -> Result<(String, String), Problem> {
     let found = text
         .split_once('=')
         .filter(|(key, value)| !key.is_empty() && !format!("{key}{value}").chars().any(char::is_control));
@@ -120,7 +121,8 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         return Err(format!(
             "{text:?}: the agent could return exit code 0 while the host is still running; expected \
              action=off, action=reboot, or nothing"
-        ));
+        )
+        .into());
     }
     // None of these proves a fence: a power cycle is confirmed as soon as it starts, a missing virtual
     // machine may run elsewhere, and an Azure machine reaches its disks without its network.
@@ -128,12 +130,16 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         return Err(format!(
             "{text:?}: the agent could return exit code 0 while the host is still running; remove this \
              parameter"
-        ));
+        )
+        .into());
     }
     if key == "port_as_ip" {
-        return Err(format!(
-            "{text:?}: the agent would send its password to any address that a host publishes as its plug. \
-             Add ip=ADDRESS to each host's line"
+        return Err(Problem::new(
+            format!(
+                "{text:?}: the agent would send its password to any address that a host publishes as its \
+                 plug"
+            ),
+            "Add ip=ADDRESS to each host's line",
         ));
     }
     Ok(pair_of(if is_action { key } else { spelled }, value))
@@ -141,12 +147,12 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 
 /// Parses a pair that applies to all victims. It must not name a plug, or every fence would power off
 /// that plug.
-pub(super) fn pair_for_all(text: &str) -> Result<(String, String), String> {
+pub(super) fn pair_for_all(text: &str) -> Result<(String, String), Problem> {
     let (key, value) = pair(text)?;
     if is_plug(&key) {
-        return Err(format!(
-            "{text:?}: this plug would be powered off no matter which host is fenced. Move it to its host's \
-             line in the --fence-map file, as \"ADDRESS {text}\""
+        return Err(Problem::new(
+            format!("{text:?}: this plug would be powered off no matter which host is fenced"),
+            format!("Move it to its host's line in the --fence-map file, as \"ADDRESS {text}\""),
         ));
     }
     Ok((key, value))
@@ -257,7 +263,7 @@ mod tests {
     #[test]
     fn rejects_port_as_ip_parameter() {
         for text in ["port_as_ip=1", "port-as-ip=1"] {
-            assert!(pair(text).unwrap_err().contains("ip=ADDRESS"));
+            assert!(pair(text).unwrap_err().to_string().contains("ip=ADDRESS"));
         }
     }
 
@@ -311,7 +317,7 @@ mod tests {
         );
         pair("method=onoff").unwrap();
         for text in ["", "a", "=b", "a=b\nc=d"] {
-            assert!(pair(text).unwrap_err().contains("expected key=value"));
+            assert!(pair(text).unwrap_err().to_string().contains("expected key=value"));
         }
     }
 
@@ -331,7 +337,10 @@ mod tests {
             "METHOD=cycle",
             "missing-as-off=yes",
         ] {
-            assert!(pair(text).unwrap_err().contains("exit code 0"), "{text}");
+            assert!(
+                pair(text).unwrap_err().to_string().contains("exit code 0"),
+                "{text}"
+            );
         }
     }
 

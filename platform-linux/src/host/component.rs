@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::problem::Problem;
+
 /// A component that a voter needs in order to serve.
 #[doc(alias = "component")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -56,9 +58,13 @@ impl Part {
     ];
 
     /// Cause and remedy for [`SharedDisk`](Self::SharedDisk).
-    pub(crate) const COPIED_DISK: &str = "this host's disk does not show the leader's writes, so this host \
-        must not lead. The disk is a copy, or is behind a cache. Attach the leader's disk: see \
-        docs/faults.md#a-copied-disk";
+    pub(crate) fn copied_disk() -> Problem {
+        Problem::new(
+            "this host's disk does not show the leader's writes, so this host must not lead",
+            "The disk is a copy, or is behind a cache. Attach the leader's disk: see \
+             docs/faults.md#a-copied-disk",
+        )
+    }
 
     /// The name in events and metrics.
     pub(crate) const fn name(self) -> &'static str {
@@ -116,6 +122,12 @@ pub struct Copies {
     pub healed_blocks: u64,
     /// The reason for `count`, and the remedy if the store is degraded.
     pub message: String,
+    /// Whether the replicas have diverged. A host of release 0.9.1 does not say.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_split_brain: bool,
+    /// Whether the local replica is being exported before its resync. A host of release 0.9.1 does not say.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_exporting: bool,
     /// Why this host cannot lead now.
     pub obstacle: Option<String>,
     /// Why a replica cannot be promoted while it is being resynced, and the remedy.

@@ -19,6 +19,7 @@ use rustix::io::Errno;
 
 use super::keeper::Keeper;
 use crate::machine;
+use crate::problem::Problem;
 use crate::runtime::RuntimeDir;
 use crate::sys::kernel;
 use crate::sys::root::Root;
@@ -87,52 +88,70 @@ pub(crate) enum WatchdogError {
     },
 }
 
-impl fmt::Display for WatchdogError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Open(path, error) => write!(f, "watchdog {}: cannot be opened: {error}", path.display()),
-            Self::NotAWatchdog(path, error) => write!(
-                f,
-                "{}: not a watchdog: it reports no timeout ({error}); expected a device such as /dev/watchdog0",
+impl From<&WatchdogError> for Problem {
+    fn from(error: &WatchdogError) -> Self {
+        match error {
+            WatchdogError::Open(path, error) => {
+                format!("watchdog {}: cannot be opened: {error}", path.display()).into()
+            }
+            WatchdogError::NotAWatchdog(path, error) => format!(
+                "{}: not a watchdog: it reports no timeout ({error}); expected a device such as \
+                 /dev/watchdog0",
                 path.display()
-            ),
-            Self::Harmless(path) => write!(
-                f,
+            )
+            .into(),
+            WatchdogError::Harmless(path) => format!(
                 "watchdog {}: it cannot reset the host, because it stops when its process exits, or only \
                  warns; use another hardware watchdog",
                 path.display()
+            )
+            .into(),
+            WatchdogError::StopsOnReboot(path, found) => Problem::new(
+                format!(
+                    "watchdog {}: the kernel may stop it during a hung reboot: {STOP_ON_REBOOT} is {found}, \
+                     expected 0",
+                    path.display()
+                ),
+                "Add watchdog.stop_on_reboot=0 to the kernel's command line, and reboot",
             ),
-            Self::StopsOnReboot(path, found) => write!(
-                f,
-                "watchdog {}: the kernel may stop it during a hung reboot: {STOP_ON_REBOOT} is {found}, \
-                 expected 0. Add watchdog.stop_on_reboot=0 to the kernel's command line, and reboot",
-                path.display()
-            ),
-            Self::Keeper(error) => write!(f, "/bin/sh cannot be started to keep the watchdog open: {error}"),
-            Self::ResetDue(note) => write!(
-                f,
+            WatchdogError::Keeper(error) => {
+                format!("/bin/sh cannot be started to keep the watchdog open: {error}").into()
+            }
+            WatchdogError::ResetDue(note) => Problem::new(
                 "a former leader on this host exited and may have left its service running, so the watchdog \
-                 has to reset this host. If no reset occurs, reboot the host, or make sure that the service \
-                 has stopped completely and remove {}",
-                note.display()
+                 has to reset this host",
+                format!(
+                    "If no reset occurs, reboot the host, or make sure that the service has stopped \
+                     completely and remove {}",
+                    note.display()
+                ),
             ),
-            Self::Unexplained { state, found } => write!(
-                f,
-                "the watchdog may have to reset this host, so ostrakon does not feed it: {} is {found}, \
-                 expected inactive. No other program may use the watchdog. In a container, mount the host's \
-                 /run/ostrakon. If the sysfs file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
-                state.display()
+            WatchdogError::Unexplained { state, found } => Problem::new(
+                format!(
+                    "the watchdog may have to reset this host, so ostrakon does not feed it: {} is {found}, \
+                     expected inactive",
+                    state.display()
+                ),
+                "No other program may use the watchdog. In a container, mount the host's /run/ostrakon. If \
+                 the sysfs file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
             ),
-            Self::Note(error) => write!(f, "cannot write the watchdog state file: {error}"),
-            Self::TooSlow { path, timeout, lease } => write!(
-                f,
-                "watchdog {}: its timeout is {} ms, but the lease is only {} ms. Use --lease-ms {} or more",
-                path.display(),
-                timeout.as_millis_ceil(),
-                lease.as_millis_ceil(),
-                timeout.as_millis_ceil()
+            WatchdogError::Note(error) => format!("cannot write the watchdog state file: {error}").into(),
+            WatchdogError::TooSlow { path, timeout, lease } => Problem::new(
+                format!(
+                    "watchdog {}: its timeout is {} ms, but the lease is only {} ms",
+                    path.display(),
+                    timeout.as_millis_ceil(),
+                    lease.as_millis_ceil()
+                ),
+                format!("Use --lease-ms {} or more", timeout.as_millis_ceil()),
             ),
         }
+    }
+}
+
+impl fmt::Display for WatchdogError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Problem::from(self).fmt(f)
     }
 }
 

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use super::claims::{held, is_busy, open};
 use super::in_flight::{self, Requests};
 use super::{names, writers};
+use crate::problem::Problem;
 use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::devices::{self, Device, name};
 use crate::sys::{kernel, mounted};
@@ -39,8 +40,10 @@ const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 struct CacheStep {
     /// Returns false if the step must be repeated.
     run: fn(&Path) -> bool,
-    /// The message if the step takes too long, with `DISK` for the path. It also names the step.
-    timeout_message: &'static str,
+    /// Identifies the step's threads.
+    name: &'static str,
+    /// The message if the step takes too long for this path.
+    timeout_message: fn(&str) -> String,
 }
 
 /// Runs a step that is never repeated.
@@ -55,7 +58,8 @@ type StepProgress = BTreeMap<PathBuf, Arc<AtomicBool>>;
 /// Writes back and drops the cache. `PURGE` also drops pages that are mapped or otherwise referenced.
 const FLUSH: CacheStep = CacheStep {
     run: |disk| once(flush, disk),
-    timeout_message: "the kernel's cache of DISK is not flushed yet",
+    name: "flush",
+    timeout_message: |disk| format!("the kernel's cache of {disk} is not flushed yet"),
 };
 
 const FLUSH_SHARE: CacheStep = CacheStep {
@@ -65,8 +69,13 @@ const FLUSH_SHARE: CacheStep = CacheStep {
 
 const PURGE: CacheStep = CacheStep {
     run: |disk| once(purge, disk),
-    timeout_message: "the kernel's cache of DISK may still hold stale data (check the path to this disk, and \
-        what is using it)",
+    name: "purge",
+    timeout_message: |disk| {
+        format!(
+            "the kernel's cache of {disk} may still hold stale data (check the path to this disk, and what \
+             is using it)"
+        )
+    },
 };
 
 /// For a disk that was just found free. Another process may claim it for a moment, to test it.
@@ -77,13 +86,18 @@ const PURGE_FREE: CacheStep = CacheStep {
 
 const AWAIT_READS: CacheStep = CacheStep {
     run: |disk| once(in_flight::await_reads, disk),
-    timeout_message: "DISK may still have a read in flight that returns stale data (check the path to this \
-        disk)",
+    name: "await reads",
+    timeout_message: |disk| {
+        format!(
+            "{disk} may still have a read in flight that returns stale data (check the path to this disk)"
+        )
+    },
 };
 
 const AWAIT_WRITES: CacheStep = CacheStep {
     run: |disk| once(in_flight::await_writes, disk),
-    timeout_message: "DISK may still have a write in flight (check the path to this disk)",
+    name: "await writes",
+    timeout_message: |disk| format!("{disk} may still have a write in flight (check the path to this disk)"),
 };
 
 /// The latest thread for each disk and step. So a disk that hangs holds only one thread for each
@@ -234,13 +248,16 @@ impl Disks {
     }
 
     /// A warning if this process lacks the privileges to find every writer.
-    pub(crate) fn blind_spot(&self) -> Option<&'static str> {
+    pub(crate) fn blind_spot(&self) -> Option<Problem> {
         let has_any = matches!(self, Self::Named(named) if !named.is_empty());
-        (has_any && !writers::may_inspect_all()).then_some(
-            "ostrakon is not permitted to inspect other processes, so a stop cannot detect those that have a \
-             listed disk open for writing. Grant ostrakon CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or make \
-             --on-deposed fail if a writer remains",
-        )
+        (has_any && !writers::may_inspect_all()).then(|| {
+            Problem::new(
+                "ostrakon is not permitted to inspect other processes, so a stop cannot detect those that \
+                 have a listed disk open for writing",
+                "Grant ostrakon CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or make --on-deposed fail if a \
+                 writer remains",
+            )
+        })
     }
 
     /// The devices that `choose` selects on each named disk, and on each loop device backed by one. The
@@ -323,7 +340,7 @@ fn run_all(disks: &BTreeSet<PathBuf>, step: CacheStep, deadline: Instant) -> Opt
         disks.retain(|disk| !poll_step(disk, step, &mut begun));
         let late = disks.first()?;
         if Instant::now() >= deadline {
-            return Some(step.timeout_message.replace("DISK", &late.to_string_lossy()));
+            return Some((step.timeout_message)(&late.to_string_lossy()));
         }
         thread::sleep(STEP_INTERVAL);
     }
@@ -333,7 +350,7 @@ fn run_all(disks: &BTreeSet<PathBuf>, step: CacheStep, deadline: Instant) -> Opt
 /// an earlier thread still runs that step, or no thread can be spawned.
 fn poll_step(disk: &Path, step: CacheStep, begun: &mut StepProgress) -> bool {
     let mut threads = THREADS.lock().expect("no holder panics");
-    let key = (disk.to_owned(), step.timeout_message);
+    let key = (disk.to_owned(), step.name);
     if threads.get(&key).is_some_and(|thread| thread.strong_count() > 0) {
         return false;
     }
@@ -511,7 +528,7 @@ mod tests {
         THREADS
             .lock()
             .unwrap()
-            .insert((disk.to_owned(), FLUSH.timeout_message), Arc::downgrade(&hanging));
+            .insert((disk.to_owned(), FLUSH.name), Arc::downgrade(&hanging));
         let mut begun = StepProgress::new();
         assert!(!poll_step(disk, FLUSH, &mut begun));
         assert!(begun.is_empty());

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ostrakon_core::format::ids::Rid;
 
 use super::OpenDevice;
+use crate::problem::Problem;
 
 /// Something from a former leadership that is, or may be, still active.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,7 +91,7 @@ impl Leftover {
     }
 
     /// The message and remedy, if this prevents a node from registering its reservation key.
-    pub(crate) fn before_registering(&self) -> String {
+    pub(crate) fn before_registering(&self) -> Problem {
         let remedy = match self {
             Self::OpenDevice(OpenDevice::Noted(note)) => format!(
                 "Reboot this host. If you have closed that device, remove {} instead",
@@ -98,9 +99,12 @@ impl Leftover {
             ),
             _ => "Stop whatever uses them, or reboot this host".to_owned(),
         };
-        format!(
-            "{self}; this host cannot register its reservation key while anything on this host could write \
-             to the disks. {remedy}"
+        Problem::new(
+            format!(
+                "{self}; this host cannot register its reservation key while anything on this host could \
+                 write to the disks"
+            ),
+            remedy,
         )
     }
 }

@@ -152,7 +152,7 @@ pub(crate) fn run(
     if let Some(addr) = options.server_addr {
         exempt_own_address(addr.ip());
     }
-    let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(error))?;
+    let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(&error))?;
     let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);
     let guard = options
         .lease()

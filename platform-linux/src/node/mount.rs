@@ -275,7 +275,7 @@ impl Node {
             built_in: service,
             application,
         };
-        let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error))?;
+        let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error.to_string()))?;
         if let Some(mirror) = mirror {
             host.use_mirror(mirror)
                 .map_err(failed("cannot listen for the other replica's connection"))?;

@@ -100,13 +100,14 @@ pub(super) fn network_needs(options: &Options, addr: SocketAddr) -> NetworkNeeds
 fn texts(findings: &[Finding]) -> Vec<Reason> {
     findings
         .iter()
-        .map(|finding| match finding.hazard {
-            Some(hazard) if finding.is_accepted => Reason {
-                text: finding.to_string(),
-                effect: Effect::Accepted(hazard.to_string()),
-                needs_confirmation: false,
+        .map(|finding| Reason {
+            text: finding.to_string(),
+            key: finding.key(),
+            needs_confirmation: false,
+            effect: match finding.hazard {
+                Some(hazard) if finding.is_accepted => Effect::Accepted(hazard.to_string()),
+                _ => Effect::BlocksTakeover,
             },
-            _ => finding.to_string().into(),
         })
         .collect()
 }
@@ -152,6 +153,7 @@ pub(super) fn self_check(
                     _ if finding.level.blocks_failover() => Effect::BlocksTakeover,
                     _ => Effect::WeakensFence,
                 },
+                key: finding.key(),
                 text: finding.text,
                 needs_confirmation: has_failed_query,
             })

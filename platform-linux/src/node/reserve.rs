@@ -58,7 +58,7 @@ pub(super) fn register(
         // This extends both systemd's start timeout and `WatchdogSec=`.
         let allowed = ATTEMPT_TIME + config.write_time_max * IO_TIMEOUTS_PER_ATTEMPT;
         notify.send(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
-        let covered = Covered::find(&config.device, &config.disks).map_err(failed)?;
+        let covered = Covered::find(&config.device, &config.disks).map_err(|why| failed(why.into()))?;
         covered.assign(&config.runtime, config.volume).map_err(failed)?;
         let Some(why) = obstacle(config, &covered, has_claim) else {
             let victims = node.carried.victims.clone();
@@ -66,7 +66,7 @@ pub(super) fn register(
             let reservation = Reservation::take(covered, config, victims, volatile).map_err(failed)?;
             // Check again: a rescan by the kernel may have re-enabled erase commands, for which some
             // targets ignore reservations.
-            Covered::find(&config.device, &config.disks).map_err(failed)?;
+            Covered::find(&config.device, &config.disks).map_err(|why| failed(why.into()))?;
             return Ok(Some(reservation));
         };
         if !node.carried.has_mounted {
@@ -99,7 +99,7 @@ fn obstacle(config: &FenceConfig, covered: &Covered, has_claim: bool) -> Option<
         notes::open_device(config.volume),
         config.write_time_max,
     );
-    proof.err().map(|left| left.before_registering())
+    proof.err().map(|left| left.before_registering().into())
 }
 
 /// Removes the mount's key if it left cleanly and other voters remain. The last voters keep their keys,

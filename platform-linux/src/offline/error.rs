@@ -14,6 +14,7 @@ use super::first_layout;
 use rustix::io::Errno;
 
 use crate::disk::{IoError, OpenError, remedy};
+use crate::problem::Problem;
 use crate::untrusted::shell_word;
 
 /// Why a volume cannot be used. The text says what was found, what was expected and what to do.
@@ -57,63 +58,96 @@ impl OfflineError {
     }
 }
 
-impl fmt::Display for OfflineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Open(error) => write!(f, "{error}"),
-            Self::Io {
+impl From<&OfflineError> for Problem {
+    fn from(error: &OfflineError) -> Self {
+        match error {
+            OfflineError::Open(error) => error.into(),
+            OfflineError::Io {
                 path,
                 error: IoError::Os(errno @ Errno::TIMEDOUT),
                 ..
             } => {
-                write!(
-                    f,
-                    "{} does not respond{}",
-                    path.display(),
-                    remedy(&(*errno).into())
-                )
+                Self::from(format!("{} does not respond", path.display())).or_remedy(remedy(&(*errno).into()))
             }
-            Self::Io { path, block, error } => write!(f, "{}: block {block}: {error}", path.display()),
-            Self::NotAVolume(path) if is_configuration(path) => write!(
-                f,
-                "{} looks like a configuration file; expected a device. Specify the device that it \
-                 configures. Commands also take NAME.toml, and --config-file takes etcd's YAML file: see \
-                 docs/configuration.md",
-                path.display()
+            OfflineError::Io { path, block, error } => {
+                Self::from(*error).after(format_args!("{}: block {block}: ", path.display()))
+            }
+            OfflineError::NotAVolume(path) if is_configuration(path) => Problem::new(
+                format!(
+                    "{} looks like a configuration file; expected a device",
+                    path.display()
+                ),
+                "Specify the device that it configures. Commands also take NAME.toml, and --config-file \
+                 takes etcd's YAML file: see docs/configuration.md",
             ),
-            Self::NotAVolume(path) => write!(
-                f,
-                "{} holds no ostrakon volume. If it had one, check the device's name, size and storage \
-                 paths. Otherwise stop ostrakon on every host, and then format it: see \
-                 `ostrakon format --help`",
-                path.display()
-            ),
-            Self::Super { path, .. } if self.needs_upgrade() => write!(
-                f,
+            OfflineError::NotAVolume(path) => no_volume(path, "format it: see `ostrakon format --help`"),
+            OfflineError::Super { path, .. } if error.needs_upgrade() => format!(
                 "{} holds a volume in an earlier format: stop all nodes, and run `ostrakon upgrade {}`",
                 path.display(),
                 shell_word(path)
-            ),
-            Self::Super { path, error } => {
-                write!(f, "{}: the superblock cannot be used: ", path.display())?;
-                super_error(*error, f)
-            }
-            Self::Truncated {
+            )
+            .into(),
+            OfflineError::Super { path, error } => format!(
+                "{}: the superblock cannot be used: {}",
+                path.display(),
+                super_error_text(*error)
+            )
+            .into(),
+            OfflineError::Truncated {
                 path,
                 found,
                 expected,
-            } => write!(
-                f,
-                "{} has {found} blocks of {BLOCK_BYTES} bytes, but the volume on it needs {expected}: the \
-                 device was truncated, or is not the whole device. If the volume has grown, rescan the \
-                 device",
-                path.display()
+            } => Problem::new(
+                format!(
+                    "{} has {found} blocks of {BLOCK_BYTES} bytes, but the volume on it needs {expected}: \
+                     the device was truncated, or is not the whole device",
+                    path.display()
+                ),
+                "If the volume has grown, rescan the device",
             ),
         }
     }
 }
 
+impl fmt::Display for OfflineError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Problem::from(self).fmt(f)
+    }
+}
+
 impl std::error::Error for OfflineError {}
+
+impl From<&OpenError> for Problem {
+    fn from(error: &OpenError) -> Self {
+        Self::from(format!("{error:#}")).or_remedy(error.remedy())
+    }
+}
+
+impl From<IoError> for Problem {
+    fn from(error: IoError) -> Self {
+        Self::from(format!("{error:#}")).or_remedy(error.remedy())
+    }
+}
+
+impl OfflineError {
+    /// The problem, for a caller that knows a better way to say how to format a blank device.
+    pub(crate) fn advising(&self, how_to_format: &str) -> Problem {
+        match self {
+            Self::NotAVolume(path) if !is_configuration(path) => no_volume(path, how_to_format),
+            _ => self.into(),
+        }
+    }
+}
+
+fn no_volume(path: &Path, how_to_format: &str) -> Problem {
+    Problem::new(
+        format!("{} holds no ostrakon volume", path.display()),
+        format!(
+            "If it had one, check the device's name, size and storage paths. Otherwise stop ostrakon on \
+             every host, and then {how_to_format}"
+        ),
+    )
+}
 
 fn is_configuration(path: &Path) -> bool {
     let has_extension = |end: &&str| {

@@ -22,6 +22,7 @@ use super::volume::size_blocks;
 use super::{OfflineError, Table, Volume, checksum, content, writes};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
+use crate::problem::Problem;
 use crate::sys::durable;
 
 /// A client table up to this size suggests a firmware leader. It is the bare-metal image's capacity.
@@ -210,6 +211,18 @@ pub enum FormatError {
     },
 }
 
+impl From<&FormatError> for Problem {
+    fn from(error: &FormatError) -> Self {
+        match error {
+            FormatError::Create { path, error } => {
+                Self::from(format!("cannot create {}: {error}", path.display()))
+                    .or_remedy(crate::disk::remedy(error))
+            }
+            _ => error.to_string().into(),
+        }
+    }
+}
+
 impl fmt::Display for FormatError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -220,12 +233,7 @@ impl fmt::Display for FormatError {
                  and add --force if an interrupted command has left it. Or choose another name",
                 path.display()
             ),
-            Self::Create { path, error } => write!(
-                f,
-                "cannot create {}: {error}{}",
-                path.display(),
-                crate::disk::remedy(error)
-            ),
+            Self::Create { .. } => Problem::from(self).fmt(f),
             Self::Holds { path, found } => write!(
                 f,
                 "{} holds: {}. Formatting would destroy this data; add --force to overwrite it",

@@ -17,6 +17,7 @@ use super::mirror::Location;
 use super::{OfflineError, Volume};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, IoError, OpenError};
 use crate::machine::fnv1a;
+use crate::problem::Problem;
 use crate::runtime::RuntimeDir;
 use crate::sys::root::Root;
 use crate::sys::{bounded, cached_path};
@@ -76,21 +77,25 @@ fn unresponsive(path: &Path, error: &io::Error) -> OfflineError {
 }
 
 /// Why a witness cannot be opened. If its name is missing, that says how to bring it back. May block.
-pub(crate) fn explain(error: &OpenError) -> String {
+pub(crate) fn explain(error: &OpenError) -> Problem {
     let path = match error {
         OpenError::Os { path, error } if error.kind() == io::ErrorKind::NotFound => path,
-        _ => return error.to_string(),
+        _ => return error.into(),
     };
     match Location::of(path).missing_mount() {
-        Some(mount) => format!(
-            "{0} is not mounted. Once its server is up, run `mount {0}` unless the mount is retried",
-            shell_word(&mount.directory)
+        Some(mount) => {
+            let directory = shell_word(&mount.directory);
+            Problem::new(
+                format!("{directory} is not mounted"),
+                format!("Once its server is up, run `mount {directory}` unless the mount is retried"),
+            )
+        }
+        None if path.starts_with("/dev/disk") => Problem::new(
+            error.to_string(),
+            "Check the login to its target. If `lsblk` shows the disk, run `udevadm trigger \
+             --subsystem-match=block`",
         ),
-        None if path.starts_with("/dev/disk") => format!(
-            "{error}. Check the login to its target. If `lsblk` shows the disk, run `udevadm trigger \
-             --subsystem-match=block`"
-        ),
-        None => error.to_string(),
+        None => error.into(),
     }
 }
 

@@ -9,6 +9,7 @@ use super::StateDir;
 use super::roster::rival;
 use crate::host::Part;
 use crate::offline::Volume;
+use crate::problem::Problem;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -44,18 +45,27 @@ impl CloneRecord {
 
 impl fmt::Display for CloneRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.problem().fmt(f)
+    }
+}
+
+impl CloneRecord {
+    pub(crate) fn problem(self) -> Problem {
         let (place, flag) = match self {
-            Self::Proven => return f.write_str(Part::COPIED_DISK),
+            Self::Proven => return Part::copied_disk(),
             Self::Unidentified(addr) => (format!(" at {addr}"), ""),
             Self::Unexplained => (String::new(), " --accept-loss"),
         };
-        write!(
-            f,
-            "this host does not lead, because it found a leader{place} that its disk does not show: either \
-             the disk is an outdated clone, or that leader serves another volume. Compare the volume IDs as \
-             in docs/faults.md#a-copied-disk, because trusting a clone causes split brain. If the IDs are \
-             equal, attach the leader's disk. If they differ, run `ostrakon trust-disk NAME{flag}` on this \
-             host"
+        Problem::new(
+            format!(
+                "this host does not lead, because it found a leader{place} that its disk does not show: \
+                 either the disk is an outdated clone, or that leader serves another volume"
+            ),
+            format!(
+                "Compare the volume IDs as in docs/faults.md#a-copied-disk, because trusting a clone causes \
+                 split brain. If the IDs are equal, attach the leader's disk. If they differ, run `ostrakon \
+                 trust-disk NAME{flag}` on this host"
+            ),
         )
     }
 }

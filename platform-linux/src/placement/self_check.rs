@@ -34,6 +34,8 @@ pub(super) fn truncate_reason(why: &str) -> String {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Reason {
     pub(crate) text: String,
+    /// Identifies the finding in every check, even if its text has a figure that changes.
+    pub(crate) key: String,
     pub(crate) effect: Effect,
     /// A query of a fence device has failed in this check, perhaps only because another host was logged in.
     pub(crate) needs_confirmation: bool,
@@ -54,6 +56,7 @@ pub(crate) enum Effect {
 impl From<String> for Reason {
     fn from(text: String) -> Self {
         Self {
+            key: text.clone(),
             text,
             effect: Effect::BlocksTakeover,
             needs_confirmation: false,
@@ -62,11 +65,11 @@ impl From<String> for Reason {
 }
 
 /// One line for all accepted hazards. `status` shows only a few risks, so they could hide a new one, or each other.
-fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<String> {
+fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<Reason> {
     let mut texts = BTreeMap::new();
     for reason in reasons {
         if let Effect::Accepted(name) = &reason.effect {
-            texts.entry(name.as_str()).or_insert(&reason.text);
+            texts.entry(name.as_str()).or_insert(reason);
         }
     }
 
@@ -74,10 +77,13 @@ fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<S
         return texts.into_values().next().cloned();
     }
     let names: Vec<_> = texts.into_keys().collect();
-    Some(format!(
-        "accepted hazards: {}. `ostrakon check` explains each",
-        names.join(", ")
-    ))
+    Some(
+        format!(
+            "accepted hazards: {}. `ostrakon check` explains each",
+            names.join(", ")
+        )
+        .into(),
+    )
 }
 
 /// What a self-check covers.
@@ -189,7 +195,7 @@ pub(super) struct SelfCheck {
     fence: PeriodicCheck,
     stop: PeriodicCheck,
     risks: [PeriodicCheck; 3],
-    reported_risks: Vec<String>,
+    reported_risks: Vec<Reason>,
     /// The last time at which no host check was in progress.
     idle_at: Instant,
 }
@@ -220,6 +226,15 @@ impl SelfCheck {
         self.host.found.as_ref().is_some_and(|found| !found.is_empty())
     }
 
+    /// The first fault unrelated to fencing.
+    pub(super) fn own_fault(&self) -> Option<&Reason> {
+        self.host
+            .found
+            .as_ref()?
+            .iter()
+            .find(|reason| reason.effect != Effect::WeakensFence)
+    }
+
     /// Why the last test write failed, if it did. `None` while there is no result.
     pub(super) fn write_fault(&self) -> Option<Option<&Reason>> {
         Some(
@@ -232,7 +247,7 @@ impl SelfCheck {
     }
 
     /// The findings that put data at risk, each time that they have changed.
-    pub(super) fn poll_risks(&mut self, now: Instant, may_read_disks: bool) -> Option<Vec<String>> {
+    pub(super) fn poll_risks(&mut self, now: Instant, may_read_disks: bool) -> Option<Vec<Reason>> {
         let mut hangs = false;
         for periodic in &mut self.risks {
             if periodic.scope == CheckScope::DiskRisks && !may_read_disks {
@@ -256,13 +271,13 @@ impl SelfCheck {
                 (self.fence.found.iter().flatten())
                     .filter(|reason| self.leader.is_some() && reason.effect == Effect::WeakensFence),
             )
-            .map(|reason| reason.text.as_str())
-            .chain(hangs.then_some(RISKS_UNKNOWN));
-        let texts: Vec<&str> = accepted.as_deref().into_iter().chain(others).collect();
-        if texts == self.reported_risks {
+            .cloned()
+            .chain(hangs.then(|| RISKS_UNKNOWN.to_owned().into()));
+        let risks: Vec<_> = accepted.into_iter().chain(others).collect();
+        if risks == self.reported_risks {
             return None;
         }
-        self.reported_risks = texts.into_iter().map(str::to_owned).collect();
+        self.reported_risks = risks;
         Some(self.reported_risks.clone())
     }
 
@@ -367,6 +382,7 @@ mod tests {
     fn failed_query_of_the_leader_counts_only_once_it_is_confirmed() {
         let refused = |effect| Reason {
             text: "cannot log in".to_owned(),
+            key: "login".to_owned(),
             effect,
             needs_confirmation: true,
         };
@@ -432,7 +448,10 @@ mod tests {
         let hang: std::sync::MutexGuard<'_, Vec<Reason>> = reasons.lock().unwrap();
         let later = Instant(1) + HANGS_AFTER;
         assert_eq!(check.poll_risks(Instant(1), true), None);
-        assert_eq!(check.poll_risks(later, true).unwrap(), [RISKS_UNKNOWN]);
+        assert_eq!(
+            check.poll_risks(later, true).unwrap(),
+            [RISKS_UNKNOWN.to_owned().into()]
+        );
         drop(hang);
         until("its end", || check.poll_risks(later, true) == Some(Vec::new()));
     }
@@ -441,6 +460,7 @@ mod tests {
     fn accepted_hazards_take_one_line_before_the_other_risks() {
         let accepted = |name: &str| Reason {
             text: format!("accepted hazard {name}"),
+            key: name.to_owned(),
             effect: Effect::Accepted(name.to_owned()),
             needs_confirmation: false,
         };
@@ -456,8 +476,15 @@ mod tests {
             check.poll_risks(Instant(0), false);
             check.reported_risks.len() > 2
         });
-        assert!(check.reported_risks[0].starts_with("accepted hazards: a, b. "));
-        assert_eq!(check.reported_risks[1..], ["new", "new"]);
+        assert!(
+            check.reported_risks[0]
+                .text
+                .starts_with("accepted hazards: a, b. ")
+        );
+        assert_eq!(
+            check.reported_risks[1..],
+            ["new", "new"].map(|text| Reason::from(text.to_owned()))
+        );
     }
 
     #[test]

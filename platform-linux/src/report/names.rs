@@ -1,12 +1,11 @@
-//! Adds host names to events. Core identifies a node only by its random ID (rid), so the reporter
+//! Adds host names to events. Core identifies a node only by its random ID (rid), so the narrator
 //! remembers the names announced by `host` events.
 
 use std::collections::VecDeque;
 
 use ostrakon_core::format::ids::Rid;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::Description;
 use crate::untrusted::printable;
 
 /// The maximum number of rids remembered.
@@ -22,7 +21,7 @@ const FIELDS: [(&str, &str); 5] = [
 ];
 
 /// Pairs of formatted rid and host name, newest first.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Names(VecDeque<(String, String)>);
 
 impl Names {
@@ -33,18 +32,29 @@ impl Names {
         self.0.truncate(MOUNTS_MAX);
     }
 
-    pub(super) fn add_to(&self, Description { fields, text, .. }: &mut Description) {
+    /// The words that follow this rid in a message. Empty if its host is unknown.
+    pub(super) fn on_host(&self, rid: Rid) -> String {
+        let node = self.node_of(&rid.to_string());
+        node.map(|node| format!(" on {}", printable(node)))
+            .unwrap_or_default()
+    }
+
+    /// Adds the name of its host beside each field that holds a rid.
+    pub(super) fn add_to(&self, fields: &mut Map<String, Value>) {
         for (field, named) in FIELDS {
             let rid = fields
                 .get(field)
                 .map(|value| value.get("rid").unwrap_or(value))
                 .and_then(Value::as_str);
-            if let Some((rid, node)) = self.0.iter().find(|(known, _)| Some(&**known) == rid) {
+            if let Some(node) = rid.and_then(|rid| self.node_of(rid)) {
                 fields.insert(named.to_owned(), json!(node));
-                // Only the first occurrence: a later one is part of a command that the operator may copy.
-                *text = text.replacen(rid, &format!("{rid} on {}", printable(node)), 1);
             }
         }
+    }
+
+    fn node_of(&self, rid: &str) -> Option<&str> {
+        let (_, node) = self.0.iter().find(|(known, _)| known == rid)?;
+        Some(node)
     }
 }
 
@@ -54,20 +64,20 @@ mod tests {
     use ostrakon_core::platform::event::Event;
 
     use super::*;
-    use crate::host::HostEvent;
+    use crate::host::{HostEvent, Notice};
     use crate::report::Narrator;
 
     #[test]
     fn fence_event_includes_victim_host_name() {
         let rid = Rid::new(7).unwrap();
-        let mut names = Names::default();
+        let mut narrator = Narrator::new(rid, VolumeId([1; 16]), None);
         let event = Event::Fencing {
             victim: Ballot { term: Term(1), rid },
             attempt: 1,
         };
-        let mut told = Narrator::new(rid, VolumeId([1; 16]), None).describe(&HostEvent::Mount(event));
-        names.learn(rid, "db-1");
-        names.add_to(&mut told);
+        narrator.describe(&HostEvent::Notice(Notice::Host(rid, "db-1".to_owned())));
+        narrator.restart(rid, VolumeId([1; 16]), None);
+        let told = narrator.describe(&HostEvent::Mount(event));
         assert!(told.text.ends_with("7 on db-1, attempt 1"), "{}", told.text);
         assert_eq!(told.fields["victim_node"], "db-1");
     }

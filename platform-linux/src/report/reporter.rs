@@ -7,7 +7,6 @@ use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::Duration;
 
-use super::names::Names;
 use super::repeats::RepeatLimiter;
 use super::{Metrics, Narrator, Notify, Printer, priority};
 use crate::clock;
@@ -24,7 +23,6 @@ pub(crate) struct Reporter {
     metrics: Option<Metrics>,
     orders: Orders,
     notify: Notify,
-    names: Names,
     /// The sum of the timeouts that a stop of this node can run into.
     stop_time: Option<Duration>,
     narrator: Option<Narrator>,
@@ -42,7 +40,6 @@ impl Reporter {
             metrics,
             orders,
             notify: Notify::from_environment(),
-            names: Names::default(),
             stop_time: None,
             narrator: None,
             logged_replicas: None,
@@ -72,7 +69,10 @@ impl Reporter {
 
     /// Names the mount that the next events belong to.
     pub(crate) fn begin(&mut self, rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) {
-        self.narrator = Some(Narrator::new(rid, volume, server_addr));
+        match &mut self.narrator {
+            Some(narrator) => narrator.restart(rid, volume, server_addr),
+            None => self.narrator = Some(Narrator::new(rid, volume, server_addr)),
+        }
         if let Some(metrics) = &mut self.metrics {
             metrics.begin(rid, volume);
             if server_addr.is_some() {
@@ -95,10 +95,6 @@ impl Reporter {
             .as_mut()
             .expect("events come from a mount that has begun");
         let mut description = narrator.describe(event);
-        if let HostEvent::Notice(Notice::Host(rid, node)) = event {
-            self.names.learn(*rid, node);
-        }
-        self.names.add_to(&mut description);
         let is_ending = self.orders.standing() != Order::Stay;
         self.notify.event(event, &description, is_ending);
         if let (HostEvent::Mount(Event::Unmounting), true, Some(time)) = (event, is_ending, self.stop_time) {

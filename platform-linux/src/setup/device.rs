@@ -17,6 +17,7 @@ use crate::host::Notice;
 use crate::leftovers::Disks;
 use crate::offline::store::StoreError;
 use crate::offline::{OfflineError, Region, StoreHead, Volume};
+use crate::problem::Problem;
 
 /// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;
@@ -40,6 +41,16 @@ impl Options {
         access: Access,
         keep_waiting: impl Fn() -> bool,
     ) -> Result<Option<(Volume, Stack)>, Failure> {
+        self.open_advising(access, keep_waiting, None)
+    }
+
+    /// Like [`open`](Self::open). `how_to_format` replaces the general advice for a device without a volume.
+    pub(super) fn open_advising(
+        &self,
+        access: Access,
+        keep_waiting: impl Fn() -> bool,
+        how_to_format: Option<String>,
+    ) -> Result<Option<(Volume, Stack)>, Failure> {
         if let Some(copy) = &self.replica {
             return super::mirror::open_either(self, copy).map(|volume| Some((volume, Stack::default())));
         }
@@ -54,11 +65,12 @@ impl Options {
         let test_device = self.test_device.clone();
         let started = std::thread::Builder::new().spawn(move || {
             // The receiver is gone once the limit has passed.
-            let _ = send.send(open_now(&path, access, test_device));
+            let _ = send.send(open_now(&path, access, test_device, how_to_format.as_deref()));
         });
         started.map_err(|error| {
-            Cause::Host.because(format_args!(
-                "cannot create a thread to open the device: {error}. Raise the task limit"
+            Cause::Host.because(Problem::new(
+                format!("cannot create a thread to open the device: {error}"),
+                "Raise the task limit",
             ))
         })?;
         let limit = clock::std_duration(self.io_timeout) * OPEN_TIMEOUTS;
@@ -111,7 +123,7 @@ fn store_format(volume: &Volume, findings: &mut Findings) {
     if layout.is_some_and(|layout| layout.version() == 1) {
         findings.about(Topic::Volume).refuse_error(
             Cause::Unusable,
-            StoreError::NeedsUpgrade,
+            &StoreError::NeedsUpgrade,
             "Convert the store",
         );
     }
@@ -144,8 +156,16 @@ impl Cause {
 }
 
 /// Takes the shared lock on the device before reading, so that no local offline tool rewrites it meanwhile.
-fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Result<(Volume, Stack), Failure> {
-    let failed = |error: OfflineError| Cause::of(&error).because(error);
+fn open_now(
+    path: &Path,
+    access: Access,
+    test_device: TestDeviceOptions,
+    how_to_format: Option<&str>,
+) -> Result<(Volume, Stack), Failure> {
+    let failed = |error: OfflineError| {
+        let why = how_to_format.map_or_else(|| Problem::from(&error), |how| error.advising(how));
+        Cause::of(&error).because(why)
+    };
     let mut device = DeviceFile::open(path, access).map_err(|error| failed(error.into()))?;
     device.set_delay(test_device.io_delay);
     device.set_stall(test_device.io_stall_file);
@@ -160,9 +180,12 @@ fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Resu
             error,
         });
     if !held.map_err(failed)? {
-        return Err(Cause::Unusable.because(format_args!(
-            "{} is in use by an offline command (format, set-quorum-count). Wait until it has finished",
-            path.display()
+        return Err(Cause::Unusable.because(Problem::new(
+            format!(
+                "{} is in use by an offline command (format, set-quorum-count)",
+                path.display()
+            ),
+            "Wait until it has finished",
         )));
     }
     let stack = match test_device.sysfs {
@@ -171,10 +194,12 @@ fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Resu
     };
     let volume = Volume::on(device).map_err(failed)?;
     if volume.state().geometry.is_for_electors() {
-        return Err(Cause::Unusable.because(format_args!(
-            "{} was formatted with --clients-max 0, for firmware without a network. Linux nodes cannot join \
-             such a volume. Use another device",
-            path.display()
+        return Err(Cause::Unusable.because(Problem::new(
+            format!(
+                "{} was formatted with --clients-max 0, for firmware without a network",
+                path.display()
+            ),
+            "Linux nodes cannot join such a volume. Use another device",
         )));
     }
     Ok((volume, stack))
@@ -193,7 +218,7 @@ pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
         if options.root.disk(disk).is_some() {
             about.good(format!("{option}: the device exists"));
         } else {
-            about.refuse(
+            about.on_value("disk", disk.display()).refuse(
                 Cause::Host,
                 format!("{option}: no such block device; expected a name from /dev/disk/by-id, or \"none\""),
                 FIND_DISK,
@@ -313,7 +338,7 @@ pub(super) fn unbounded_writes(options: &Options, volume: &Stack, findings: &mut
 
     // `write_time` refuses a volume that is known to be slow.
     if let (Some(disk), None) = (volume.unknown_driver(), volume.slower_than(limit)) {
-        about.hazard(
+        about.on_value("fence", "lease").hazard(
             Hazard::UnboundedWrite,
             format!(
                 "--fence lease may be unsafe on {}: {}",
@@ -337,7 +362,7 @@ pub(super) fn unbounded_writes(options: &Options, volume: &Stack, findings: &mut
         let stack = Stack::read(device.sysfs_dir());
         let on = |disk: &Disk| format!("the data disk {}: {}", disk.name, disk.patience());
         if let Some(disk) = stack.disks.iter().find(|disk| disk.never_times_out()) {
-            about.refuse(
+            about.on_value("fence", "lease").refuse(
                 Cause::Host,
                 format!("--fence lease is unsafe on {}", on(disk)),
                 NO_SETTING,
@@ -347,7 +372,7 @@ pub(super) fn unbounded_writes(options: &Options, volume: &Stack, findings: &mut
                 Some(_) => WATCHDOG_OR_AGENT.to_owned(),
                 None => shorter_writes(&stack, disk, limit),
             };
-            about.hazard(
+            about.on_value("fence", "lease").hazard(
                 Hazard::UnboundedWrite,
                 format!("--fence lease may be unsafe on {}", on(disk)),
                 remedy,

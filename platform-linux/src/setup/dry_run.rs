@@ -11,6 +11,7 @@ use crate::entropy;
 use crate::fence::Covered;
 use crate::host::Watchdog;
 use crate::leftovers::{Leftover, OpenDevice};
+use crate::problem::Problem;
 use crate::untrusted::shell_line;
 
 /// Whether a node of this volume runs on this host, and so already holds the port and the watchdog.
@@ -64,9 +65,9 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
                 "{} is a watchdog, and stays armed during a reboot",
                 path.display()
             )),
-            Err(error) => about.refuse_error(
+            Err(error) => about.on("watchdog").refuse_error(
                 Cause::Host,
-                error,
+                &error,
                 "Choose an unused hardware watchdog from /sys/class/watchdog",
             ),
         }
@@ -97,6 +98,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
     {
         findings
             .about(Topic::Program)
+            .on("ocf")
             .refuse_error(Cause::Host, why, "See docs/services.md");
     }
     let nearest = runtime.path().ancestors().find(|directory| directory.exists());
@@ -127,8 +129,11 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
 fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
     let runtime = options.runtime();
     let mut about = findings.about(Topic::Disk);
-    let mut refuse =
-        |cause, why| about.refuse_error(cause, format!("--fence scsi: {why}"), "Reboot this host");
+    let mut refuse = |cause, why: Problem| {
+        about
+            .on("fence")
+            .refuse_error(cause, why.after("--fence scsi: "), "Reboot this host")
+    };
     // Disks that cannot be reserved have their own finding.
     let covered = Covered::find(&options.device, &options.disks()).ok();
     if let Some(covered) = &covered
@@ -177,6 +182,7 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
 /// `written` is the file itself, or the directory in which it is created.
 fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Findings) {
     let mut about = findings.about(Topic::Files);
+    about.on(option);
     let option = format!("{option} {}", path.display());
     if path.is_dir() {
         about.refuse(

@@ -100,24 +100,26 @@ impl Setup {
     pub(crate) fn examine_all(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
         let options = &setup.options;
-        let opened = setup.options.open(Access::Read, || true);
+        let format = super::recovery::format_command(options);
+        let opened = options.open_advising(
+            Access::Read,
+            || true,
+            Some(format!("run `{format}` (for two hosts)")),
+        );
         let volume = opened.as_ref().ok().and_then(Option::as_ref);
         let id = volume.map_or(ANY_VOLUME, |(volume, _)| volume.state().volume);
         let runs_here = dry_run::runs_here(options, volume.map(|_| id));
         dry_run::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
-            let format = super::recovery::format_command(options);
             let remedy = format!(
                 "Check the device name with `lsblk`. To set up a new device for two hosts, run \
                     `{format}` once"
             );
-            let why = failure.why.replace(
-                "format it: see `ostrakon format --help`",
-                &format!("run `{format}` (for two hosts)"),
+            findings.about(Topic::Volume).on("device").refuse_error(
+                failure.cause,
+                failure.why.clone(),
+                remedy,
             );
-            findings
-                .about(Topic::Volume)
-                .refuse_error(failure.cause, why, remedy);
         }
         if let Some((volume, stack)) = volume {
             let holder = volume.device().path().display();

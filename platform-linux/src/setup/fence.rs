@@ -8,6 +8,7 @@ use crate::clock;
 use crate::fence::{Chain, Covered, FenceEffect, FenceMap, Volatile};
 use crate::offline::witness;
 use crate::placement::roster::Roster;
+use crate::problem::Problem;
 use crate::sys::bounded;
 
 const RESTART_VOTERS: &str = "Restart the voters, one at a time";
@@ -48,9 +49,9 @@ pub(super) fn open_map(options: &Options, findings: &mut Findings) -> Option<Fen
             "{} is valid, and inaccessible to other users",
             path.display()
         )),
-        Err(error) => about.refuse_error(
+        Err(error) => about.on("fence-map").refuse_error(
             Cause::Host,
-            format!("--fence-map {error}"),
+            error.clone().after("--fence-map "),
             "Correct the file on every host: see docs/fences.md",
         ),
     }
@@ -126,7 +127,7 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
         && let Err(error) = (options.data_disks().iter().chain([&options.device]))
             .try_for_each(|disk| witness::require_response(disk, limit))
     {
-        return report_reservations(Err(error.to_string()), findings);
+        return report_reservations(Err(Problem::from(&error)), findings);
     }
     let limit = clock::std_duration(options.io_timeout);
     let volatile = Covered::find(&options.device, &options.disks()).and_then(|covered| {
@@ -140,11 +141,11 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
 }
 
 /// `volatile` describes a disk that may forget a fence.
-fn report_reservations(volatile: Result<Option<String>, String>, findings: &mut Findings) {
+fn report_reservations(volatile: Result<Option<String>, Problem>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Reservations);
     match volatile {
         Ok(None) => about.good("every disk can be protected by a persistent reservation"),
-        Ok(Some(why)) => about.refuse(
+        Ok(Some(why)) => about.on("fence").refuse(
             Cause::Options,
             format!(
                 "--fence scsi: {why}; expected a disk that keeps its reservations. A fenced host could \
@@ -153,9 +154,9 @@ fn report_reservations(volatile: Result<Option<String>, String>, findings: &mut 
             "Use a fence agent, or a lease with a watchdog. If you will always power off all hosts before \
              the storage starts, use --fence scsi:volatile",
         ),
-        Err(why) => about.refuse_error(
+        Err(why) => about.on("fence").refuse_error(
             Cause::Host,
-            format!("--fence scsi: {why}"),
+            why.after("--fence scsi: "),
             "See docs/reservations.md",
         ),
     }
@@ -173,7 +174,7 @@ mod tests {
             findings.accept().err()
         };
         let refused = refusal(Some("sda may forget".to_owned())).unwrap();
-        assert!(refused.cause == Cause::Options && refused.why.contains("scsi:volatile"));
+        assert!(refused.cause == Cause::Options && refused.why.to_string().contains("scsi:volatile"));
         assert!(refusal(None).is_none());
     }
 }

@@ -7,6 +7,7 @@ use std::fmt::{self, Display};
 use super::Options;
 use super::hazard::{Deployment, Hazard};
 use crate::host::Notice;
+use crate::problem::{Culprit, Problem};
 
 /// What a finding is about. The names appear in `check --json`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
@@ -65,8 +66,8 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    pub(crate) fn because(self, why: impl Display) -> Failure {
-        let why = why.to_string();
+    pub(crate) fn because(self, why: impl Into<Problem>) -> Failure {
+        let why = why.into();
         Failure { cause: self, why }
     }
 }
@@ -75,7 +76,7 @@ impl Cause {
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) cause: Cause,
-    pub(crate) why: String,
+    pub(crate) why: Problem,
 }
 
 /// The severity of a finding.
@@ -104,10 +105,14 @@ impl Level {
 pub(crate) struct Finding {
     pub(crate) topic: Topic,
     pub(crate) level: Level,
-    /// What was found. A finding about an option usually begins with its name.
+    /// What was found.
     pub(crate) text: String,
     /// What to do. Only a good finding has none.
     pub(crate) remedy: Option<String>,
+    /// The option whose line in a configuration file `check` names.
+    pub(crate) culprit: Option<Culprit>,
+    /// What identifies the finding, if its text may change from one check to the next.
+    key: Option<String>,
     /// The event to log for this warning, instead of the generic `set_up_warning`.
     pub(crate) notice: Option<Notice>,
     /// The known hazard of which this is evidence.
@@ -126,6 +131,20 @@ impl Finding {
         }
     }
 
+    /// The same for this finding in every check.
+    pub(crate) fn key(&self) -> String {
+        self.key.as_ref().unwrap_or(&self.text).clone()
+    }
+
+    /// The message and the advice.
+    pub(crate) fn problem(&self) -> Problem {
+        Problem {
+            text: self.message(),
+            remedy: self.advice(),
+            culprit: self.culprit.clone(),
+        }
+    }
+
     /// The remedy, and for a refused hazard also the way to accept it.
     pub(crate) fn advice(&self) -> Option<String> {
         let remedy = self.remedy.as_ref()?;
@@ -141,10 +160,7 @@ impl Finding {
 
 impl Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.advice() {
-            Some(advice) => write!(f, "{}. {advice}", self.message()),
-            None => f.write_str(&self.message()),
-        }
+        self.problem().fmt(f)
     }
 }
 
@@ -165,7 +181,7 @@ impl Findings {
                 let general = || Notice::SetUp(finding.to_string());
                 Some(Ok(finding.notice.clone().unwrap_or_else(general)))
             }
-            Level::Refusal(cause) => Some(Err(cause.because(finding))),
+            Level::Refusal(cause) => Some(Err(cause.because(finding.problem()))),
         });
         notices.collect()
     }
@@ -216,6 +232,7 @@ impl Findings {
         TopicFindings {
             findings: self,
             is_empty: true,
+            culprit: None,
             topic,
         }
     }
@@ -226,9 +243,26 @@ pub(super) struct TopicFindings<'a> {
     findings: &'a mut Findings,
     topic: Topic,
     is_empty: bool,
+    /// For the next finding.
+    culprit: Option<Culprit>,
 }
 
 impl TopicFindings<'_> {
+    /// Names the option that causes the next finding.
+    pub(super) fn on(&mut self, option: &str) -> &mut Self {
+        self.blame(Culprit::option(option))
+    }
+
+    /// The same for one value of an option that can be repeated.
+    pub(super) fn on_value(&mut self, option: &'static str, value: impl Display) -> &mut Self {
+        self.blame(Culprit::Value(option, value.to_string()))
+    }
+
+    pub(super) fn blame(&mut self, culprit: Culprit) -> &mut Self {
+        self.culprit = Some(culprit);
+        self
+    }
+
     pub(super) fn good(&mut self, text: impl Display) {
         self.add(Level::Good, text, None);
     }
@@ -294,23 +328,33 @@ impl TopicFindings<'_> {
         self.add(Level::Refusal(cause), text, Some(remedy.to_string()));
     }
 
-    pub(super) fn refuse_error(&mut self, cause: Cause, error: impl Display, remedy: impl Display) {
-        self.add_error(Level::Refusal(cause), &error.to_string(), &remedy.to_string());
+    pub(super) fn refuse_error(&mut self, cause: Cause, error: impl Into<Problem>, remedy: impl Display) {
+        self.add_error(Level::Refusal(cause), error.into(), remedy);
     }
 
-    pub(super) fn no_failover_error(&mut self, error: impl Display, remedy: &str) {
-        self.add_error(Level::NoFailover, &error.to_string(), remedy);
+    pub(super) fn no_failover_error(&mut self, error: impl Into<Problem>, remedy: &str) {
+        self.add_error(Level::NoFailover, error.into(), remedy);
     }
 
-    pub(super) fn warn_error(&mut self, error: impl Display, remedy: &str) {
-        self.add_error(Level::Warning, &error.to_string(), remedy);
+    pub(super) fn warn_error(&mut self, error: impl Into<Problem>, remedy: &str) {
+        self.add_error(Level::Warning, error.into(), remedy);
     }
 
-    /// Splits another module's error into a message (its first sentence) and a remedy (the rest).
-    /// `remedy` is the fallback for a single sentence.
-    fn add_error(&mut self, level: Level, error: &str, remedy: &str) {
-        let (text, remedy) = error.split_once(". ").unwrap_or((error, remedy));
-        self.add(level, text, Some(remedy.to_owned()));
+    /// Adds another module's error. `remedy` is for one that has none of its own.
+    fn add_error(&mut self, level: Level, error: Problem, remedy: impl Display) {
+        self.culprit = error.culprit.or(self.culprit.take());
+        self.add(
+            level,
+            error.text,
+            Some(error.remedy.unwrap_or_else(|| remedy.to_string())),
+        );
+    }
+
+    /// Identifies the last finding, whose text has a figure or a program's output that may change.
+    pub(super) fn identify_as(&mut self, key: impl Display) {
+        if let Some(last) = self.findings.0.last_mut() {
+            last.key = Some(key.to_string());
+        }
     }
 
     /// Sets the event that is logged for the last finding.
@@ -332,6 +376,8 @@ impl TopicFindings<'_> {
             level,
             text: text.to_string(),
             remedy,
+            culprit: self.culprit.take(),
+            key: None,
             notice: None,
             hazard: None,
             is_accepted: false,

@@ -11,28 +11,39 @@ use super::{Cause, Findings, Options, Topic, dry_run};
 use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
-use crate::placement::GatewayReport;
-use crate::placement::roster::{AdminClient, Role, Voter};
+use crate::placement::roster::{AdminClient, ClientAccess, Role, Voter};
+use crate::problem::Problem;
 
 /// The facts about the gateway that `cli` has collected.
 pub(crate) struct GatewaySetup {
     /// Each listen address, with its option.
     pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
     /// Whether the gateway program is installed, and can load its certificates.
-    pub(crate) files: Result<GatewayReport, String>,
+    pub(crate) files: Result<GatewayFiles, Problem>,
     pub(crate) clients: GatewayClients,
     /// The options that set a limit, with their values.
     pub(crate) limits: Vec<(&'static str, Limit, usize)>,
     /// Warnings about options that have no effect.
-    pub(crate) notes: Vec<String>,
+    pub(crate) notes: Vec<Problem>,
+}
+
+/// What follows from the gateway's options and certificates.
+pub(crate) struct GatewayFiles {
+    pub(crate) access: ClientAccess,
+    /// Why no client can connect with TLS.
+    pub(crate) fault: Option<Problem>,
+    /// A finding that only degrades the verdict.
+    pub(crate) risk: Option<Problem>,
+    /// Advice for `ostrakon check`.
+    pub(crate) warnings: Vec<Problem>,
 }
 
 /// Compares this host's files with the running gateways of the other hosts.
 fn access_gap(
-    report: &GatewayReport,
+    report: &GatewayFiles,
     options: &Options,
     is_auth_enabled: impl Fn() -> bool,
-) -> Option<String> {
+) -> Option<Problem> {
     let may_lead = !options.lacks_fence || options.seat.is_some();
     if !may_lead {
         return None;
@@ -46,18 +57,18 @@ fn access_gap(
             access: Some(access),
             ..Voter::new(String::new(), addr, Role::Server)
         };
-        Some(roster.access_gap(&own)?.to_string())
+        Some(roster.access_gap(&own)?.problem())
     };
     gap(false).or_else(|| gap(true).filter(|_| !is_auth_enabled()))
 }
 
-fn examine_access(report: &GatewayReport, gap: Option<String>, about: &mut TopicFindings<'_>) {
+fn examine_access(report: &GatewayFiles, gap: Option<Problem>, about: &mut TopicFindings<'_>) {
     match report.fault.as_ref().or(gap.as_ref()) {
-        Some(why) => about.no_failover_error(why, "Correct that file"),
+        Some(why) => about.no_failover_error(why.clone(), "Correct that file"),
         None => about.good("the gateway is installed, and its configured files are valid"),
     }
     for why in report.risk.iter().chain(&report.warnings) {
-        about.warn_error(why, "Correct that file");
+        about.warn_error(why.clone(), "Correct that file");
     }
 }
 
@@ -99,7 +110,7 @@ impl GatewaySetup {
                 }
                 Err(why) => about.refuse_error(
                     Cause::Host,
-                    why,
+                    why.clone(),
                     "Correct the file, or the option that refers to it",
                 ),
             }
@@ -109,14 +120,15 @@ impl GatewaySetup {
             .and_then(|volume| StoreHead::read(volume)?.layout());
         for &(option, limit, asked) in &self.limits {
             if let Some(warning) = layout.and_then(|layout| limit.warning(option, asked, &layout)) {
-                about.warn_error(warning, "Lower this option");
+                about.on(option).warn_error(warning, "Lower this option");
             }
         }
         for note in &self.notes {
-            about.warn_error(note, "Remove this option");
+            about.warn_error(note.clone(), "Remove this option");
         }
         let runs_here = dry_run::runs_here(options, volume.map(|volume| volume.state().volume));
         for (option, addr) in &self.listeners {
+            about.on(option);
             let taken = format!("{option}: another program listens at {addr}");
             let end_it = "Unless that program is this host's gateway, stop it or choose another port. `ss -tanp` \
                  shows the program";

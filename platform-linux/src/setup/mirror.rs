@@ -24,6 +24,7 @@ use crate::offline::Volume;
 use crate::offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
 use crate::offline::witness::{self, open};
 use crate::placement::roster::{AdminClient, Roster};
+use crate::problem::Problem;
 use crate::sys::bounded;
 
 /// A voter that can read its replica waits only this long for the witness.
@@ -71,22 +72,25 @@ pub(super) fn open_either(options: &Options, replica: &Path) -> Result<Volume, F
         own,
     ) {
         (Ok(volume), _) if volume.is_witness() => Ok(volume),
-        (Ok(volume), _) if volume.replica_label().is_some() => Err(Cause::Options.because(format_args!(
-            "{} is a replica; expected the witness. Specify the witness first, and pass the replica to \
-             --copy",
-            witness.display()
+        (Ok(volume), _) if volume.replica_label().is_some() => Err(Cause::Options.because(Problem::new(
+            format!("{} is a replica; expected the witness", witness.display()),
+            "Specify the witness first, and pass the replica to --copy",
         ))),
-        (Ok(_), _) => Err(Cause::Options.because(format_args!(
-            "--copy is for a replicated volume, but {} is an ordinary volume. Omit --copy, or stop all \
-             nodes and run `ostrakon mirror convert`",
-            witness.display()
+        (Ok(_), _) => Err(Cause::Options.because(Problem::new(
+            format!(
+                "--copy is for a replicated volume, but {} is an ordinary volume",
+                witness.display()
+            ),
+            "Omit --copy, or stop all nodes and run `ostrakon mirror convert`",
         ))),
         (Err(_), Some(own)) => Ok(own),
-        (Err(why), None) => Err(Cause::NoVolume.because(format_args!(
-            "this host has no readable replica, and the witness cannot be read: {}. Check that both \
-             filesystems are mounted. If both are lost, `ostrakon status` on the other host shows how to \
-             recover. For a new store, see `ostrakon mirror create --help`",
-            why.to_string().split(". ").next().unwrap_or_default()
+        (Err(why), None) => Err(Cause::NoVolume.because(Problem::new(
+            format!(
+                "this host has no readable replica, and the witness cannot be read: {}",
+                Problem::from(&why).text
+            ),
+            "Check that both filesystems are mounted. If both are lost, `ostrakon status` on the other host \
+             shows how to recover. For a new store, see `ostrakon mirror create --help`",
         ))),
     }
 }
@@ -200,14 +204,13 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
     let path = options.device.display();
     if !volume.is_witness() {
         let open_error = |path: &Path| Some(witness::explain(&DeviceFile::open(path, Access::Read).err()?));
-        let cause = match options.inspect_device(open_error) {
-            Some(error) => error.map(|why| format!(": {why}")).unwrap_or_default(),
-            None => ": it does not respond".to_owned(),
+        let impact = format!("the witness {path} cannot be read, so the store needs both hosts");
+        let why = match options.inspect_device(open_error) {
+            Some(Some(error)) => error.after(format_args!("{impact}: ")),
+            Some(None) => impact.into(),
+            None => format!("{impact}: it does not respond").into(),
         };
-        return about.no_failover_error(
-            format!("the witness {path} cannot be read, so the store needs both hosts{cause}"),
-            "Restore access to it",
-        );
+        return about.no_failover_error(why, "Restore access to it");
     }
     if let Some(Err(error)) = options.inspect_device(may_write) {
         about.no_failover(
@@ -217,13 +220,15 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
     }
     examine_witness_medium(options, &mut about);
     match seat_conflict(volume, seat, options.replica_addr()) {
-        Some(addr) if seat_conflict(volume, other(seat), options.replica_addr()).is_some() => about.refuse(
-            Cause::Unusable,
-            format!("--seat {seat}: the running voter at {addr} already has this seat"),
-            "The other seat is in use too. Omit --seat, --copy and --server-addr for a plain client. To \
-             replace that host instead, stop its voter",
-        ),
-        Some(addr) => about.refuse(
+        Some(addr) if seat_conflict(volume, other(seat), options.replica_addr()).is_some() => {
+            about.on("seat").refuse(
+                Cause::Unusable,
+                format!("--seat {seat}: the running voter at {addr} already has this seat"),
+                "The other seat is in use too. Omit --seat, --copy and --server-addr for a plain client. To \
+                 replace that host instead, stop its voter",
+            )
+        }
+        Some(addr) => about.on("seat").refuse(
             Cause::Unusable,
             format!("--seat {seat}: the running voter at {addr} already has this seat"),
             format!(
@@ -361,8 +366,7 @@ fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findi
         .leading()
         .and_then(|leader| leader.copies.as_ref()?.resync_risk.as_ref())
     {
-        let (text, remedy) = risk.split_once(". ").unwrap_or((risk, "Take a backup"));
-        about.warn(text, remedy);
+        about.warn(risk, "Take a backup");
     }
     for voter in roster.voters.values() {
         let host = if Some(voter.addr) == own {
@@ -371,8 +375,7 @@ fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findi
             roster.name_of(voter)
         };
         for (_, why) in voter.impaired.iter().filter(|(part, _)| part.is_of_mirror()) {
-            let (text, remedy) = why.split_once(". ").unwrap_or((why, "See that host's log"));
-            about.no_failover(format!("on {host}, {text}"), remedy);
+            about.no_failover(format!("on {host}, {why}"), "See that host's log");
         }
     }
 }

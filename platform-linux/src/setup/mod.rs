@@ -39,7 +39,7 @@ mod unit;
 pub(crate) use confirm::left_to_operator;
 pub(crate) use device::leader;
 pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
-pub(crate) use gateway::GatewaySetup;
+pub(crate) use gateway::{GatewayFiles, GatewaySetup};
 pub(crate) use gateway_clients::GatewayClients;
 pub(crate) use hazard::Hazard;
 pub(crate) use image_mode::protect_images;

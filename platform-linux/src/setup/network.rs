@@ -21,13 +21,13 @@ pub(super) fn may_ping(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::Network);
     for &ip in &options.must_reach {
         if ip.is_loopback() || options.server_addr.is_some_and(|own| own.ip() == ip) {
-            about.refuse(
+            about.on_value("must-reach", ip).refuse(
                 Cause::Options,
                 format!("--must-reach {ip}: this host has that address itself, so it would always respond"),
                 "Specify a machine that is not a voter, such as the router",
             );
         } else if let Err(error) = Echo::open(ip) {
-            about.refuse(
+            about.on_value("must-reach", ip).refuse(
                 Cause::Host,
                 format!("--must-reach {ip}: this process is not permitted to ping ({error})"),
                 "Grant it CAP_NET_RAW, or add its group to the sysctl net.ipv4.ping_group_range",
@@ -85,11 +85,12 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         None => {}
     }
     for echo in options.must_reach.iter().filter_map(|&ip| Echo::open(ip).ok()) {
-        let option = format!("--must-reach {}", echo.to);
+        let ip = echo.to;
+        let option = format!("--must-reach {ip}");
         if replies_to_ping(echo) {
             about.good(format!("{option}: the address responds to ping"));
         } else {
-            about.no_failover(
+            about.on_value("must-reach", ip).no_failover(
                 format!("{option}: the address does not respond to ping"),
                 "Check the route to it, or specify a machine that responds to ping",
             );
@@ -103,14 +104,16 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
     let mut about = findings.about(Topic::SharedDisk);
     let device = options.device.display();
     if let Some(addr) = rival(&options.device, options.server_addr) {
-        let why = format!("{device}: {}", CloneRecord::Unidentified(addr));
+        let why = CloneRecord::Unidentified(addr)
+            .problem()
+            .after(format_args!("{device}: "));
         return about.refuse_error(Cause::Unusable, why, "");
     }
     let state = (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
     if let Some(record) = state.and_then(|state| state.clone_record())
         && !volume.state().server_addr.is_some_and(sends_challenge)
     {
-        return about.no_failover_error(record, "");
+        return about.no_failover_error(record.problem(), "");
     }
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
@@ -145,7 +148,11 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
                 "the leader at {addr} responds, and {device} shows its writes"
             )),
             Some(false) => {
-                about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), "");
+                about.refuse_error(
+                    Cause::Unusable,
+                    Part::copied_disk().after(format_args!("{device}: ")),
+                    "",
+                );
             }
             None => about.warn(
                 format!("the client table is corrupt, {unknown}"),
@@ -153,10 +160,8 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
             ),
         },
         Ok(None) if client.no_reply.get() == NoReplyReason::TableFull => about.warn_error(
-            format!(
-                "the leader at {addr} cannot be queried, because {}",
-                NoReplyReason::TABLE_FULL
-            ),
+            NoReplyReason::table_full()
+                .after(format_args!("the leader at {addr} cannot be queried, because ")),
             "",
         ),
         Ok(None) => about.warn(
@@ -181,9 +186,7 @@ pub(super) fn examine_own_report(roster: &Roster, own: Option<SocketAddr>, findi
             if let Some(why) = voter.impaired.get(&part)
                 && !is_checked
             {
-                findings
-                    .about(topic)
-                    .no_failover_error(why, "See the voter's log");
+                findings.about(topic).no_failover(why, "See the voter's log");
             }
         }
     }

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 
 use super::{Cause, Failure};
 use crate::net::port;
+use crate::problem::Problem;
 
 /// Binds the port before this host is elected, so that no other program can take it, and a wrong address
 /// shows at startup and not during a failover.
@@ -16,7 +17,7 @@ pub(crate) fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Failure> {
 
 /// Like [`hold_port`], but errors name `option`.
 pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Failure> {
-    port::hold(addr).map_err(|error| match error.kind() {
+    let explain = |error: std::io::Error| match error.kind() {
         ErrorKind::AddrNotAvailable => Cause::Host.because(format_args!(
             "{option} {addr}: this host has no such address; expected an address of this host that all other \
              hosts can reach"
@@ -25,11 +26,17 @@ pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Fa
             "{option} {addr}: this user is not permitted to listen there ({error}); expected a port of 1024 \
              or more"
         )),
-        ErrorKind::AddrInUse => Cause::Unusable.because(format_args!(
-            "{option} {addr}: another program or another voter on this host already has this port open. \
-             Stop it, or choose another port. `ss -tanp` shows the program. Only root can bind a port below \
-             1024"
+        ErrorKind::AddrInUse => Cause::Unusable.because(Problem::new(
+            format!(
+                "{option} {addr}: another program or another voter on this host already has this port open"
+            ),
+            "Stop it, or choose another port. `ss -tanp` shows the program. Only root can bind a port below \
+             1024",
         )),
         _ => Cause::Host.because(format_args!("{option} {addr}: cannot listen there: {error}")),
-    })
+    };
+
+    port::hold(addr)
+        .map_err(explain)
+        .map_err(|Failure { cause, why }| cause.because(why.on(option)))
 }

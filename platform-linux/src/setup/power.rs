@@ -174,19 +174,23 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
                 ),
                 ASK_OTHER_HOST,
             ),
-            Power::Failed(why) => add_problem(
-                about,
-                needs_agent && all_fail,
-                &format!("cannot get the power status of {host}: {why}"),
-                if why.contains("CERTIFICATE_VERIFY_FAILED") {
-                    TRUST_CERTIFICATE
-                } else {
-                    CHECK_DEVICE
-                },
-            ),
+            Power::Failed(why) => {
+                add_problem(
+                    about,
+                    needs_agent && all_fail,
+                    &format!("cannot get the power status of {host}: {why}"),
+                    if why.contains("CERTIFICATE_VERIFY_FAILED") {
+                        TRUST_CERTIFICATE
+                    } else {
+                        CHECK_DEVICE
+                    },
+                );
+                about.identify_as(format_args!("{agent} fails for {host}"));
+            }
         }
         if let Some(Slowness::Certain(text) | Slowness::Possible(text)) = slowness {
             add_problem(about, needs_agent && all_fail, text, RAISE_TIMEOUT);
+            about.identify_as(format_args!("{agent} is slow for {host}"));
         }
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn examine(
     if is_missing
         && (!directory.is_dir() || directory.starts_with("/dev") && !directory.starts_with("/dev/shm"))
     {
-        about.refuse(
+        about.on("copy").refuse(
             Cause::Host,
             format!("--copy {path}: no such device, and no directory in which to create a replica file"),
             "Mount its filesystem, or create the directory",
@@ -176,15 +176,15 @@ fn examine_undo_storage(
                  allow that",
                 path.display()
             ),
-            UndoStorage::remedy(replica_bytes),
-        );
+            UndoStorage::remedy(replica_bytes), );
+        about.identify_as("undo space");
     }
 
     let Some(directory) = undo_dir.map(Path::display) else {
         return;
     };
     if let Some(medium) = Location::of(&storage.file.new_path()).volatile_medium() {
-        about.hazard(
+        about.on("undo-dir").hazard(
             Hazard::VolatileReplica,
             format!(
                 "--undo-dir {directory} is in memory ({medium}), so a reboot erases the undo file and the exports"

@@ -8,6 +8,7 @@ use super::{Cause, Findings, Options, Topic};
 use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::seats::{SeatOwner, Seats};
+use crate::problem::Problem;
 use crate::untrusted::shell_line;
 
 /// Whether this voter runs without fencing: it has a seat, or it only votes on a `--no-fence` volume.
@@ -40,7 +41,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
             );
         }
         (false, true) => {
-            return about.refuse(
+            return about.on("seat").refuse(
                 Cause::Options,
                 format!("--seat needs a volume formatted with --no-fence, but {device} requires fencing"),
                 "Use --fence instead of --seat, or move the keys to a new volume: see docs/backup.md",
@@ -88,7 +89,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         Ok(Some((why, remedy))) => about.refuse(Cause::Unusable, why, remedy),
         Err(error) => about.refuse_error(
             Cause::NoVolume,
-            format!("the seats of {device} cannot be read: {error}"),
+            Problem::from(&error).after(format_args!("the seats of {device} cannot be read: ")),
             "Run `ostrakon kv verify`",
         ),
     }

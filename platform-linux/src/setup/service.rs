@@ -47,6 +47,7 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
         let option = format!("--filesystem {filesystem}");
         let device = Path::new(&filesystem.device);
         let mut about = findings.about(Topic::Filesystem);
+        about.on_value("filesystem", filesystem);
         if volume.is_some() && device.canonicalize().ok() == volume {
             let text = format!("{option}: this is the device of the ostrakon volume");
             about.refuse(Cause::Options, text, "Use another disk or partition for the data");
@@ -59,7 +60,11 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
             match filesystem.check_device() {
                 Ok(()) => about.good(format!("{option}: the device exists, and is not mounted")),
                 Err(why) => {
-                    about.refuse_error(Cause::Host, format!("{option}: {why}"), super::device::FIND_DISK);
+                    about.refuse_error(
+                        Cause::Host,
+                        why.after(format_args!("{option}: ")),
+                        super::device::FIND_DISK,
+                    );
                 }
             }
         }
@@ -67,7 +72,7 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
         let directory = &filesystem.directory;
         match filesystem.check_directory(&all[..index]) {
             Ok(()) => about.good(format!("the mount point {directory} exists")),
-            Err(_) => about.refuse(
+            Err(_) => about.on_value("filesystem", filesystem).refuse(
                 Cause::Host,
                 format!("{option}: {directory} is not a directory"),
                 format!(
@@ -92,7 +97,7 @@ pub(super) fn late_devices(options: &Options, findings: &mut Findings) {
 
     for filesystem in options.filesystems() {
         if !Path::new(&filesystem.device).exists() {
-            findings.about(Topic::Filesystem).hazard(
+            findings.about(Topic::Filesystem).on_value("filesystem", filesystem).hazard(
                 Hazard::UnlistedDevice,
                 format!(
                     "--filesystem {filesystem}: the device does not exist before --on-elected has run, and no \
@@ -109,7 +114,7 @@ fn addresses(service: &Service, findings: &mut Findings) {
     for address in &service.addresses {
         match address.check() {
             Ok(()) => about.good(format!("--address {address}: this host can add it")),
-            Err(why) => about.refuse_error(
+            Err(why) => about.on_value("address", address).refuse_error(
                 Cause::Host,
                 format!("--address {address}: {why}"),
                 "Check the address and its interface against `ip address`",
@@ -123,9 +128,9 @@ fn user(name: &str, findings: &mut Findings) -> Option<User> {
     let found = User::find(name);
     match &found {
         Ok(_) => about.good(format!("--user {name}: the user exists on this host")),
-        Err(why) => about.refuse_error(
+        Err(why) => about.on("user").refuse_error(
             Cause::Host,
-            format!("--user {name}: {why}"),
+            why.clone().after(format_args!("--user {name}: ")),
             format!(
                 "Make sure that `{}` succeeds",
                 shell_line(&["getent", "passwd", name])
@@ -140,9 +145,9 @@ fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User
     let found = User::with_group(user, name);
     match &found {
         Ok(_) => about.good(format!("--group {name}: the group exists on this host")),
-        Err(why) => about.refuse_error(
+        Err(why) => about.on("group").refuse_error(
             Cause::Host,
-            format!("--group {name}: {why}"),
+            why.clone().after(format_args!("--group {name}: ")),
             format!(
                 "Make sure that `{}` succeeds",
                 shell_line(&["getent", "group", name])
@@ -172,7 +177,7 @@ fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, fin
                 about.good(format!("{} is executable", path.display()));
             } else {
                 let text = format!("{name}: no such program, or not executable");
-                about.refuse(
+                about.on("exec").refuse(
                     Cause::Host,
                     text,
                     "Install it on every host, or specify its absolute path",
@@ -181,7 +186,7 @@ fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, fin
         }
         Launch::Ocf(ocf) => match find_program(&ocf.path()) {
             Some(path) => about.good(format!("{} is executable", path.display())),
-            None => about.refuse(
+            None => about.on("ocf").refuse(
                 Cause::Host,
                 format!("--ocf: there is no agent {}", ocf.path().display()),
                 "Install the package resource-agents, which provides the common agents",
@@ -213,21 +218,23 @@ pub(crate) fn report_namespaces(options: &Options, granted: &std::io::Result<boo
             format!("cannot create namespaces for PROGRAM: {error}"),
             "Raise the task limit, or free memory",
         ),
-        Ok(false) if !options.filesystems().is_empty() => about.refuse(
+        Ok(false) if !options.filesystems().is_empty() => about.on("filesystem").refuse(
             Cause::Host,
             format!("--filesystem: {LACK}, so the mount could outlive the service"),
             AS_ROOT,
         ),
-        Ok(false) if options.is_scsi() => about.refuse(
+        Ok(false) if options.is_scsi() => about.on("fence").refuse(
             Cause::Host,
             format!("--fence scsi: {LACK}, so processes of PROGRAM could outlive a fenced node"),
             AS_ROOT,
         ),
-        Ok(false) if options.is_lease_alone() && !options.is_on_image() => about.refuse(
-            Cause::Host,
-            format!("--fence lease: {LACK}, so processes of PROGRAM could outlive the lease"),
-            format!("{AS_ROOT}, or use a fence agent without a lease"),
-        ),
+        Ok(false) if options.is_lease_alone() && !options.is_on_image() => {
+            about.on_value("fence", "lease").refuse(
+                Cause::Host,
+                format!("--fence lease: {LACK}, so processes of PROGRAM could outlive the lease"),
+                format!("{AS_ROOT}, or use a fence agent without a lease"),
+            )
+        }
         Ok(false) => {}
     }
 }

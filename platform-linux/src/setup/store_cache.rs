@@ -19,7 +19,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     if let Some(bytes) = options.store_cache_bytes
         && let Some(usable) = usable_bytes(&options.root).filter(|usable| bytes > usable / 2)
     {
-        findings.about(Topic::Machine).refuse(
+        findings.about(Topic::Machine).on("store-cache").refuse(
             Cause::Host,
             format!(
                 "--store-cache is {} MiB, more than half of the {} MiB of memory that this process can use",

@@ -19,7 +19,7 @@ const STARTERS: [&str; 4] = ["TriggeredBy", "WantedBy", "RequiredBy", "UpheldBy"
 pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findings: &mut Findings) {
     let mut about = findings.about(Topic::Unit);
     if !options.filesystems().is_empty() && has_own_mounts(&options.root) {
-        about.refuse(
+        about.on("unit").refuse(
             Cause::Host,
             "--unit with --filesystem: ostrakon has a mount namespace of its own, so the unit would not see \
              the filesystem",
@@ -27,8 +27,11 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
         );
     }
 
-    let mut refuse =
-        |why: &str, remedy: &str| about.refuse(Cause::Host, format!("--unit {unit}: {why}"), remedy);
+    let mut refuse = |why: &str, remedy: &str| {
+        about
+            .on("unit")
+            .refuse(Cause::Host, format!("--unit {unit}: {why}"), remedy)
+    };
     let shown = match options.root.query("systemctl", &["show", PROPERTIES, "--", unit]) {
         Ok(shown) if shown.value("LoadState") == "loaded" => shown,
         Ok(_) => {
@@ -57,7 +60,7 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
     let all_starters = units(&shown, &STARTERS);
     for starter in all_starters.split_whitespace().collect::<BTreeSet<_>>() {
         if !is_enabled && may_run(&options.root, starter) {
-            about.hazard(
+            about.on("unit").hazard(
                 Hazard::UnitTrigger,
                 format!("--unit {unit}: {starter} can start it on a host that is not the leader"),
                 format!(

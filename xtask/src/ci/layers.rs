@@ -30,6 +30,7 @@ const HIERARCHIES: [Hierarchy; 5] = [
                 "stderr_log",
                 "entropy",
                 "machine",
+                "problem",
                 "text_file",
                 "untrusted",
             ],

@@ -35,18 +35,34 @@ impl IoError {
             Self::Os(_) | Self::Short { .. } => DiskError::Failed,
         }
     }
+
+    /// The remedy with which the message ends, except in its alternate form, `{:#}`.
+    pub fn remedy(self) -> Option<&'static str> {
+        match self {
+            Self::Os(errno @ (Errno::STALE | Errno::ACCESS)) => remedy(&errno.into()),
+            _ => None,
+        }
+    }
 }
 
-/// A sentence to append to an error that is typical of network storage. Empty for any other.
-pub fn remedy(error: &io::Error) -> &'static str {
-    match Errno::from_io_error(error) {
-        Some(Errno::STALE) => ". If that persists, remount the share on this host: see docs/storage.md#nfs",
-        Some(Errno::ACCESS) if rustix::process::geteuid().is_root() => {
-            ". On NFS, root_squash maps root to the anonymous user: let that user own the file and its directory, \
-             or export with no_root_squash"
-        }
-        Some(Errno::TIMEDOUT) => ". The device hangs: check its server and the path to it with `dmesg`",
-        _ => "",
+/// The remedy for an error that is typical of network storage.
+pub fn remedy(error: &io::Error) -> Option<&'static str> {
+    match Errno::from_io_error(error)? {
+        Errno::STALE => Some("If that persists, remount the share on this host: see docs/storage.md#nfs"),
+        Errno::ACCESS if rustix::process::geteuid().is_root() => Some(
+            "On NFS, root_squash maps root to the anonymous user: let that user own the file and its \
+             directory, or export with no_root_squash",
+        ),
+        Errno::TIMEDOUT => Some("The device hangs: check its server and the path to it with `dmesg`"),
+        _ => None,
+    }
+}
+
+/// Ends a message with its remedy. The alternate form, `{:#}`, leaves that out.
+pub(super) fn write_remedy(f: &mut fmt::Formatter<'_>, remedy: Option<&str>) -> fmt::Result {
+    match remedy {
+        Some(remedy) if !f.alternate() => write!(f, ". {remedy}"),
+        _ => Ok(()),
     }
 }
 
@@ -59,8 +75,10 @@ impl From<Errno> for IoError {
 impl fmt::Display for IoError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Os(errno @ (Errno::STALE | Errno::ACCESS)) => write!(f, "{errno}{}", remedy(&errno.into())),
-            Self::Os(errno) => write!(f, "{}", io::Error::from(errno)),
+            Self::Os(errno) => {
+                write!(f, "{}", io::Error::from(errno))?;
+                write_remedy(f, self.remedy())
+            }
             Self::Medium => write!(
                 f,
                 "medium error: this block is unreadable, but others can be read"

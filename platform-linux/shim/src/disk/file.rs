@@ -17,6 +17,7 @@ use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFr
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::descriptor::Descriptor;
+use super::error::write_remedy;
 use super::{AlignedBuffer, IoError, SavedBlocks, Stack, remedy};
 use crate::clock;
 use crate::sys::block_device::BlockDevice;
@@ -89,7 +90,10 @@ pub enum OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Os { path, error } => write!(f, "cannot open {}: {error}{}", path.display(), remedy(error)),
+            Self::Os { path, error } => {
+                write!(f, "cannot open {}: {error}", path.display())?;
+                write_remedy(f, self.remedy())
+            }
             Self::Kind { path, found } => write!(
                 f,
                 "{} is a {found:?}, expected a block device or a regular file",
@@ -102,6 +106,14 @@ impl fmt::Display for OpenError {
 impl std::error::Error for OpenError {}
 
 impl OpenError {
+    /// The remedy with which the message ends, except in its alternate form, `{:#}`.
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Self::Os { error, .. } => remedy(error),
+            Self::Kind { .. } => None,
+        }
+    }
+
     /// Whether something on this host uses the block device.
     pub fn is_busy(&self) -> bool {
         matches!(self, Self::Os { error, .. } if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()))

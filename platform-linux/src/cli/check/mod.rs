@@ -75,7 +75,7 @@ fn node_options(subject: &Subject) -> Result<Options, Exit> {
 /// Parses the options of `ostrakon etcd`, and adds the gateway's files and Unix sockets to `needs`.
 fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Options, GatewaySetup), Exit> {
     let parsed =
-        etcd::parse(&subject.arguments, &subject.variables).map_err(|why| refuse(&subject.explain(&why)))?;
+        etcd::parse(&subject.arguments, &subject.variables).map_err(|why| refuse(&subject.explain(why)))?;
     let settings = &parsed.settings;
     needs.extend(
         settings
@@ -108,7 +108,7 @@ pub(super) fn refuse(Failure { cause, why }: &Failure) -> Exit {
         let finding = json!({
             "level": "refusal",
             "topic": Topic::Options,
-            "message": why,
+            "message": why.to_string(),
             "remedy": "Correct the error, and check again",
             "hazard": null,
             "blocks_fail_over": true,
@@ -139,7 +139,7 @@ impl Report<'_> {
     /// Why the setup cannot work, if so. A refusal gets the exit code that a real start would return.
     fn verdict(&self) -> Option<(Exit, String)> {
         if let Err(refusal) = self.findings.accept() {
-            return Some((refusal.cause.into(), self.file.locate(&refusal.why)));
+            return Some((refusal.cause.into(), self.file.locate(refusal.why).to_string()));
         }
         let first = self
             .findings
@@ -169,13 +169,16 @@ impl Report<'_> {
 
     /// A finding's message, with the location of the offending option in the configuration file.
     fn message(&self, finding: &Finding) -> String {
-        let message = finding.message();
-        advice::complete(&match finding.level {
-            Level::Refusal(_) => self.file.locate(&message),
-            Level::Warning | Level::Risk | Level::NoFailover if finding.text.starts_with("--") => {
-                self.file.locate(&message)
-            }
-            _ => message,
+        let is_located = match finding.level {
+            Level::Refusal(_) => true,
+            Level::Warning | Level::Risk | Level::NoFailover => finding.culprit.is_some(),
+            Level::Good => false,
+        };
+        let problem = finding.problem();
+        advice::complete(&if is_located {
+            self.file.locate(problem).text
+        } else {
+            problem.text
         })
     }
 

@@ -10,6 +10,7 @@ use crate::cli::etcd;
 use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
 use crate::cli::service::file::{self, CONFIG_DIR, ServiceFile};
 use crate::cli::service::unit_file::{ARGUMENTS, UnitFile};
+use crate::problem::Problem;
 use crate::setup::{Cause, Failure, OwnUnit, UnitProblem};
 use crate::sys::root::Root;
 
@@ -27,7 +28,7 @@ pub(super) struct Subject {
     pub(super) unit: Option<OwnUnit>,
 }
 
-fn invalid(why: String) -> Failure {
+fn invalid(why: impl Into<Problem>) -> Failure {
     Cause::Options.because(why)
 }
 
@@ -88,17 +89,23 @@ impl Subject {
             is_installed,
         );
         if known.is_none() {
-            unit.warn(format!(
-                "the configuration has neither an etcd gateway nor a program, so it was checked only for \
-                 {}. If that is not the intended unit, add listen-client-urls or [program]",
-                unit.name
+            unit.warn(Problem::new(
+                format!(
+                    "the configuration has neither an etcd gateway nor a program, so it was checked only for \
+                     {}",
+                    unit.name
+                ),
+                "If that is not the intended unit, add listen-client-urls or [program]",
             ));
         }
         for other in enabled.into_iter().filter(|&other| other != daemon) {
-            unit.warn(format!(
-                "{} is enabled, but these settings are for {}. Disable the first unit",
-                other.unit(&instance),
-                unit.name
+            unit.warn(Problem::new(
+                format!(
+                    "{} is enabled, but these settings are for {}",
+                    other.unit(&instance),
+                    unit.name
+                ),
+                "Disable the first unit",
             ));
         }
         let environment = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
@@ -107,10 +114,13 @@ impl Subject {
             .iter()
             .any(|word| etcd::option_name(word) == Some("server-addr"));
         if !is_voter && file.paths().count() == 1 {
-            unit.warn(file.locate(
-                "there is no server-addr, so this host neither votes nor leads. Unless that is intended, set \
-                 server-addr in NAME.host.toml",
-            ));
+            unit.warn(file.locate(Problem::new(
+                "there is no server-addr, so this host neither votes nor leads",
+                format!(
+                    "Unless that is intended, set server-addr in {}",
+                    file.describe_host_file()
+                ),
+            )));
         }
         let variables = environment
             .variables
@@ -126,10 +136,10 @@ impl Subject {
     }
 
     /// Adds the file location to an option error, and mentions ignored lines that may have caused it.
-    pub(super) fn explain(&self, why: &str) -> Failure {
+    pub(super) fn explain(&self, why: Problem) -> Failure {
         let mut text = match (&self.unit, self.file.name()) {
             (Some(unit), None) => format!("{}: {why}", unit.configuration.display()),
-            _ => self.file.locate(why),
+            _ => self.file.locate(why).to_string(),
         };
         text.extend(
             self.unit
@@ -181,10 +191,12 @@ fn examine_environment(
         None => used == "%i" || daemon.unit(used) == unit.name,
     };
     if !environment.variables.get(ARGUMENTS).is_none_or(is_checked) {
-        unit.warn(format!(
-            "a drop-in of {} sets {ARGUMENTS}, so the unit will not use the settings that were checked. Remove that line, \
-             or pass its arguments to this command",
-            unit.name
+        unit.warn(Problem::new(
+            format!(
+                "a drop-in of {} sets {ARGUMENTS}, so the unit will not use the settings that were checked",
+                unit.name
+            ),
+            "Remove that line, or pass its arguments to this command",
         ));
     }
     Ok(environment)
@@ -207,10 +219,13 @@ fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
         .ok()
         .and_then(|name| file::path_of(name.as_os_str())?.canonicalize().ok());
     (used.as_ref() != Some(&toml)).then(|| UnitProblem {
-        message: format!(
-            "the unit ignores {}, because {} sets {ARGUMENTS}. Remove one of the two",
-            toml.display(),
-            conf.path.display()
+        message: Problem::new(
+            format!(
+                "the unit ignores {}, because {} sets {ARGUMENTS}",
+                toml.display(),
+                conf.path.display()
+            ),
+            "Remove one of the two",
         ),
         is_fatal: ServiceFile::find(conf.path.with_extension("toml").as_os_str())
             .ok()

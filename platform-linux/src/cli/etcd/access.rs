@@ -9,6 +9,8 @@ use super::gateway::{Settings, TlsVersion, Url};
 use crate::machine;
 use crate::placement::GatewayReport;
 use crate::placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};
+use crate::problem::Problem;
+use crate::setup::GatewayFiles;
 
 /// These bound the size of a voter's report.
 const NAME_BYTES_MAX: usize = 240;
@@ -31,11 +33,11 @@ pub struct Certificates {
     /// When the first certificate expires, in seconds since 1970.
     pub expires: i64,
     /// Why no client can connect with TLS.
-    pub fault: Option<String>,
+    pub fault: Option<Problem>,
     /// Why that may soon be so.
-    pub risk: Option<String>,
+    pub risk: Option<Problem>,
     /// An early warning, which does not degrade the verdict.
-    pub warning: Option<String>,
+    pub warning: Option<Problem>,
 }
 
 /// The same for any order of the items, and in every build.
@@ -56,7 +58,12 @@ pub fn report_line(
     found: Option<&Certificates>,
     is_auth_off: bool,
 ) -> String {
-    let report = report(settings, voter, found, is_auth_off);
+    let files = report(settings, voter, found, is_auth_off);
+    let report = GatewayReport {
+        access: files.access,
+        fault: files.fault.map(String::from),
+        risk: files.risk.map(String::from),
+    };
     // The first newline ends whatever a killed predecessor has left.
     format!("\n{}\n", serde_json::json!(report))
 }
@@ -66,8 +73,8 @@ pub(super) fn report(
     voter: Option<SocketAddr>,
     found: Option<&Certificates>,
     is_auth_off: bool,
-) -> GatewayReport {
-    let mut report = GatewayReport {
+) -> GatewayFiles {
+    let mut report = GatewayFiles {
         access: ClientAccess {
             schemes: (settings.client_urls().filter(|url| !url.is_local()))
                 .map(|url| if url.scheme.has_tls() { "https" } else { "http" }.to_owned())
@@ -91,10 +98,15 @@ pub(super) fn report(
         }
     };
     let tls = tls_access(settings, &own_names(settings, voter, &found.names), found);
-    let not_valid = |name: &String| -> String {
-        format!(
-            "--cert-file: the certificate is not valid for {name}, so clients that use this name reject it. Reissue it with that subjectAltName"
+    let not_valid = |name: &String| {
+        Problem::new(
+            format!(
+                "--cert-file: the certificate is not valid for {name}, so clients that use this name reject \
+                 it"
+            ),
+            "Reissue it with that subjectAltName",
         )
+        .on("cert-file")
     };
     if let Some(Some(name)) = tls.uncovered.get(&NameKind::Advertised) {
         report.risk.get_or_insert(not_valid(name));

@@ -13,6 +13,7 @@ use super::url::{Scheme, Url};
 use crate::cli::{help, mount_args, time};
 use crate::gateway_support::REQUEST_BYTES_MAX;
 use crate::offline::store::limit::Limit;
+use crate::problem::Problem;
 use crate::sys::root::Root;
 
 /// Shorter intervals would only waste the gateway's CPU time.
@@ -242,15 +243,19 @@ fn remove_covered(urls: &mut Vec<Url>, covers: impl Fn(&Url, &Url) -> bool) {
 
 impl Args {
     /// Rejects options that conflict, or that would accidentally expose the store.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Problem> {
         let mount = self.mount.options();
         self.gateway
             .check_urls()
-            .and_then(|()| self.gateway.check_tls().map_err(str::to_owned))?;
+            .and_then(|()| self.gateway.check_tls())?;
         if !mount.is_voter() && (mount.metrics_file.is_some() || mount.on_connected.is_some()) {
             let why = "--metrics-file and --on-connected apply only to a voter. Add --server-addr, or \
                 read the gateway's /metrics";
-            return Err(why.to_owned());
+            return Err(Problem::from(why).on(if mount.metrics_file.is_some() {
+                "metrics-file"
+            } else {
+                "on-connected"
+            }));
         }
         Ok(())
     }
@@ -314,7 +319,7 @@ impl Settings {
         remove_covered(&mut self.advertise_client_urls, Url::eq);
     }
 
-    fn check_urls(&self) -> Result<(), String> {
+    fn check_urls(&self) -> Result<(), Problem> {
         let is_dual_stack = is_dual_stack();
         for (index, (option, url)) in self.listeners().enumerate() {
             let is_open = !url.is_local() && !url.scheme.has_tls() && option != METRICS_OPTION;
@@ -333,45 +338,59 @@ impl Settings {
             } else {
                 continue;
             };
-            return Err(format!("{option} {url}: {why}"));
+            return Err(Problem::from(format!("{option} {url}: {why}")).on(option));
         }
         let is_unreachable = |url: &&Url| url.path().is_none() && url.port == 0;
         match self.advertise_client_urls.iter().find(is_unreachable) {
             Some(url) => Err(format!(
                 "--advertise-client-urls {url}: clients cannot connect to port 0; expected a URL by which \
                  clients reach this host"
-            )),
+            )
+            .into()),
             None => Ok(()),
         }
     }
 
-    fn check_tls(&self) -> Result<(), &'static str> {
+    fn check_tls(&self) -> Result<(), Problem> {
         let has_tls = self.listeners().any(|(_, url)| url.scheme.has_tls());
         let has_authorities = self.trusted_ca_file.is_some();
-        Err(if self.cert_file.is_some() && !has_tls {
-            "--cert-file would have no effect, because each URL begins with http://. Use an https URL in \
-             --listen-client-urls"
+        let (option, why) = if self.cert_file.is_some() && !has_tls {
+            (
+                "cert-file",
+                "--cert-file would have no effect, because each URL begins with http://. Use an https URL in \
+                 --listen-client-urls",
+            )
         } else if self.client_cert_auth
             && !self
                 .listeners()
                 .any(|(option, url)| option != METRICS_OPTION && url.scheme.has_tls())
         {
-            "--client-cert-auth would have no effect, because no client URL uses TLS. Use an https URL in \
-             --listen-client-urls"
+            (
+                "client-cert-auth",
+                "--client-cert-auth would have no effect, because no client URL uses TLS. Use an https URL \
+                 in --listen-client-urls",
+            )
         } else if self.client_cert_auth && !has_authorities {
-            "--client-cert-auth needs --trusted-ca-file, with the CAs that sign client certificates"
+            (
+                "client-cert-auth",
+                "--client-cert-auth needs --trusted-ca-file, with the CAs that sign client certificates",
+            )
         } else if !has_authorities
             && (self.client_crl_file.is_some()
                 || !self.client_cert_allowed_hostname.is_empty()
                 || !self.client_cert_allowed_cn.is_empty())
         {
-            "--client-crl-file and lists of allowed names need --trusted-ca-file. Without it, clients \
-             present no certificate"
+            (
+                "client-crl-file",
+                "--client-crl-file and lists of allowed names need --trusted-ca-file. Without it, clients \
+                 present no certificate",
+            )
         } else if self.tls_min_version > self.tls_max_version {
-            "--tls-min-version is above --tls-max-version"
+            ("tls-min-version", "--tls-min-version is above --tls-max-version")
         } else {
             return Ok(());
-        })
+        };
+        Err(Problem::from(why).on(option))
     }
 
     /// The size limits that differ from etcd's defaults, for comparison with the store's own limits.
@@ -387,17 +406,17 @@ impl Settings {
     }
 
     /// Warnings about options that will not have the expected effect.
-    pub(super) fn notes(&self) -> Vec<String> {
-        let mut notes: Vec<String> = Vec::new();
+    pub(super) fn notes(&self) -> Vec<Problem> {
+        let mut notes = Vec::new();
         if let Err(why) = self.parse_retention() {
-            notes.push(format!(
-                "{why}, so automatic compaction is off. Correct that option"
+            notes.push(Problem::new(
+                format!("{why}, so automatic compaction is off"),
+                "Correct that option",
             ));
         }
         let restricts_tls = !self.cipher_suites.is_empty() || self.tls_min_version > TlsVersion::V12;
         if restricts_tls && self.cert_file.is_none() {
-            notes
-                .push("--cipher-suites and --tls-min-version have no effect without an https URL".to_owned());
+            notes.push("--cipher-suites and --tls-min-version have no effect without an https URL".into());
         }
         for (option, url) in self.listeners() {
             let for_ipv6 = Url {
@@ -407,9 +426,13 @@ impl Settings {
             if url.addr().is_some_and(|addr| addr.ip() == Ipv4Addr::UNSPECIFIED)
                 && self.listeners().all(|(_, other)| *other != for_ipv6)
             {
-                notes.push(format!(
-                    "{option} {url} serves only IPv4, unlike in etcd. To serve IPv6 too, add {for_ipv6}"
-                ));
+                notes.push(
+                    Problem::new(
+                        format!("{option} {url} serves only IPv4, unlike in etcd"),
+                        format!("To serve IPv6 too, add {for_ipv6}"),
+                    )
+                    .on(option),
+                );
             }
         }
         notes

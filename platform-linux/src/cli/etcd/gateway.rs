@@ -22,6 +22,7 @@ pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
 pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
+pub use crate::problem::Problem;
 use crate::{machine, node, text_file};
 
 /// Size limit for certificate and configuration files.
@@ -85,7 +86,7 @@ pub fn begin() -> Result<Job, Exit> {
         .try_get_matches()
         .and_then(|matches| Cli::from_arg_matches(&matches));
     match parsed
-        .map_err(|error| Exit::Usage.because(super::first_paragraph(&error)))?
+        .map_err(|error| Exit::Usage.because(cli::usage_error::problem(&error)))?
         .command
     {
         Command::Kv(kv::Command::Import(args)) => Ok(match args.source.from_etcd.clone() {

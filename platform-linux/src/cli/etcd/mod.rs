@@ -30,12 +30,12 @@ pub(super) use sources::{
 };
 
 use super::service::file::ServiceFile;
-use super::{Exit, mount};
+use super::{Exit, mount, usage_error};
 use crate::disk::Access;
 use crate::gateway_support;
 use crate::node::{self, GatewayProcess, GatewayStartError};
-use crate::placement::GatewayReport;
-use crate::setup::{Failure, Options, Setup};
+use crate::problem::Problem;
+use crate::setup::{Failure, GatewayFiles, Options, Setup};
 use crate::sys::child::describe;
 
 const GATEWAY_PROGRAM: &str = "ostrakon-etcd";
@@ -49,13 +49,13 @@ pub(super) struct Parsed {
     pub(super) options: Options,
     pub(super) settings: gateway::Settings,
     /// Warnings about options that have no effect.
-    pub(super) notes: Vec<String>,
+    pub(super) notes: Vec<Problem>,
     /// The variables and the file from which options were taken.
     origins: Vec<String>,
 }
 
 /// Parses and validates the arguments after `ostrakon etcd`, with `variables` as the environment.
-pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Parsed, String> {
+pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Parsed, Problem> {
     let sources::Joined {
         words,
         mut notes,
@@ -66,14 +66,14 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
         .try_get_matches_from(words)
         .and_then(|matches| Args::from_arg_matches(&matches));
     let args = args
-        .map_err(|error| first_paragraph(&super::usage_error::sanitize(error)))
+        .map_err(|error| usage_error::problem(&usage_error::sanitize(error)))
         .and_then(|mut args| {
             args.gateway.remove_redundant_urls();
             args.check().map(|()| args)
         });
     let args = args.map_err(|why| match &taken[..] {
         [] => why,
-        taken => format!("{why} (with options from {})", taken.join(", ")),
+        taken => with_origins(why, taken),
     })?;
     notes.extend(args.gateway.notes());
     Ok(Parsed {
@@ -84,8 +84,15 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
     })
 }
 
+/// Ends a problem with the variables and the file from which options were taken.
+fn with_origins(mut problem: Problem, origins: &[String]) -> Problem {
+    let end = problem.remedy.as_mut().unwrap_or(&mut problem.text);
+    *end += &format!(" (with options from {})", origins.join(", "));
+    problem
+}
+
 /// Parses this process's command line and environment.
-fn parse_own() -> Result<Parsed, String> {
+fn parse_own() -> Result<Parsed, Problem> {
     parse(
         &std::env::args_os().skip(2).collect::<Vec<_>>(),
         &std::env::vars_os().collect::<Vec<_>>(),
@@ -93,7 +100,7 @@ fn parse_own() -> Result<Parsed, String> {
 }
 
 /// Rewrites an `ostrakon etcd` command line into one that clap accepts. Other commands pass unchanged.
-pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
+pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, Problem> {
     match &arguments[..] {
         [_, command, words @ ..]
             if command == "etcd" && !words.iter().any(|word| word == "--help" || word == "-h") =>
@@ -105,23 +112,12 @@ pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> 
     }
 }
 
-/// A clap error on one line, without the usage text.
-pub(super) fn first_paragraph(error: &clap::Error) -> String {
-    let text = error.to_string();
-    let paragraph = text
-        .trim_start_matches("error: ")
-        .split("\n\n")
-        .next()
-        .unwrap_or_default();
-    paragraph.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
 /// Runs the gateway just to validate its certificates. It opens no port and no device.
 pub(super) fn check_gateway_files(
     parsed: &Parsed,
     words: &[OsString],
     variables: &[(OsString, OsString)],
-) -> Result<GatewayReport, String> {
+) -> Result<GatewayFiles, Problem> {
     let mut command = installed_gateway()?;
     command
         .env_clear()
@@ -135,19 +131,20 @@ pub(super) fn check_gateway_files(
         .map_err(|error| cannot_start(&error))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
-        let found: Option<access::Certificates> = serde_json::from_slice(&output.stdout).map_err(|_| {
-            format!("{GATEWAY_PROGRAM} is from another release. Install both programs together")
-        })?;
+        let examined: Result<Option<access::Certificates>, Problem> = serde_json::from_slice(&output.stdout)
+            .map_err(|_| {
+                format!("{GATEWAY_PROGRAM} is from another release. Install both programs together")
+            })?;
         Ok(access::report(
             &parsed.settings,
             parsed.options.server_addr,
-            found.as_ref(),
+            examined?.as_ref(),
             false,
         ))
     } else {
         match stderr.lines().last() {
-            Some(line) => Err(line.split_once("etcd: ").map_or(line, |(_, why)| why).to_owned()),
-            None => Err(format!("{GATEWAY_PROGRAM}: {}", describe(output.status))),
+            Some(line) => Err(line.into()),
+            None => Err(format!("{GATEWAY_PROGRAM}: {}", describe(output.status)).into()),
         }
     }
 }
@@ -196,14 +193,14 @@ fn examine_device(setup: &Setup) -> Result<(), Failure> {
 /// `words` are the arguments, with `file` expanded and host names resolved. The gateway gets the same
 /// arguments, so restarting it depends on neither that file nor DNS.
 pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, ExitCode> {
-    let refused = |failure: Failure| mount::failed(failure.cause.because(file.locate(&failure.why)));
+    let refused = |failure: Failure| mount::failed(failure.cause.because(file.locate(failure.why)));
     let Parsed {
         mut options,
         settings,
         notes,
         origins: taken,
     } = parse(words, &std::env::vars_os().collect::<Vec<_>>())
-        .map_err(|why| Exit::Usage.because(file.locate(&why)))?;
+        .map_err(|why| Exit::Usage.because(file.locate(why)))?;
     if !taken.is_empty() {
         gateway_support::log(format_args!("options are taken from {}", taken.join(", ")));
     }
@@ -276,7 +273,7 @@ mod tests {
         let line = "--allow-plain-http --listen-client-urls http://127.0.0.1:1,http://0.0.0.0:1";
         let Parsed { settings, notes, .. } = parsed(line);
         assert_eq!(settings.listen_client_urls, ["http://0.0.0.0:1".parse().unwrap()]);
-        assert!(notes[0].ends_with("add http://[::]:1"), "{notes:?}");
+        assert!(notes[0].to_string().ends_with("add http://[::]:1"), "{notes:?}");
         assert!(parsed(&format!("{line},http://[::]:1")).notes.is_empty());
     }
 

@@ -15,6 +15,7 @@ use clap::{Arg, Args, Command};
 use super::args::{Settings, parse_switch};
 use super::config_file;
 use super::ignored::{self, Form};
+use crate::problem::Problem;
 use crate::untrusted::printable;
 
 const CONFIG_FILE: &str = "config-file";
@@ -42,7 +43,7 @@ const RESTRICTING: [&str; 11] = [
 pub(in crate::cli) struct Joined {
     pub(in crate::cli) words: Vec<OsString>,
     /// Warnings about options that have no effect.
-    pub(in crate::cli) notes: Vec<String>,
+    pub(in crate::cli) notes: Vec<Problem>,
     /// The variables and the file from which options were taken.
     pub(in crate::cli) origins: Vec<String>,
 }
@@ -144,7 +145,10 @@ fn is_equivalent(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
 }
 
 /// Merges the arguments after `ostrakon etcd` with the configuration file and the environment.
-pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Joined, String> {
+pub(in crate::cli) fn join(
+    words: &[OsString],
+    variables: &[(OsString, OsString)],
+) -> Result<Joined, Problem> {
     let mut joiner = Joiner {
         chosen: BTreeMap::new(),
         ignored: Vec::new(),
@@ -182,7 +186,7 @@ fn of_variable((variable, value): &(OsString, OsString)) -> Option<GivenOption> 
 
 impl Joiner {
     /// Consumes the options, and returns the remaining arguments, from `--` on.
-    fn take_arguments<'a>(&mut self, mut words: &'a [OsString]) -> Result<&'a [OsString], String> {
+    fn take_arguments<'a>(&mut self, mut words: &'a [OsString]) -> Result<&'a [OsString], Problem> {
         while let [word, rest @ ..] = words
             && word != "--"
         {
@@ -199,7 +203,7 @@ impl Joiner {
                     words = rest;
                     value
                 }
-                _ => return Err(format!("--{name} requires a value")),
+                _ => return Err(format!("--{name} requires a value").into()),
             };
             let given = GivenOption {
                 name: name.to_owned(),
@@ -219,7 +223,7 @@ impl Joiner {
     }
 
     /// A repeated list adds its items. Otherwise the last value counts, as in etcd.
-    fn take_flag(&mut self, option: &Arg, given: GivenOption) -> Result<(), String> {
+    fn take_flag(&mut self, option: &Arg, given: GivenOption) -> Result<(), Problem> {
         let name = option.get_long().unwrap_or_default();
         let is_list = !takes_one_value(name);
         if self
@@ -229,11 +233,20 @@ impl Joiner {
         {
             let conflict = format!("--{name} is given twice with different values");
             self.joined.notes.push(if is_list {
-                format!("{conflict}: both apply, whereas etcd uses only the last. Specify it once")
+                Problem::new(
+                    format!("{conflict}: both apply, whereas etcd uses only the last"),
+                    "Specify it once",
+                )
             } else if RESTRICTING.contains(&name) {
-                return Err(format!("{conflict}, and restricts access. Remove one of them"));
+                return Err(Problem::new(
+                    format!("{conflict}, and restricts access"),
+                    "Remove one of them",
+                ));
             } else {
-                format!("{conflict}, and the last one takes effect. Remove the earlier one")
+                Problem::new(
+                    format!("{conflict}, and the last one takes effect"),
+                    "Remove the earlier one",
+                )
             });
         }
         self.joined
@@ -244,8 +257,9 @@ impl Joiner {
         Ok(())
     }
 
-    fn take_file(&mut self, path: &Path) -> Result<(), String> {
+    fn take_file(&mut self, path: &Path) -> Result<(), Problem> {
         let keys = config_file::read(path)?;
+        let earlier_origins = self.joined.origins.len();
         for (index, key) in keys.iter().enumerate() {
             // As in etcd, the last of two equal keys counts, unless that could open a port or lift a restriction.
             let is_overridable = !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
@@ -258,9 +272,9 @@ impl Joiner {
             }
             let label = format!("{} ({}:{})", printable(&key.option), path.display(), key.line);
             if key.in_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
-                return Err(format!(
-                    "{label}: the gateway does not recognize this key, which may restrict access. Correct \
-                     or remove it"
+                return Err(Problem::new(
+                    format!("{label}: the gateway does not recognize this key, which may restrict access"),
+                    "Correct or remove it",
                 ));
             }
             self.take(GivenOption {
@@ -269,13 +283,14 @@ impl Joiner {
                 label,
             })?;
         }
-        self.joined.origins.retain(|label| label.starts_with("ETCD_"));
+        // The file stands for all its keys.
+        self.joined.origins.truncate(earlier_origins);
         self.joined.origins.push(path.display().to_string());
         Ok(())
     }
 
     /// Takes an option that is not from the command line.
-    fn take(&mut self, given: GivenOption) -> Result<(), String> {
+    fn take(&mut self, given: GivenOption) -> Result<(), Problem> {
         if means_default(&given.name, &given.value) {
             return Ok(());
         }
@@ -291,15 +306,15 @@ impl Joiner {
         match self.chosen.get(&name) {
             Some(first) if is_equivalent(option, &first.value, &given.value) => {}
             Some(first) if RESTRICTING.contains(&name.as_str()) => {
-                return Err(format!(
-                    "{} and {label} have different values. Remove one of them",
-                    first.label
+                return Err(Problem::new(
+                    format!("{} and {label} have different values", first.label),
+                    "Remove one of them",
                 ));
             }
-            Some(first) => self.joined.notes.push(format!(
-                "{label} has no effect, because {} takes precedence",
-                first.label
-            )),
+            Some(first) => self
+                .joined
+                .notes
+                .push(format!("{label} has no effect, because {} takes precedence", first.label).into()),
             None => {
                 validate(option, &given.value).map_err(|why| format!("{label}: {why}"))?;
                 self.push_option(&name, &given.value);
@@ -318,14 +333,14 @@ impl Joiner {
         );
     }
 
-    fn finish(mut self) -> Result<Joined, String> {
+    fn finish(mut self) -> Result<Joined, Problem> {
         let has_certificate = self.chosen.contains_key("cert-file");
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for GivenOption { name, value, label } in self.ignored.iter().filter(|given| !given.value.is_empty())
         {
             if let Some(why) = ignored::refusal(name, &value.to_string_lossy(), has_certificate) {
-                return Err(format!("{label}: {why}"));
+                return Err(Problem::from(format!("{label}: {why}")).on(name));
             }
             if !labels.contains(&label.as_str()) {
                 labels.push(label.as_str());
@@ -334,16 +349,22 @@ impl Joiner {
         }
         if !labels.is_empty() {
             let reasons: String = reasons.iter().map(|reason| format!("; {reason}")).collect();
-            self.joined.notes.push(format!(
-                "these etcd options have no effect here: {}{reasons}",
-                labels.join(", ")
-            ));
+            self.joined.notes.push(
+                format!(
+                    "these etcd options have no effect here: {}{reasons}",
+                    labels.join(", ")
+                )
+                .into(),
+            );
         }
         if !self.unknown.is_empty() {
-            self.joined.notes.push(format!(
-                "these are not etcd options, and have no effect: {}",
-                self.unknown.join(", ")
-            ));
+            self.joined.notes.push(
+                format!(
+                    "these are not etcd options, and have no effect: {}",
+                    self.unknown.join(", ")
+                )
+                .into(),
+            );
         }
         Ok(self.joined)
     }
@@ -359,7 +380,7 @@ fn validate(option: &Arg, value: &OsStr) -> Result<(), String> {
         .try_get_matches_from(["".as_ref(), "--".as_ref(), value]);
     tried
         .map(drop)
-        .map_err(|error| super::first_paragraph(&error).replace(" for '[value]'", ""))
+        .map_err(|error| crate::cli::usage_error::invalid_value(&error, ""))
 }
 
 #[cfg(test)]
@@ -377,7 +398,12 @@ mod tests {
         )?;
         Ok((
             joined.words.join(" ".as_ref()).into_string().unwrap(),
-            joined.notes.join("\n"),
+            joined
+                .notes
+                .into_iter()
+                .map(String::from)
+                .collect::<Vec<_>>()
+                .join("\n"),
         ))
     }
 

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::Chars;
 
+use crate::problem::Problem;
+
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
@@ -20,8 +22,8 @@ pub(in crate::cli) struct EnvironmentFile {
 pub(in crate::cli) struct SkippedLine {
     /// It may contain a password, so it is never printed.
     pub(in crate::cli) text: String,
-    /// File, line and cause, with the remedy as a second sentence.
-    pub(in crate::cli) message: String,
+    /// File, line, cause and remedy.
+    pub(in crate::cli) message: Problem,
 }
 
 impl EnvironmentFile {
@@ -57,12 +59,18 @@ impl EnvironmentFile {
                 Some((value, is_unclosed)) if is_variable_name(name) => {
                     file.variables.insert(name.to_owned(), value);
                     let unclosed = is_unclosed.then(|| {
-                        format!("a quote in {name} is not closed, so systemd skips all later lines. Close it")
+                        Problem::new(
+                            format!("a quote in {name} is not closed, so systemd skips all later lines"),
+                            "Close it",
+                        )
                     });
                     unclosed.or(continues_comment.then(|| {
-                        format!(
-                            "systemd before version 254 skips {name}, because the comment above ends \
-                            with a backslash. Remove the backslash"
+                        Problem::new(
+                            format!(
+                                "systemd before version 254 skips {name}, because the comment above ends \
+                                 with a backslash"
+                            ),
+                            "Remove the backslash",
                         )
                     }))
                 }
@@ -71,7 +79,7 @@ impl EnvironmentFile {
             };
             file.skipped.extend(problem.map(|why| SkippedLine {
                 text: entry.to_owned(),
-                message: format!("{}:{line}: {why}", path.display()),
+                message: why.after(format_args!("{}:{line}: ", path.display())),
             }));
             continues_comment = is_comment && entry.ends_with("\\\n");
             line += entry.matches('\n').count();
@@ -87,19 +95,26 @@ fn is_variable_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-fn why_skipped(name: &str) -> String {
+fn why_skipped(name: &str) -> Problem {
     if let Some(name) = name.strip_prefix('\u{feff}') {
-        return format!("systemd skips {name} after a byte order mark. Save the file as plain UTF-8");
+        return Problem::new(
+            format!("systemd skips {name} after a byte order mark"),
+            "Save the file as plain UTF-8",
+        );
     }
     match name.split_whitespace().collect::<Vec<_>>()[..] {
-        ["export", name, ..] => format!("systemd skips `export {name}`. Write the line without `export`"),
-        [option, ..] if option.starts_with('-') => format!(
-            "systemd skips the line with {option}. End the line above with a backslash, followed by no space or carriage return"
+        ["export", name, ..] => Problem::new(
+            format!("systemd skips `export {name}`"),
+            "Write the line without `export`",
         ),
-        _ => {
-            "systemd skips this line. Write NAME=VALUE, with only letters, digits and underscores in the name"
-                .to_owned()
-        }
+        [option, ..] if option.starts_with('-') => Problem::new(
+            format!("systemd skips the line with {option}"),
+            "End the line above with a backslash, followed by no space or carriage return",
+        ),
+        _ => Problem::new(
+            "systemd skips this line",
+            "Write NAME=VALUE, with only letters, digits and underscores in the name",
+        ),
     }
 }
 
@@ -181,7 +196,7 @@ mod tests {
             let file = EnvironmentFile::parse("f".as_ref(), text.as_bytes()).unwrap();
             assert_eq!(file.variables, [("A".into(), "1".into())].into(), "{text:?}");
             assert!(
-                matches!(&file.skipped[..], [line] if line.message.starts_with(expected)),
+                matches!(&file.skipped[..], [line] if line.message.to_string().starts_with(expected)),
                 "{file:?}"
             );
         }

@@ -70,7 +70,7 @@ impl UnitFile {
                         .iter()
                         .find(|line| line.text.contains(ARGUMENTS))
                     {
-                        Some(line) => line.message.clone(),
+                        Some(line) => line.message.to_string(),
                         None => format!(
                             "{name}: no arguments are configured; expected a line {ARGUMENTS}=DEVICE \
                              OPTIONS, or a file {}",

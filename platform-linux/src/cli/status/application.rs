@@ -8,6 +8,9 @@ use crate::offline::Volume;
 use crate::offline::reserved::application_label;
 use crate::offline::state::read_state;
 
+/// The last stage of a client in the JSON output.
+const FENCED: &str = "fenced";
+
 /// Null if the volume has no application.
 pub(super) fn document(volume: &Volume) -> Value {
     let Some(label) = application_label(volume) else {
@@ -23,7 +26,7 @@ pub(super) fn document(volume: &Volume) -> Value {
             let stage = match client.stage {
                 FenceStage::Registered => "registered",
                 FenceStage::Quarantined => "quarantined",
-                _ => "fenced",
+                _ => FENCED,
             };
             json!({ "rid": client.rid.to_string(), "address": client.address, "stage": stage })
         });
@@ -51,7 +54,11 @@ pub(super) fn lines(application: &Value) -> Vec<String> {
     )];
     lines.extend(items(&application["fenced_clients"]).iter().map(|client| {
         let [rid, address, stage] = ["rid", "address", "stage"].map(|key| string_of(&client[key]));
-        let stage = stage.replace("fenced", "closed or fenced");
+        let stage = if stage == FENCED {
+            "closed or fenced"
+        } else {
+            stage
+        };
         format!("  {rid}  client at {address}, {stage}")
     }));
     lines

@@ -88,6 +88,7 @@ mod tests {
             agent: String::new(),
             limit: need / 3,
             stderr: String::new(),
+            has_survived: false,
         });
         let mut output = Output::default();
         output.stdout = b"Success: Already OFF\n".to_vec();

@@ -24,6 +24,7 @@ use rustix::fs::Access;
 use super::attempt::Attempt;
 use super::params::{Pairs, pair_for_all};
 use super::secrets::{Secrets, refuse_secrets};
+use crate::problem::Problem;
 use crate::sys::child::{self, Output};
 use crate::sys::kernel;
 use interrupted::InterruptedAttempts;
@@ -136,6 +137,8 @@ pub(crate) enum AgentError {
         limit: Duration,
         /// The agent's stderr.
         stderr: String,
+        /// Whether it could not be killed.
+        has_survived: bool,
     },
 }
 
@@ -154,12 +157,15 @@ impl fmt::Display for AgentError {
                     write!(f, "{agent}: not confirmed: {how}, expected exit code 0"),
                 )
             }
-            Self::TimedOut { agent, limit, stderr } => {
-                let (said, end) = stderr
-                    .strip_prefix(SURVIVED)
-                    .map_or((&**stderr, "killed"), |said| (said, SURVIVED));
+            Self::TimedOut {
+                agent,
+                limit,
+                stderr,
+                has_survived,
+            } => {
+                let end = if *has_survived { SURVIVED } else { "killed" };
                 (
-                    said,
+                    stderr.as_str(),
                     write!(f, "{agent}: no response within {} ms, {end}", limit.as_millis()),
                 )
             }
@@ -175,8 +181,14 @@ impl fmt::Display for AgentError {
 impl std::error::Error for AgentError {}
 
 impl AgentError {
-    fn has_survived(&self) -> bool {
-        matches!(self, Self::TimedOut { stderr, .. } if stderr.starts_with(SURVIVED))
+    const fn has_survived(&self) -> bool {
+        matches!(
+            self,
+            Self::TimedOut {
+                has_survived: true,
+                ..
+            }
+        )
     }
 }
 
@@ -309,11 +321,11 @@ impl FenceAgent {
     }
 
     /// Rejects an agent whose success does not prove a fence. `fence_dummy` is accepted, for tests.
-    pub(super) fn check_kind(&self) -> Result<(), String> {
+    pub(super) fn check_kind(&self) -> Result<(), Problem> {
         match self.kind() {
-            AgentKind::NoFence(why) => Err(format!(
-                "{self} cannot be used for fencing: {why}. Expected an agent that powers the host off: see \
-                 docs/fences.md"
+            AgentKind::NoFence(why) => Err(Problem::new(
+                format!("{self} cannot be used for fencing: {why}"),
+                "Expected an agent that powers the host off: see docs/fences.md",
             )),
             _ => Ok(()),
         }
@@ -321,7 +333,7 @@ impl FenceAgent {
 
     /// Checks that the program exists, and is not known to be unsuitable as a fence. `fence_dummy`
     /// passes. Queries the metadata of a ClusterLabs agent.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Problem> {
         if self.is_built_in() || find_executable(&self.program).is_some() {
             return self.check_kind();
         }
@@ -333,7 +345,8 @@ impl FenceAgent {
             } else {
                 ", in any directory of PATH"
             }
-        ))
+        )
+        .into())
     }
 
     /// Whether this is `ostrakon fence-kill`, which reaches only processes of the same host.
@@ -383,17 +396,19 @@ impl FenceAgent {
             Ok(output) => output,
             Err(error) => return Err(AgentError::Start { agent, error }),
         };
-        let mut stderr = message::of(&output, input, secrets);
-        if output.has_survived {
-            stderr.insert_str(0, SURVIVED);
-        }
+        let stderr = message::of(&output, input, secrets);
         Err(match output.status {
             Some(status) => AgentError::Refused {
                 agent,
                 status,
                 stderr,
             },
-            None => AgentError::TimedOut { agent, limit, stderr },
+            None => AgentError::TimedOut {
+                agent,
+                limit,
+                stderr,
+                has_survived: output.has_survived,
+            },
         })
     }
 }

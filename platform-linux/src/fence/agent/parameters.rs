@@ -8,6 +8,7 @@ use super::{FenceAgent, Input};
 use crate::fence::keys::{self, Target};
 use crate::fence::map::HostParams;
 use crate::fence::params::Pairs;
+use crate::problem::Problem;
 
 /// Seconds that `fence_sbd` waits with the usual multipath `msgwait`, which is not in its metadata.
 const SBD_SECONDS: u64 = 120;
@@ -33,7 +34,7 @@ impl FenceAgent {
     ///
     /// # Errors
     /// If one of the three has two values for one parameter, or a parameter does not suit the agent.
-    pub(in crate::fence) fn pairs(&self, params: &HostParams) -> Result<Pairs, String> {
+    pub(in crate::fence) fn pairs(&self, params: &HostParams) -> Result<Pairs, Problem> {
         let mut pairs = Pairs::new();
         for source in [&params.line, &params.common, &self.parameters] {
             let stronger = pairs.len();
@@ -47,18 +48,21 @@ impl FenceAgent {
                 let is_other =
                     |pair: &&(String, String)| self.key(&pair.0) == self.key(key) && pair.1 != *value;
                 if let Some((other, _)) = pairs.iter().find(is_other) {
-                    return Err(format!(
-                        "{other}= and {key}= are the same parameter of {self}, but have different values. \
-                         Remove one"
+                    return Err(Problem::new(
+                        format!(
+                            "{other}= and {key}= are the same parameter of {self}, but have different \
+                             values"
+                        ),
+                        "Remove one",
                     ));
                 }
                 pairs.push((key.clone(), value.clone()));
             }
         }
         if self.kind() == AgentKind::Switch && keys::value(&pairs, "action") == Some("reboot") {
-            return Err(format!(
-                "action=reboot: {self} would reconnect a fenced host that is still running. Omit action= for \
-                 this agent"
+            return Err(Problem::new(
+                format!("action=reboot: {self} would reconnect a fenced host that is still running"),
+                "Omit action= for this agent",
             ));
         }
         let only_prints = |key: &&str| {
@@ -66,9 +70,9 @@ impl FenceAgent {
                 && self.metadata().is_some_and(|metadata| metadata.has(key))
         };
         if let Some(key) = ["help", "version"].into_iter().find(only_prints) {
-            return Err(format!(
-                "{key}=: {self} would only print its {key}, and report success without fencing. Remove it, \
-                 or write the parameter's full name, such as snmp_version="
+            return Err(Problem::new(
+                format!("{key}=: {self} would only print its {key}, and report success without fencing"),
+                "Remove it, or write the parameter's full name, such as snmp_version=",
             ));
         }
         Ok(pairs)

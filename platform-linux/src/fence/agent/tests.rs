@@ -109,7 +109,7 @@ fn agent_error_survives_noise_and_shortening() {
 fn missing_agent_fails_check_and_run() {
     for line in ["/nonexistent/fence_x", "program_that_nobody_has --arg"] {
         let agent = FenceAgent::parse(line).unwrap();
-        assert!(agent.check().unwrap_err().contains("no such program"));
+        assert!(agent.check().unwrap_err().to_string().contains("no such program"));
         assert!(matches!(agent.run("", LIMIT), Err(AgentError::Start { .. })));
     }
     for line in ["/bin/sh", "sh -c true"] {

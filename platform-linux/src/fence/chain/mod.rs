@@ -19,6 +19,7 @@ use super::local_victim::is_local_address;
 use super::map::{HostParams, Sections, line_to_add};
 use super::params::{Pairs, PublishedPlug, published};
 use super::{FenceAgent, FenceMap};
+use crate::problem::Problem;
 
 pub(crate) use status::{HostStatus, Slowness, host_at};
 
@@ -61,6 +62,7 @@ impl<'a> Chain<'a> {
         for agent in self.agents {
             match agent
                 .check()
+                .map_err(String::from)
                 .and_then(|()| self.resolve_params(&sections, agent, parties))
             {
                 Ok(_) => return Ok(()),
@@ -96,7 +98,7 @@ impl<'a> Chain<'a> {
         attempt: &Attempt,
         failures: &mut Vec<String>,
     ) -> Option<AgentCall> {
-        let sections = self.sections().map_err(|why| failures.push(why)).ok()?;
+        let sections = self.sections().map_err(|why| failures.push(why.into())).ok()?;
         let host = *parties.victim;
         let claim = PublishedPlug::of(published(&host.fence_param));
         failures.extend(claim.refused.iter().map(|part| {
@@ -140,7 +142,7 @@ impl<'a> Chain<'a> {
         None
     }
 
-    fn sections(&self) -> Result<Sections, String> {
+    fn sections(&self) -> Result<Sections, Problem> {
         self.map
             .map_or_else(|| Ok(Sections::without_map()), FenceMap::read)
     }
@@ -169,7 +171,7 @@ impl<'a> Chain<'a> {
             ));
         }
         self.check_targets(section, agent)?;
-        self.pairs(sections, agent, &params)
+        Ok(self.pairs(sections, agent, &params)?)
     }
 
     fn map_params(
@@ -192,7 +194,7 @@ impl<'a> Chain<'a> {
     /// An agent's merged parameters. Fails if its command line contradicts a map section that it shares
     /// with another agent: it is then unclear whose device the section names, and a guess could power off
     /// the wrong machine.
-    fn pairs(&self, sections: &Sections, agent: &FenceAgent, params: &HostParams) -> Result<Pairs, String> {
+    fn pairs(&self, sections: &Sections, agent: &FenceAgent, params: &HostParams) -> Result<Pairs, Problem> {
         let shares =
             |other: &&FenceAgent| *other != agent && sections.of(other).name() == sections.of(agent).name();
         for key in agent.overridden(params) {
@@ -203,10 +205,12 @@ impl<'a> Chain<'a> {
                     }
                     name => format!("Add [{name}]"),
                 };
-                return Err(format!(
-                    "{agent} has its own {key}=, but the fence map section shared with {other} sets a \
-                     different value; expected a section for each fence device. {remedy} to the end of the \
-                     map, followed by the lines for this agent"
+                return Err(Problem::new(
+                    format!(
+                        "{agent} has its own {key}=, but the fence map section shared with {other} sets a \
+                         different value; expected a section for each fence device"
+                    ),
+                    format!("{remedy} to the end of the map, followed by the lines for this agent"),
                 ));
             }
         }

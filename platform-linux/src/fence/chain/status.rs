@@ -148,7 +148,7 @@ impl Chain<'_> {
             .and_then(|()| self.pairs(sections, agent, params))
         {
             Ok(pairs) => AgentCall::new(agent.clone(), volume, host, pairs, sections.secrets()),
-            Err(why) => return HostStatus::failed(name, agent, why),
+            Err(why) => return HostStatus::failed(name, agent, why.into()),
         };
         let share = self.share_of_timeout(sections, agent, &call.pairs);
         let time_max = limit.mul_f64(share);

@@ -100,7 +100,7 @@ impl Rack {
 
     fn expect_refusal(&self, words: &str) {
         let error = self.config.chain().check().unwrap_err();
-        assert!(error.contains(words), "{error}");
+        assert!(error.to_string().contains(words), "{error}");
     }
 }
 
@@ -194,6 +194,7 @@ fn non_fencing_agent_is_rejected_and_never_run() {
             rack.config.agents[0]
                 .check()
                 .unwrap_err()
+                .to_string()
                 .contains("cannot be used for fencing")
         );
         assert!(!rack.fences() && rack.log().is_empty(), "{name} {metadata}");
@@ -346,6 +347,7 @@ fn recognizes_agent_behind_launcher() {
         with_options
             .check()
             .unwrap_err()
+            .to_string()
             .contains("cannot be used for fencing")
     );
 }

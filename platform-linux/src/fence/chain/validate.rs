@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{Chain, TIME_DEFAULT};
 use crate::fence::map::{Section, Sections};
 use crate::fence::{FenceAgent, FenceEffect, keys};
+use crate::problem::Problem;
 
 /// Something that may keep a fence from working.
 pub(crate) struct FenceWarning {
@@ -19,7 +20,7 @@ impl Chain<'_> {
     ///
     /// # Errors
     /// The first mistake, and what to do.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Problem> {
         let sections = self.sections()?;
         for agent in self.agents {
             let section = sections.of(agent);
@@ -27,11 +28,12 @@ impl Chain<'_> {
                 return Err(format!(
                     "{agent} has section={0}; expected [{0}] in the fence map",
                     agent.section()
-                ));
+                )
+                .into());
             }
             for (line, params) in section.all_params() {
                 self.pairs(&sections, agent, &params)
-                    .map_err(|why| self.at_line(line, &why))?;
+                    .map_err(|why| self.at_line(line, why))?;
             }
             self.check_targets(section, agent)?;
         }
@@ -54,24 +56,30 @@ impl Chain<'_> {
             .iter()
             .map(|agent| format!("[{}]", agent.section()))
             .collect();
-        let why = format!(
-            "no agent reads {lines}; expected them after {}. Move or remove them",
-            names.join(" or ")
+        let why = Problem::new(
+            format!(
+                "no agent reads {lines}; expected them after {}",
+                names.join(" or ")
+            ),
+            "Move or remove them",
         );
-        Err(self.at_line(unread.first_line, &why))
+        Err(self.at_line(unread.first_line, why))
     }
 
     /// Refuses two hosts that differ only in parameters which this agent ignores.
-    pub(super) fn check_targets(&self, section: &Section, agent: &FenceAgent) -> Result<(), String> {
+    pub(super) fn check_targets(&self, section: &Section, agent: &FenceAgent) -> Result<(), Problem> {
         let Some((first, second)) = section.collision(|params| agent.target(&agent.pairs(params).ok()?))
         else {
             return Ok(());
         };
-        let why = format!(
-            "{agent} would power off the same machine as for line {first}, because it ignores the parameters \
-             that differ. Give each host its own plug, or the ip= of its own BMC"
+        let why = Problem::new(
+            format!(
+                "{agent} would power off the same machine as for line {first}, because it ignores the \
+                 parameters that differ"
+            ),
+            "Give each host its own plug, or the ip= of its own BMC",
         );
-        Err(self.at_line(Some(second), &why))
+        Err(self.at_line(Some(second), why))
     }
 
     /// The time that all agents together may need for the slowest host.
@@ -182,7 +190,7 @@ impl Chain<'_> {
                 time_max.as_millis()
             );
             (Duration::from_secs(seconds) >= time_max && agent.reads("delay")).then(|| FenceWarning {
-                text: self.at_line(line, &why),
+                text: self.at_line(line, why.into()).text,
                 remedy: "Shorten the delay, or raise --fence-timeout-ms",
             })
         })
@@ -196,9 +204,8 @@ impl Chain<'_> {
             let mut readers = self.readers(sections, section).filter(|agent| agent.reads(&key));
             let first = readers.next()?;
             let second = readers.find(|agent| agent.name() != first.name())?;
-            Some(FenceWarning {
-                text: self.at_line(line, &format!("{first} and {second} get the same {key}= from the fence \
-                    map")),
+            let why = format!("{first} and {second} get the same {key}= from the fence map");
+Some(FenceWarning { text: self.at_line(line, why.into()).text,
                 remedy: "If they use different devices, give each a section: see docs/fences.md#several-agents",
             })
         })
@@ -216,7 +223,7 @@ impl Chain<'_> {
                 {
                     let why = format!("{agent} has no parameter {key}=, and ignores it");
                     warnings.push(FenceWarning {
-                        text: self.at_line(line, &why),
+                        text: self.at_line(line, why.into()).text,
                         remedy: "Correct or remove it",
                     });
                 }
@@ -230,10 +237,10 @@ impl Chain<'_> {
         (self.agents.iter()).filter(move |agent| sections.of(agent).name() == section.name())
     }
 
-    fn at_line(&self, line: Option<usize>, why: &str) -> String {
+    fn at_line(&self, line: Option<usize>, why: Problem) -> Problem {
         match self.map.zip(line) {
-            Some((map, line)) => map.named(format_args!("line {line}: {why}")),
-            None => why.to_owned(),
+            Some((map, line)) => map.named(why.after(format_args!("line {line}: "))),
+            None => why,
         }
     }
 }

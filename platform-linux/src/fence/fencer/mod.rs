@@ -20,7 +20,7 @@ use super::FenceAgent;
 use super::agent::AgentCall;
 use super::attempt::{Attempt, Supervisor};
 use super::chain::{Chain, Parties};
-use super::clients::is_client;
+use super::clients::{is_client, role_of};
 use super::local_victim::{self, VictimState};
 use super::map::FenceMap;
 use super::reservation::{PreemptOutcome, Reservation};
@@ -452,8 +452,9 @@ fn await_exit(config: &FenceConfig, victim: &LogEntry, _: &Attempt) -> MethodRes
     while local_victim::classify(config, victim) != VictimState::Dead {
         if Instant::now() >= deadline {
             return MethodResult::failed(format!(
-                "the former leader's process is still running on this host: kill it with `ostrakon \
-                 fence-kill --rid {}`",
+                "the {}'s process is still running on this host: kill it with `ostrakon fence-kill --rid \
+                 {}`",
+                role_of(victim),
                 victim.ballot.rid
             ));
         }
@@ -495,10 +496,12 @@ fn preempt(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Method
         if local_victim::classify(config, victim) == VictimState::EarlierBoot {
             return await_earlier_boot(config, victim, attempt);
         }
-        return MethodResult::failed(
-            "the former leader ran on this host, which cannot fence itself: start another host, or reboot \
-             this one. If that leader ran elsewhere, give each host its own /etc/machine-id",
-        );
+
+        let role = role_of(victim);
+        return MethodResult::failed(format!(
+            "the {role} ran on this host, which cannot fence itself: start another host, or reboot this one. \
+             If that {role} ran elsewhere, give each host its own /etc/machine-id"
+        ));
     }
     if barred != PreemptOutcome::Aborted {
         std::thread::sleep(config.write_time_max);

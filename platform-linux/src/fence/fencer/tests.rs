@@ -260,3 +260,24 @@ fn unreadable_quorum_region_leaves_fence_of_earlier_boot_unconfirmed() {
     std::fs::write(image, "").unwrap();
     assert_eq!(answer(&mut fencer).how, None);
 }
+
+#[test]
+fn failure_names_the_role_of_its_victim() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = config(&[], folder.path());
+    config.time_max = Duration::ZERO;
+    let attempt = Attempt::begin(Supervisor::None, Duration::ZERO);
+
+    let leader = victim("10.0.0.2:70", "");
+    let mut client = victim("10.0.0.2:0", "");
+    client.ballot.term.0 = 0;
+    let _runs = config.runtime.lock(config.volume, leader.ballot.rid).unwrap();
+
+    for (victim, start) in [
+        (leader, "the former leader's process"),
+        (client, "the client's process"),
+    ] {
+        let failures = await_exit(&config, &victim, &attempt).failures;
+        assert!(failures[0].starts_with(start), "{failures:?}");
+    }
+}

@@ -36,6 +36,7 @@ use super::FenceAgent;
 use super::keys::{self, Target};
 use super::params::{Pairs, PublishedPlug, published};
 use super::secrets::Secrets;
+use crate::problem::Problem;
 use crate::text_file;
 use syntax::{HostKey, Parsed};
 
@@ -91,14 +92,14 @@ impl FenceMap {
     ///
     /// # Errors
     /// The error and its line.
-    pub(crate) fn open(path: &Path) -> Result<Self, String> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
         let map = Self(path.to_owned());
         // The first check is strict. Later a file that others can read does not prevent a fence,
         // but one that others can write does.
         map.parse(0o077).map(|_| map)
     }
 
-    pub(super) fn read(&self) -> Result<Sections, String> {
+    pub(super) fn read(&self) -> Result<Sections, Problem> {
         self.parse(0o022)
     }
 
@@ -113,13 +114,13 @@ impl FenceMap {
     }
 
     /// Prefixes a message with the file name.
-    pub(super) fn named(&self, what: impl fmt::Display) -> String {
-        format!("{}: {what}", self.0.display())
+    pub(super) fn named(&self, what: impl Into<Problem>) -> Problem {
+        what.into().after(format_args!("{}: ", self.0.display()))
     }
 
     /// Parses all lines. Refuses a file that gives others any of the permissions in `mode`.
-    fn parse(&self, mode: u32) -> Result<Sections, String> {
-        let named = |what: &dyn fmt::Display| self.named(what);
+    fn parse(&self, mode: u32) -> Result<Sections, Problem> {
+        let named = |what: &dyn fmt::Display| self.named(what.to_string());
         let mut file = File::open(&self.0).map_err(|error| named(&error))?;
         let meta = file.metadata().map_err(|error| named(&error))?;
         let own = rustix::process::geteuid().as_raw();
@@ -141,8 +142,8 @@ impl FenceMap {
         }
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).map_err(|error| named(&error))?;
-        let text = text_file::decode(&bytes).map_err(|error| named(&error))?;
-        Sections::parse(&text).map_err(|(line, why)| named(&format_args!("line {line}: {why}")))
+        let text = text_file::decode(&bytes).map_err(|error| self.named(error))?;
+        Sections::parse(&text).map_err(|(line, why)| self.named(why.after(format_args!("line {line}: "))))
     }
 }
 
@@ -165,7 +166,7 @@ impl Sections {
         }])
     }
 
-    fn parse(text: &str) -> Result<Self, (usize, String)> {
+    fn parse(text: &str) -> Result<Self, (usize, Problem)> {
         let mut sections = Self(vec![Section::default()]);
         for (text, number) in text.lines().zip(1..) {
             sections.add(text, number).map_err(|why| (number, why))?;
@@ -176,15 +177,18 @@ impl Sections {
         else {
             return Ok(sections);
         };
-        let why = format!(
-            "the same ip= and plug as in line {first}, for another host: an agent would power off the wrong \
-             one. Give each host its own. If both lines are for one host, write its addresses on one line, \
-             separated by commas"
+        let why = Problem::new(
+            format!(
+                "the same ip= and plug as in line {first}, for another host: an agent would power off the \
+                 wrong one"
+            ),
+            "Give each host its own. If both lines are for one host, write its addresses on one line, \
+             separated by commas",
         );
         Err((second, why))
     }
 
-    fn add(&mut self, text: &str, number: usize) -> Result<(), String> {
+    fn add(&mut self, text: &str, number: usize) -> Result<(), Problem> {
         let is_full = self.0.len() > SECTIONS_MAX;
         let section = self.0.last_mut().expect("the first is always there");
         match syntax::parse(text)? {
@@ -205,12 +209,14 @@ impl Sections {
                     pairs,
                 })
             }
-            Parsed::Section(_) if is_full => Err(format!(
-                "found more than {SECTIONS_MAX} sections, expected one for each agent. Remove the unused ones"
+            Parsed::Section(_) if is_full => Err(Problem::new(
+                format!("found more than {SECTIONS_MAX} sections, expected one for each agent"),
+                "Remove the unused ones",
             )),
-            Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
-                "duplicate section {name:?}. For a second device with the same agent, choose another name, \
-                 and add ,section=NAME to that agent"
+            Parsed::Section(name) if self.named(&name).is_some() => Err(Problem::new(
+                format!("duplicate section {name:?}"),
+                "For a second device with the same agent, choose another name, and add ,section=NAME to that \
+                 agent",
             )),
             Parsed::Section(name) => {
                 self.0.push(Section {
@@ -246,7 +252,7 @@ impl Sections {
 }
 
 impl Section {
-    fn add_common(&mut self, pairs: Pairs, number: usize) -> Result<(), String> {
+    fn add_common(&mut self, pairs: Pairs, number: usize) -> Result<(), Problem> {
         self.first_line.get_or_insert(number);
         self.common_line.get_or_insert(number);
         let common = self.common.get_or_insert_default();
@@ -256,7 +262,7 @@ impl Section {
         Ok(())
     }
 
-    fn add_line(&mut self, line: Line) -> Result<(), String> {
+    fn add_line(&mut self, line: Line) -> Result<(), Problem> {
         // All lines of one host have the same pairs, so its first line stands for them.
         let hiding = (line.selector.keys().into_iter())
             .flat_map(HostKey::with_wider)
@@ -264,10 +270,12 @@ impl Section {
             .map(|&index| &self.lines[index])
             .filter(|earlier| earlier.pairs != line.pairs);
         if let Some(earlier) = hiding.min_by_key(|earlier| earlier.number) {
-            return Err(format!(
-                "this line would be ignored, because line {} is for the same host. Merge the two. If this \
-                 line is for another agent, put an [AGENT] line before it",
-                earlier.number
+            return Err(Problem::new(
+                format!(
+                    "this line would be ignored, because line {} is for the same host",
+                    earlier.number
+                ),
+                "Merge the two. If this line is for another agent, put an [AGENT] line before it",
             ));
         }
 

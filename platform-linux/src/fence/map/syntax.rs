@@ -10,10 +10,15 @@ use ostrakon_core::format::ids::Rid;
 
 use crate::fence::keys;
 use crate::fence::params::{Pairs, PublishedPlug, pair, pair_for_all, published};
+use crate::problem::Problem;
 use crate::text_file::{LONE_CARRIAGE_RETURN, is_typographic_quote};
 
-const NO_KEY: &str =
-    "found a value without a key, expected key=value. Quote values that contain spaces: plug=\"db 2\"";
+fn no_key() -> Problem {
+    Problem::new(
+        "found a value without a key, expected key=value",
+        "Quote values that contain spaces: plug=\"db 2\"",
+    )
+}
 
 /// The most parameters in a host's line, or in all `*` lines of a section.
 const PAIRS_MAX: usize = 100;
@@ -49,10 +54,10 @@ pub(super) enum HostKey {
 /// `None` stands for any port.
 type Address = (IpAddr, Option<u16>);
 
-pub(super) fn parse(line: &str) -> Result<Parsed, String> {
+pub(super) fn parse(line: &str) -> Result<Parsed, Problem> {
     // With CR as its line ending, the whole file would be one line, and perhaps one comment.
     if line.contains('\r') {
-        return Err(LONE_CARRIAGE_RETURN.to_owned());
+        return Err(LONE_CARRIAGE_RETURN.into());
     }
     if is_end_of_line(line) {
         return Ok(Parsed::Nothing);
@@ -70,7 +75,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, String> {
             (HostSelector::Addresses(all), pairs) if all.iter().all(|(_, port)| port.is_none()) => {
                 Ok(Parsed::Client(HostSelector::Addresses(all), pairs))
             }
-            _ => Err("expected a host's IP addresses after client, without a port".to_owned()),
+            _ => Err("expected a host's IP addresses after client, without a port".into()),
         };
     }
     if first == "*" {
@@ -79,7 +84,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, String> {
     parse_host(line).map(|(who, pairs)| Parsed::Host(who, pairs))
 }
 
-fn parse_host(line: &str) -> Result<(HostSelector, Pairs), String> {
+fn parse_host(line: &str) -> Result<(HostSelector, Pairs), Problem> {
     let (first, mut rest) = word(line);
     let mut who = first.to_owned();
     while !is_end_of_line(rest) && (who.ends_with(',') || rest.trim_start().starts_with(',')) {
@@ -101,21 +106,21 @@ fn word(text: &str) -> (&str, &str) {
     text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()))
 }
 
-fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), String>) -> Result<Pairs, String> {
+fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), Problem>) -> Result<Pairs, Problem> {
     let mut pairs = Pairs::new();
     while !is_end_of_line(text) {
-        let (before, after) = text.trim_start().split_once('=').ok_or(NO_KEY)?;
+        let (before, after) = text.trim_start().split_once('=').ok_or_else(no_key)?;
         let key = before.trim_end();
         if !key
             .chars()
             .all(|letter| letter.is_alphanumeric() || "_-.".contains(letter))
         {
-            return Err(NO_KEY.to_owned());
+            return Err(no_key());
         }
         // `a = b` is one pair, but `a= b=c` are two.
         let (value, rest) = value(key, if key == before { after } else { after.trim_start() })?;
         if value.is_empty() && keys::names_machine(key) {
-            return Err(format!("{key}= has no value; expected one right after the ="));
+            return Err(format!("{key}= has no value; expected one right after the =").into());
         }
         add(&mut pairs, check(&format!("{key}={value}"))?)?;
         text = rest;
@@ -124,26 +129,33 @@ fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), String>) ->
 }
 
 /// Adds a pair, unless it is there already.
-pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(), String> {
+pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(), Problem> {
     match pairs.iter().find(|pair| pair.0 == key) {
         None if pairs.len() == PAIRS_MAX => {
-            return Err(format!(
-                "found more than {PAIRS_MAX} parameters for one host. Remove those that the agent does not read"
+            return Err(Problem::new(
+                format!("found more than {PAIRS_MAX} parameters for one host"),
+                "Remove those that the agent does not read",
             ));
         }
         None => pairs.push((key, value)),
         Some(pair) if pair.1 == value => {}
-        Some(_) => return Err(format!("{key}= has two values, expected one. Remove one")),
+        Some(_) => {
+            return Err(Problem::new(
+                format!("{key}= has two values, expected one"),
+                "Remove one",
+            ));
+        }
     }
     Ok(())
 }
 
 /// Splits off the value at the start of `text`. Quotes are special only around a whole value, so a
 /// password without spaces needs no quoting.
-fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
+fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), Problem> {
     if text.starts_with(is_typographic_quote) {
-        return Err(format!(
-            "{key}= begins with a typographic quote, expected \" or '. Put plain quotes around the value"
+        return Err(Problem::new(
+            format!("{key}= begins with a typographic quote, expected \" or '"),
+            "Put plain quotes around the value",
         ));
     }
 
@@ -153,9 +165,9 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
             Some(found) => return Ok(found),
             None if is_secret => {}
             None => {
-                return Err(format!(
-                    "{key}= begins with a quote; expected {quote} at the end of its value"
-                ));
+                return Err(
+                    format!("{key}= begins with a quote; expected {quote} at the end of its value").into(),
+                );
             }
         }
     }
@@ -164,7 +176,8 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
     if keys::names_machine(key) && later.any(|part| part.is_empty() || part.contains('=')) {
         return Err(format!(
             "found a comma or semicolon after the value of {key}=, expected spaces between pairs"
-        ));
+        )
+        .into());
     }
     Ok((value.to_owned(), rest))
 }
@@ -211,7 +224,7 @@ fn covers(&(ip, port): &Address, other: &Address) -> bool {
 }
 
 impl HostSelector {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, Problem> {
         if let Some(param) = text.strip_prefix("param:") {
             return Ok(Self::Param(param.to_owned()));
         }
@@ -224,10 +237,11 @@ impl HostSelector {
         };
         rid.map(Self::Rid).ok_or_else(|| {
             // The word is not shown: in a line that an editor has wrapped, it may be the end of a password.
-            "its first word names no host; expected an address as in --server-addr, a rid of 16 hexadecimal \
-             digits, param:TEXT, *, or [AGENT] on its own line. For a host, write its IP address and not its \
-             name. A comment begins with #"
-                .to_owned()
+            Problem::new(
+                "its first word names no host; expected an address as in --server-addr, a rid of 16 \
+                 hexadecimal digits, param:TEXT, *, or [AGENT] on its own line",
+                "For a host, write its IP address and not its name. A comment begins with #",
+            )
         })
     }
 

@@ -14,7 +14,7 @@ impl FenceMap {
 fn map(text: &str) -> (tempfile::NamedTempFile, Result<FenceMap, String>) {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), text).unwrap();
-    let map = FenceMap::open(file.path());
+    let map = FenceMap::open(file.path()).map_err(String::from);
     (file, map)
 }
 
@@ -97,7 +97,11 @@ fn rejects_insecure_map_permissions() {
         set_mode(mode);
         let opened = FenceMap::open(file.path());
         assert_eq!(opened.is_ok(), starts, "{mode:o}");
-        assert!(opened.err().is_none_or(|error| error.contains("chmod 600")));
+        assert!(
+            opened
+                .err()
+                .is_none_or(|error| error.to_string().contains("chmod 600"))
+        );
         assert_eq!(map.find(&victim).is_ok(), fences, "{mode:o}");
     }
     if rustix::process::geteuid().is_root() {
@@ -166,6 +170,7 @@ fn map_errors_include_line_number() {
     assert!(
         FenceMap::open(Path::new("/nonexistent"))
             .unwrap_err()
+            .to_string()
             .contains("/nonexistent")
     );
 }

@@ -17,6 +17,7 @@ use super::layout::{self, Layout};
 use super::unit::{Unit, not_reservable};
 use super::{paths_of, stall};
 use crate::leftovers::{self, Disks, Footprint, Leftover, Occasion, OpenDevice, Units};
+use crate::problem::Problem;
 use crate::runtime::RuntimeDir;
 use crate::sys::devices::{self, Device};
 
@@ -36,7 +37,7 @@ impl Covered {
     ///
     /// # Errors
     /// Why a reservation cannot cover one of the devices, and what to do.
-    pub(crate) fn find(volume: &Path, data: &Disks) -> Result<Self, String> {
+    pub(crate) fn find(volume: &Path, data: &Disks) -> Result<Self, Problem> {
         let mut devices = vec![volume.to_owned()];
         if let Disks::Named(named) = data {
             devices.extend_from_slice(named);
@@ -53,7 +54,7 @@ impl Covered {
     ///
     /// # Errors
     /// If a unit does not answer, or has no suitable reservations.
-    pub(crate) fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, String> {
+    pub(crate) fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, Problem> {
         for unit in &self.units {
             let name = unit.top.name();
             let found = Unit::why_volatile(&paths_of(unit, limit), limit);
@@ -70,7 +71,7 @@ impl Covered {
     ///
     /// # Errors
     /// Names the disk whose timeouts are too long, and the remedy.
-    pub(crate) fn check_stalls(&self, limit: Duration) -> Result<(), String> {
+    pub(crate) fn check_stalls(&self, limit: Duration) -> Result<(), Problem> {
         let paths = self.units.iter().flat_map(|unit| &unit.paths);
         for path in paths {
             stall::check(path, limit)?;
@@ -98,7 +99,7 @@ impl Covered {
     }
 
     /// A dry run of [`assign`](Self::assign).
-    pub(crate) fn check_assignment(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
+    pub(crate) fn check_assignment(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), Problem> {
         self.units.iter().try_for_each(|unit| {
             let note = runtime.disk_note_path(OWNER_NOTE, key::hash(&unit.id));
             std::fs::read_link(&note).map_or(Ok(()), |owner| check_owner(unit, &note, &owner, volume))
@@ -157,16 +158,20 @@ impl Covered {
     }
 }
 
-fn check_owner(unit: &Layout, note: &Path, owner: &Path, volume: VolumeId) -> Result<(), String> {
+fn check_owner(unit: &Layout, note: &Path, owner: &Path, volume: VolumeId) -> Result<(), Problem> {
     if owner == Path::new(&volume.to_string()) {
         return Ok(());
     }
-    Err(format!(
-        "volume {} has already used {} on this host, and volumes cannot share a disk. Use another disk. If \
-         that volume is no longer in use, remove {}",
-        owner.display(),
-        unit.top.name(),
-        note.display()
+    Err(Problem::new(
+        format!(
+            "volume {} has already used {} on this host, and volumes cannot share a disk",
+            owner.display(),
+            unit.top.name()
+        ),
+        format!(
+            "Use another disk. If that volume is no longer in use, remove {}",
+            note.display()
+        ),
     ))
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use crate::problem::Problem;
 use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::devices::{self, Device};
 use crate::sys::inspect;
@@ -32,23 +33,23 @@ pub(super) struct Layout {
 ///
 /// A unit with two device names may appear twice. Entries are not merged by WWN, because some targets
 /// give different disks the same WWN. Preempting a host twice is harmless.
-pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
+pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, Problem> {
     let mut units = Vec::new();
     for path in devices {
         let found = device_at(path).and_then(|device| descend(&device, &mut units));
-        found.map_err(|why| format!("{}: {why}", path.display()))?;
+        found.map_err(|why| why.after(format_args!("{}: ", path.display())))?;
     }
     Ok(units)
 }
 
-fn device_at(path: &Path) -> Result<BlockDevice, String> {
+fn device_at(path: &Path) -> Result<BlockDevice, Problem> {
     inspect::metadata(path).map_err(|error| error.to_string())?;
     let number =
         devices::block_device(path).ok_or("expected a block device: files do not support reservations")?;
     Ok(BlockDevice::of(number))
 }
 
-fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), String> {
+fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), Problem> {
     let device = device.whole_disk();
     let lower = device.below();
     let paths = match (device.is_multipath(), lower.is_empty()) {
@@ -64,19 +65,23 @@ fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), String> 
 }
 
 impl Layout {
-    fn of(top: BlockDevice, paths: Vec<BlockDevice>) -> Result<Self, String> {
+    fn of(top: BlockDevice, paths: Vec<BlockDevice>) -> Result<Self, Problem> {
         let disk = top.name();
         if let Some(above) = top.multipath_above() {
             return Err(format!(
                 "{disk} is one path of the multipath device {}; expected that device itself",
                 above.name()
-            ));
+            )
+            .into());
         }
         let known = paths.iter().find_map(identify);
         let (protocol, id) = known.ok_or_else(|| {
-            format!(
-                "{disk} is not backed by a disk that supports reservations; expected a SCSI or NVMe disk \
-                 with a world-wide name. Check its paths, or choose another fence"
+            Problem::new(
+                format!(
+                    "{disk} is not backed by a disk that supports reservations; expected a SCSI or NVMe disk \
+                     with a world-wide name"
+                ),
+                "Check its paths, or choose another fence",
             )
         })?;
         if let Some(layer) = top
@@ -84,10 +89,13 @@ impl Layout {
             .iter()
             .find(|layer| layer.has_host_local_state())
         {
-            return Err(format!(
-                "{disk} holds {}, a RAID, cache or thin pool that writes even when this host does not lead; \
-                 expected only partitions and plain volumes. Use other disks, or a fence agent",
-                layer.name()
+            return Err(Problem::new(
+                format!(
+                    "{disk} holds {}, a RAID, cache or thin pool that writes even when this host does not \
+                     lead; expected only partitions and plain volumes",
+                    layer.name()
+                ),
+                "Use other disks, or a fence agent",
             ));
         }
         Ok(Self {
@@ -106,7 +114,7 @@ impl Layout {
 
     /// Rejects a unit on which a fenced host could still erase blocks. The tgt target (vendor IET)
     /// ignores reservations for WRITE SAME and UNMAP, so the kernel must not send them.
-    pub(super) fn check_erasing(&self) -> Result<(), String> {
+    pub(super) fn check_erasing(&self) -> Result<(), Problem> {
         for path in self
             .paths
             .iter()
@@ -121,9 +129,11 @@ impl Layout {
             } else {
                 continue;
             };
-            return Err(format!(
-                "{disk} is exported by tgt, which lets a fenced host erase blocks; expected {remedy}. \
-                 docs/reservations.md has a udev rule"
+            return Err(Problem::new(
+                format!(
+                    "{disk} is exported by tgt, which lets a fenced host erase blocks; expected {remedy}"
+                ),
+                "docs/reservations.md has a udev rule",
             ));
         }
         Ok(())
@@ -221,7 +231,7 @@ mod tests {
             ("write_zeroes_max_bytes", "max_write_same_blocks"),
         ] {
             sys.write(&format!("sdb/queue/{limit}"), "4096\n");
-            assert!(check().unwrap_err().contains(words));
+            assert!(check().unwrap_err().to_string().contains(words));
             sys.write(&format!("sdb/queue/{limit}"), "0\n");
         }
         assert_eq!(check(), Ok(()));

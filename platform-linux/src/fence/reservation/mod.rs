@@ -266,7 +266,7 @@ impl Reservation {
         }
         change
             .or_else(|| self.detect_loss())
-            .or_else(|| self.covered.check_stalls(self.limit).err())
+            .or_else(|| self.covered.check_stalls(self.limit).err().map(String::from))
     }
 
     fn detect_loss(&self) -> Option<String> {

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::problem::Problem;
 use crate::sys::block_device::BlockDevice;
 
 /// A Linux timer may fire late by one part in this many.
@@ -14,13 +15,15 @@ const TIMER_ERROR_PARTS: u32 = 8;
 const WRITE_TIME: Duration = Duration::from_secs(2);
 
 /// Refuses a disk on which a write may stall for longer than `limit`.
-pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
+pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), Problem> {
     // The transport is read again, because the path may just be vanishing.
     if let Some(path) = fabric_paths(disk).find(|path| stall_time(path).is_none() && path.is_on_fabric()) {
-        return Err(format!(
-            "{} shows no keep-alive timeout, so a fenced host's write may land at any time. Connect with \
-             --keep-alive-tmo, on Linux 5.13 or later",
-            path.name()
+        return Err(Problem::new(
+            format!(
+                "{} shows no keep-alive timeout, so a fenced host's write may land at any time",
+                path.name()
+            ),
+            "Connect with --keep-alive-tmo, on Linux 5.13 or later",
         ));
     }
 
@@ -31,9 +34,9 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
     let disk = disk.name();
     let found = longest.as_millis();
     let limit = limit.as_millis();
-    Err(format!(
-        "{disk} may apply a write {found} ms after its host was fenced; expected at most {limit} ms. Set \
-         --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"
+    Err(Problem::new(
+        format!("{disk} may apply a write {found} ms after its host was fenced; expected at most {limit} ms"),
+        format!("Set --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"),
     ))
 }
 
@@ -90,7 +93,7 @@ mod tests {
                 let result = check(&BlockDevice::at(&disk), Duration::from_secs(limit));
                 match refusal {
                     None => result.unwrap(),
-                    Some(words) => assert!(result.unwrap_err().contains(words)),
+                    Some(words) => assert!(result.unwrap_err().to_string().contains(words)),
                 }
             }
         }

@@ -500,7 +500,7 @@ fn disk_belongs_to_one_volume() {
         let foreseen = covered.check_assignment(&runtime, VolumeId([volume; 16]));
         let assigned = covered.assign(&runtime, VolumeId([volume; 16]));
         assert_eq!(assigned.is_ok(), is_accepted, "{assigned:?}");
-        assert_eq!(foreseen, assigned);
+        assert_eq!(foreseen.map_err(String::from), assigned);
     }
 }
 
@@ -592,6 +592,6 @@ fn rejects_devices_without_reservation_support() {
         (Path::new("/nonexistent"), "No such file"),
     ] {
         let why = Covered::find(path, &Disks::All).unwrap_err();
-        assert!(why.contains(words), "{why}");
+        assert!(why.to_string().contains(words), "{why}");
     }
 }

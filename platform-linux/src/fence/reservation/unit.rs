@@ -12,6 +12,7 @@ use super::key::Key;
 use super::path::{CommandError, UnitPath};
 use super::pending_registration::PendingRegistration;
 use super::{PreemptOutcome, Volatile};
+use crate::problem::Problem;
 use crate::stderr_log::log_error;
 
 /// A path with more references than this is skipped, which bounds the threads stuck on a hung path.
@@ -491,9 +492,10 @@ fn why_volatile(persists: bool, path: &dyn UnitPath) -> Option<&'static str> {
     }
 }
 
-pub(super) fn not_reservable(name: &str, why: &str) -> String {
-    format!(
-        "{name} cannot be reserved: {why}. Check the paths to the disk. If they work, choose another fence"
+pub(super) fn not_reservable(name: &str, why: &str) -> Problem {
+    Problem::new(
+        format!("{name} cannot be reserved: {why}"),
+        "Check the paths to the disk. If they work, choose another fence",
     )
 }
 

@@ -24,6 +24,7 @@ use crate::disk::{Access, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
 use crate::host::store::DISK_REQUESTS_MAX;
 use crate::offline::mirror::extend_replica;
 use crate::offline::{OfflineError, Volume};
+use crate::problem::Problem;
 use crate::sys::file_id::identity;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,11 +33,11 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 const REOPEN_DELAY: Duration = Duration::from_millis(500);
 
 /// Opens a device, or says why it cannot.
-pub(super) type Opener = Box<dyn Fn() -> Result<DeviceFile, String> + Send>;
+pub(super) type Opener = Box<dyn Fn() -> Result<DeviceFile, Problem> + Send>;
 
 enum DeviceEvent {
     Opened(DeviceFile),
-    OpenFailed(String),
+    OpenFailed(Problem),
     /// The path was deleted, or names another file now.
     Removed,
     /// The replica's new size in blocks.
@@ -105,7 +106,7 @@ pub(super) struct DeviceDriver {
     /// Requests submitted while the device was closed, which `take_input` fails.
     refused: Vec<IoId>,
     /// The last error. `MirrorDriver` clears it once the mirror reports the device as healthy.
-    pub(super) error: Option<String>,
+    pub(super) error: Option<Problem>,
     /// The size in blocks to which the thread should extend the replica, or 0.
     missing_extent: Arc<AtomicU64>,
     pub(super) extension_error: Option<String>,
@@ -252,10 +253,10 @@ impl DeviceDriver {
             match completed.outcome {
                 Outcome::Done => {}
                 Outcome::Failed(error) => {
-                    self.error = Some(error.to_string());
+                    self.error = Some(error.into());
                     has_failed = pool.stuck() == 0;
                 }
-                Outcome::TimedOut { .. } => self.error = Some("it does not respond".to_owned()),
+                Outcome::TimedOut { .. } => self.error = Some("it does not respond".into()),
             }
             mirror.handle_transfer(now, self.device, completed.id(), completed.outcome());
             pool.release(completed);
@@ -298,7 +299,7 @@ impl DeviceDriver {
                 mirror.handle_opened(now, self.device);
             }
             Err(error) => {
-                self.error = Some(format!("cannot create a thread: {error}"));
+                self.error = Some(format!("cannot create a thread: {error}").into());
                 let _ = self.reopen.send(REOPEN_DELAY);
             }
         }

@@ -2,6 +2,7 @@
 //! transient faults. `MirrorDriver` passes the result to the voter's health monitor.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use ostrakon_core::format::hello::Offer;
 use ostrakon_core::platform::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use super::undo::UndoHealth;
 use crate::disk::IoError;
 use crate::host::{Copies, Part};
 use crate::offline::mirror::ERASE_REPLICA;
+use crate::problem::Problem;
 use crate::untrusted::shell_word;
 
 /// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
@@ -112,7 +114,7 @@ impl Diagnostics {
             is_verifying,
             replica.extension_error.is_some(),
             // An error with a remedy, as when a share that hung returns stale.
-            witness.error.as_ref().is_some_and(|error| error.contains(". ")),
+            witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
         ];
         self.is_witness_unverified |= reportable[1] && !is_slow;
         if self.last.replace((report, reportable)) == Some((report, reportable)) {
@@ -133,7 +135,15 @@ impl Diagnostics {
                 impaired.insert(Part::Copy, describe_corruption(block, replica));
             }
             if let Some(fault) = report.replica {
-                impaired.insert(Part::Copy, describe_replica(fault, replica, export));
+                impaired.insert(
+                    Part::Copy,
+                    describe_replica(
+                        fault,
+                        &replica.path,
+                        replica.error.as_ref(),
+                        export.error.as_deref(),
+                    ),
+                );
             }
         }
         if reportable[1]
@@ -164,15 +174,20 @@ fn describe_mismatch(block: u64) -> String {
     )
 }
 
-fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &ExportDriver) -> String {
-    let path = driver.path.display();
-    match (fault, &driver.error) {
+fn describe_replica(
+    fault: ReplicaTrouble,
+    path: &Path,
+    error: Option<&Problem>,
+    export_error: Option<&str>,
+) -> String {
+    let path = path.display();
+    match (fault, error) {
         (ReplicaTrouble::Unsaved, _) => format!(
             "the resync waits, because the keys that only this replica may have cannot be saved to {}. Make \
              sure that the replica is readable, and that this directory is writable and has free space: this \
              voter keeps retrying. To discard those keys instead, stop it, run {ERASE_REPLICA}, and start \
              it",
-            export.error.as_deref().unwrap_or("a file")
+            export_error.unwrap_or("a file")
         ),
         (ReplicaTrouble::LostWrites, _) => format!(
             "the log of the replica {path} ends before writes that it has acknowledged, so it is out of date. \
@@ -186,7 +201,7 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &Expor
                 "the replica {path} was deleted or replaced. Keep this voter running until both replicas are in sync again"
             )
         }
-        (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
+        (_, Some(error)) if error.remedy.is_some() => format!("the replica cannot be used: {error}"),
         (ReplicaTrouble::Foreign, _) => {
             format!(
                 "the replica {path} was overwritten. If the other replica is up to date, discard the \
@@ -195,7 +210,7 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &Expor
         }
         (_, error) => format!(
             "the replica {path} cannot be used: {}. Repair or replace its disk. This voter keeps retrying",
-            error.as_deref().unwrap_or("opening it hangs")
+            error.map_or("opening it hangs", |error| &error.text)
         ),
     }
 }
@@ -215,7 +230,10 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
     match fault {
         WitnessTrouble::Fails => format!(
             "the witness {path} cannot be used: {}. {RISK}. Restore access to it. {}",
-            driver.error.as_deref().unwrap_or("it does not respond"),
+            driver
+                .error
+                .clone()
+                .unwrap_or_else(|| "it does not respond".into()),
             replacement_advice("If both hosts have lost it, run `ostrakon mirror witness`")
         ),
         WitnessTrouble::Invalid => {
@@ -408,6 +426,8 @@ fn replication_status(
         swept_percent,
         healed_blocks: report.healed,
         message,
+        is_split_brain: report.replicas == Redundancy::One(Degraded::Split),
+        is_exporting: export.is_running && matches!(report.replicas, Redundancy::Resyncing(_)),
         exports: export.files.clone(),
         obstacle,
         waits_for_undo,
@@ -416,5 +436,22 @@ fn replication_status(
         resync_risk: report
             .fallback
             .and_then(|fallback| describe_fallback(fallback, undo_error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unusable_replica_gets_a_remedy_whatever_its_path() {
+        let path = Path::new("/vol. 2/disk.img");
+        let describe = |error: Problem| describe_replica(ReplicaTrouble::Fails, path, Some(&error), None);
+
+        let general = describe("cannot open /vol. 2/disk.img".into());
+        assert!(general.contains("Repair or replace its disk"), "{general}");
+
+        let own = describe(Problem::new("it is not mounted", "Mount it"));
+        assert_eq!(own, "the replica cannot be used: it is not mounted. Mount it");
     }
 }

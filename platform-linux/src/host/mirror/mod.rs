@@ -120,8 +120,7 @@ impl MirrorDriver {
                 crate::offline::witness::prime_name_cache(&own);
                 let mut file = match device {
                     Device::Copy => {
-                        open_replica(&own, settings.codec.identity, &settings.state, settings.seat)
-                            .map_err(|error| error.to_string())?
+                        open_replica(&own, settings.codec.identity, &settings.state, settings.seat)?
                     }
                     // The replication rules tolerate late writes to the witness, so a restart need not wait.
                     _ => DeviceFile::open(&own, Access::ReadWrite)
@@ -181,7 +180,7 @@ impl MirrorDriver {
         self.replica.take_input(now, &mut self.mirror);
         self.witness.take_input(now, &mut self.mirror);
         if self.undo.take_input(now, &mut self.mirror) {
-            self.replica.error = Some("its undo file does not respond".to_owned());
+            self.replica.error = Some("its undo file does not respond".into());
         }
         if self.export.take_input(now, &mut self.mirror) {
             self.diagnostics.invalidate();

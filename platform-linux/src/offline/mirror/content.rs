@@ -21,6 +21,7 @@ use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
 use crate::offline::allocation::{allocate, disable_copy_on_write};
 use crate::offline::volume::size_blocks;
 use crate::offline::{OfflineError, checksum, content, writes};
+use crate::problem::Problem;
 use crate::stderr_log::log_error;
 use crate::sys::durable;
 
@@ -120,7 +121,7 @@ impl Content {
     }
 
     /// Why the voter of this seat cannot use a path with this content as its replica.
-    pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
+    pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<Problem> {
         // Other hosts show these texts too, so they must not say "this host".
         let replace = format!(
             "Check --copy. If the path is correct and its data is not needed, discard it on its host: stop \
@@ -131,36 +132,46 @@ impl Content {
             Self::Missing | Self::Blank => None,
             Self::Replica(found, label) if found == identity => {
                 label.seat.filter(|&own| own != seat).map(|own| {
-                    format!(
-                        "{path} is the replica of seat {own}, but this voter has --seat {seat}. If the disks \
-                         were swapped, use --seat {own} here and --seat {seat} on the other host. If this \
-                         replica is a clone of the other host's replica, discard the clone's data: on its \
-                         host, run {ERASE_REPLICA}"
+                    Problem::new(
+                        format!("{path} is the replica of seat {own}, but this voter has --seat {seat}"),
+                        format!(
+                            "If the disks were swapped, use --seat {own} here and --seat {seat} on the other \
+                             host. If this replica is a clone of the other host's replica, discard the \
+                             clone's data: on its host, run {ERASE_REPLICA}"
+                        ),
                     )
                 })
             }
-            Self::Replica(found, _) if found.volume == identity.volume => Some(format!(
-                "the replica {path} and the witness come from different runs of `mirror convert`. {replace}"
+            Self::Replica(found, _) if found.volume == identity.volume => Some(Problem::new(
+                format!("the replica {path} and the witness come from different runs of `mirror convert`"),
+                replace,
             )),
-            Self::Witness(found, Some(_)) if found.volume == identity.volume => Some(format!(
-                "{path} is {}; expected a replica, a blank device or no file. Set --copy to a path on a \
-                 local disk",
-                self.description()
+            Self::Witness(found, Some(_)) if found.volume == identity.volume => Some(Problem::new(
+                format!(
+                    "{path} is {}; expected a replica, a blank device or no file",
+                    self.description()
+                ),
+                "Set --copy to a path on a local disk",
             )),
-            _ => Some(format!(
-                "{path} is {}; expected a replica of the volume {}, a blank device or no file. {replace}",
-                self.description(),
-                identity.volume
+            _ => Some(Problem::new(
+                format!(
+                    "{path} is {}; expected a replica of the volume {}, a blank device or no file",
+                    self.description(),
+                    identity.volume
+                ),
+                replace,
             )),
         }
     }
 }
 
 fn in_use(path: &Path) -> MirrorError {
-    MirrorError::Refused(format!(
-        "{} is in use on this host, or the last process that used it still has hung I/O. Stop that voter or \
-         tool first",
-        path.display()
+    MirrorError::refused(Problem::new(
+        format!(
+            "{} is in use on this host, or the last process that used it still has hung I/O",
+            path.display()
+        ),
+        "Stop that voter or tool first",
     ))
 }
 
@@ -195,9 +206,12 @@ pub(super) fn open_locked(path: &Path) -> Result<DeviceFile> {
 }
 
 fn cannot_lock(path: &Path, error: IoError) -> MirrorError {
-    MirrorError::Refused(format!(
-        "{} cannot be locked against a second writer: {error}. Use a filesystem that supports flock, or a block device",
-        path.display()
+    MirrorError::refused(Problem::new(
+        format!(
+            "{} cannot be locked against a second writer: {error}",
+            path.display()
+        ),
+        "Use a filesystem that supports flock, or a block device",
     ))
 }
 
@@ -214,9 +228,9 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
     if fs::exists(path).map_err(creation_error(path))? {
         return Ok(());
     } else if path.starts_with("/dev") && !path.starts_with("/dev/shm") {
-        return Err(MirrorError::Refused(format!(
-            "{} does not exist. Check the device name with `lsblk`",
-            path.display()
+        return Err(MirrorError::refused(Problem::new(
+            format!("{} does not exist", path.display()),
+            "Check the device name with `lsblk`",
         )));
     }
     Location::of(path).require_configured_mount()?;
@@ -236,11 +250,14 @@ pub(crate) fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
     match device.kind() {
         DeviceKind::Image => Location::of(device.path()).require_space(needed),
         DeviceKind::Block if found >= needed => Ok(()),
-        DeviceKind::Block => Err(MirrorError::Refused(format!(
-            "{} is too small: it has {} KiB; expected at least {} KiB. Use a larger device",
-            device.path().display(),
-            found >> 10,
-            needed >> 10
+        DeviceKind::Block => Err(MirrorError::refused(Problem::new(
+            format!(
+                "{} is too small: it has {} KiB; expected at least {} KiB",
+                device.path().display(),
+                found >> 10,
+                needed >> 10
+            ),
+            "Use a larger device",
         ))),
     }
 }
@@ -292,10 +309,13 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
         return require_capacity(&device, blocks);
     }
     if found < blocks {
-        return Err(MirrorError::Refused(format!(
-            "{} was truncated to {found} of its {blocks} blocks. If the other host's replica is up to date, \
-             discard the truncated file's data: run `rm REPLICA` on its host. A resync recreates the file",
-            path.display()
+        return Err(MirrorError::refused(Problem::new(
+            format!(
+                "{} was truncated to {found} of its {blocks} blocks",
+                path.display()
+            ),
+            "If the other host's replica is up to date, discard the truncated file's data: run `rm REPLICA` \
+             on its host. A resync recreates the file",
         )));
     }
     Ok(())
@@ -330,7 +350,7 @@ pub(crate) fn open_replica(
     // Classified under the lock, so that no tool on this host can change the device after the check.
     let content = Content::of(path, Some(identity.volume))?;
     if let Some(why) = content.refusal(path, identity, seat) {
-        return Err(MirrorError::Refused(why));
+        return Err(MirrorError::refused(why));
     }
     require_storage(path, content, identity.volume, blocks)?;
     if content == Content::Blank {

@@ -110,7 +110,7 @@ impl Exports<'_> {
 
     /// Durably writes what `kv export --salvage` would, with mode 600.
     pub(crate) fn write(&self, name: ExportName, open: OpenReplica<'_>) -> Result<()> {
-        let failed = |error: io::Error| MirrorError::Refused(error.to_string());
+        let failed = |error: io::Error| MirrorError::refused(error.to_string());
         let path = self.path(name);
         if path.is_file() {
             // An earlier process may have died before the name was durable.

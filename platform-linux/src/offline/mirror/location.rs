@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{MirrorError, Result};
 use crate::machine::{self, fnv1a};
 use crate::offline::allocation::{FREE_BYTES_MIN, STAT_BLOCK_BYTES};
+use crate::problem::Problem;
 use crate::sys::block_device::{BlockDevice, Encryption, Sysfs};
 use crate::sys::boot_mounts::{self, BootMount, Origin};
 use crate::sys::mount_table::Mount;
@@ -149,11 +150,15 @@ impl Location {
     }
 
     fn not_mounted(&self, mount_point: &Path, remove: &str) -> MirrorError {
-        MirrorError::Refused(format!(
-            "{} belongs on the filesystem at {}, which is not mounted. Mount it, or a replacement disk, there. To use \
-             the underlying filesystem instead, {remove}",
-            self.path.display(),
-            mount_point.display()
+        MirrorError::refused(Problem::new(
+            format!(
+                "{} belongs on the filesystem at {}, which is not mounted",
+                self.path.display(),
+                mount_point.display()
+            ),
+            format!(
+                "Mount it, or a replacement disk, there. To use the underlying filesystem instead, {remove}"
+            ),
         ))
     }
 
@@ -212,12 +217,14 @@ impl Location {
         // Some filesystems report no size at all.
         let usage = usage.ok().filter(|usage| usage.f_blocks > 0);
         match usage.map(|usage| usage.f_bavail.saturating_mul(usage.f_frsize)) {
-            Some(free) if free < needed => Err(MirrorError::Refused(format!(
-                "{} does not fit: its filesystem has {} KiB free; expected at least {} KiB. Free some space, or use a \
-                 larger disk",
-                self.path.display(),
-                free >> 10,
-                needed >> 10
+            Some(free) if free < needed => Err(MirrorError::refused(Problem::new(
+                format!(
+                    "{} does not fit: its filesystem has {} KiB free; expected at least {} KiB",
+                    self.path.display(),
+                    free >> 10,
+                    needed >> 10
+                ),
+                "Free some space, or use a larger disk",
             ))),
             _ => Ok(()),
         }

@@ -80,7 +80,7 @@ impl LockedReplica {
     /// that no voter accepts a connection, and that the operator has confirmed that both are stopped.
     pub(super) fn require_stopped(&self, witness: &Path, voters: Voters) -> Result<()> {
         if !self.has_witness {
-            return Err(MirrorError::Refused(format!(
+            return Err(MirrorError::refused(format!(
                 "{} is unreadable, or is not the witness of this replica. The other host learns of the change from \
                  the witness, so restore access to it, or run `ostrakon mirror witness`",
                 witness.display()
@@ -97,7 +97,7 @@ impl LockedReplica {
             .map(|status_record| status_record.addr)
             .find(listens)
         {
-            return Err(MirrorError::Refused(format!(
+            return Err(MirrorError::refused(format!(
                 "the voter with the replication address {addr} is still running. Stop both voters first"
             )));
         }
@@ -183,7 +183,7 @@ impl LockedReplica {
                 "Run this command on the other host. If it refuses there too, start both voters, and follow the \
                  advice of `ostrakon status`"
             };
-            return Err(MirrorError::Refused(format!(
+            return Err(MirrorError::refused(format!(
                 "{} is not known to be the only up-to-date replica. {remedy}",
                 self.volume.device().path().display()
             )));
@@ -203,7 +203,7 @@ impl LockedReplica {
         let Some(flaw) = inspection.lost_blocks().next() else {
             return Ok(());
         };
-        Err(MirrorError::Refused(format!(
+        Err(MirrorError::refused(format!(
             "block {} of {} is corrupt, and the other replica may have the only intact copy of {}. Nothing has \
              changed. Start both voters, and run `ostrakon kv export`, whose reads may repair the block. If it stays \
              corrupt, or the other replica is lost, run `ostrakon mirror promote --accept-loss` here, which discards \
@@ -260,7 +260,7 @@ impl LockedReplica {
         let file = UndoStorage::assumed(self.volume.device().path(), self.identity, seat).file;
         match file.remove() {
             // An unrelated file may have that name.
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(MirrorError::Refused(format!(
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(MirrorError::refused(format!(
                 "cannot delete the unused undo file {}, which may hold keys: {error}. Delete it, and repeat this \
                  command",
                 file.path().display()

@@ -119,12 +119,12 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
     let path = volume.device().path().display();
     let geometry = volume.state().geometry;
     if !geometry.has_seats() {
-        return Err(MirrorError::Refused(format!(
+        return Err(MirrorError::refused(format!(
             "{path} was formatted without --no-fence; expected a volume with seats. Restore a backup \
              into a new replicated volume: see docs/backup.md and `ostrakon mirror create --help`"
         )));
     } else if geometry.clients_max > CLIENTS_MAX {
-        return Err(MirrorError::Refused(format!(
+        return Err(MirrorError::refused(format!(
             "{path} has room for {} clients; expected at most {CLIENTS_MAX}. Restore a backup \
              into a new replicated volume: see docs/backup.md and `ostrakon mirror create --help`",
             geometry.clients_max
@@ -189,11 +189,11 @@ fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bo
     let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     if name(path) == name(replica) {
         let why = "the witness and the replica are the same file. Put the witness on a third machine";
-        return Err(MirrorError::Refused(why.to_owned()));
+        return Err(MirrorError::refused(why.to_owned()));
     } else if !is_free {
         let hint = matches!(content, Content::Volume(_))
             .then_some(". To replicate that volume and keep its keys, use `mirror convert` instead");
-        return Err(MirrorError::Refused(format!(
+        return Err(MirrorError::refused(format!(
             "{} is {}; expected a blank device, or a new file name. --force overwrites it and destroys its \
              contents{}",
             path.display(),
@@ -323,7 +323,7 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
                 } else {
                     "may be"
                 };
-                return Err(MirrorError::Refused(format!(
+                return Err(MirrorError::refused(format!(
                     "{} {verb} an out-of-date replica; expected an ordinary volume. Keep the other host's replica",
                     replica.display()
                 )));
@@ -362,7 +362,7 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
             (replica, id, device)
         }
         (one, other) => {
-            return Err(MirrorError::Refused(format!(
+            return Err(MirrorError::refused(format!(
                 "{} is {}, and {} is {}; expected an ordinary volume at one path, and a blank device or a \
                  new file name at the other. If a replica has lost its witness, see \
                  `ostrakon mirror witness --help`",
@@ -436,7 +436,7 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     if let Some(why) = why
         && !force
     {
-        return Err(MirrorError::Refused(format!("{} {why}", witness.display())));
+        return Err(MirrorError::refused(format!("{} {why}", witness.display())));
     }
     // The id is new, because the claims on the old witness are lost. A host claims only on the witness
     // that its header names (C4), so it cannot take the empty slots as proof that its peer has not claimed.
@@ -450,7 +450,7 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
 /// The error for a path that should be a replica. If the path cannot be read, it is that error instead.
 pub(super) fn not_a_replica(path: &Path) -> MirrorError {
     match Content::of(path, None) {
-        Ok(content) => MirrorError::Refused(format!(
+        Ok(content) => MirrorError::refused(format!(
             "{} is {}; expected this host's replica. Pass its path to --copy",
             path.display(),
             content.description()

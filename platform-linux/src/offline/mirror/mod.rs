@@ -62,6 +62,7 @@ use super::format::FormatError;
 use super::store::StoreError;
 use super::{OfflineError, Volume, checksum, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError, OpenError};
+use crate::problem::Problem;
 
 /// Why a command has failed.
 #[derive(Debug)]
@@ -69,17 +70,33 @@ pub(crate) enum MirrorError {
     Store(StoreError),
     Format(FormatError),
     /// A check has failed. The text gives the cause and the remedy.
-    Refused(String),
+    Refused(Problem),
 }
 
 type Result<T> = std::result::Result<T, MirrorError>;
+
+impl MirrorError {
+    pub(crate) fn refused(why: impl Into<Problem>) -> Self {
+        Self::Refused(why.into())
+    }
+}
+
+impl From<MirrorError> for Problem {
+    fn from(error: MirrorError) -> Self {
+        match error {
+            MirrorError::Store(error) => Self::from(&error),
+            MirrorError::Format(error) => Self::from(&error),
+            MirrorError::Refused(why) => why,
+        }
+    }
+}
 
 impl fmt::Display for MirrorError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Store(error) => write!(f, "{error}"),
             Self::Format(error) => write!(f, "{error}"),
-            Self::Refused(why) => f.write_str(why),
+            Self::Refused(why) => why.fmt(f),
         }
     }
 }

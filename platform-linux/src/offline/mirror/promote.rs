@@ -149,13 +149,13 @@ fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
         clock::std_duration(time),
     ) {
         Heartbeat::Absent => Ok(()),
-        Heartbeat::Seen => Err(MirrorError::Refused(format!(
+        Heartbeat::Seen => Err(MirrorError::refused(format!(
             "the voter of seat {seat}, at {}, is still running: it has just written to the witness. Restore \
              the network between the hosts. To discard that voter's replica instead, with any writes that \
              only it has, stop that voter first",
             status_record.addr.ip()
         ))),
-        Heartbeat::Unknown => Err(MirrorError::Refused(format!(
+        Heartbeat::Unknown => Err(MirrorError::refused(format!(
             "{} became unreadable while this command was monitoring it for the other voter's heartbeat. \
              Nothing has changed. Try again",
             witness.display()
@@ -202,7 +202,7 @@ pub(crate) fn promote(
 ) -> Result<Completed> {
     let (locked, inspection) = open_promotable(witness, replica)?;
     if !accepts_loss {
-        return Err(MirrorError::Refused(risk(&locked, &inspection)));
+        return Err(MirrorError::refused(risk(&locked, &inspection)));
     } else if needs_no_promotion(&locked, &inspection) {
         return confirm(witness, locked, &inspection);
     }
@@ -226,7 +226,7 @@ pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<
 fn open_promotable(witness: &Path, replica: &Path) -> Result<(LockedReplica, Inspection)> {
     let locked = LockedReplica::open(witness, replica)?;
     if let Some(why) = locked.volume.inconsistency() {
-        return Err(MirrorError::Refused(why));
+        return Err(MirrorError::refused(why));
     }
     let inspection = locked.inspect()?;
     Ok((locked, inspection))
@@ -352,7 +352,7 @@ fn promote_locked(
     // An unfinished resync has mixed both replicas' blocks, and the counters can only be advanced in a
     // consistent store (C12).
     if let Some(saved) = saved_blocks(locked.volume.device(), locked.identity, &locked.label) {
-        locked = locked.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
+        locked = locked.roll_back(&saved.map_err(|error| MirrorError::refused(error.to_string()))?)?;
     }
     // If this fails, the voter deletes the file when it starts.
     let _ = locked.remove_unused_undo_file();

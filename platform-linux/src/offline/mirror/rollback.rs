@@ -12,6 +12,7 @@ use super::make::chunks;
 use super::{ERASE_REPLICA, Result, UndoStorage, device_error, write};
 use crate::disk::{DeviceFile, SavedBlocks};
 use crate::offline::Volume;
+use crate::problem::Problem;
 
 /// Opens the undo file. `None` unless the label names one. An error includes the file's path.
 pub(crate) fn saved_blocks(
@@ -27,21 +28,27 @@ pub(crate) fn saved_blocks(
 impl Volume {
     /// Why this replica holds no consistent store, with the remedy. `None` if it is consistent, can be rolled
     /// back, or is no replica.
-    pub(crate) fn inconsistency(&self) -> Option<String> {
+    pub(crate) fn inconsistency(&self) -> Option<Problem> {
         let (identity, _) = self.mirror()?;
         let label = self.replica_label().filter(|label| !label.is_consistent)?;
         let path = self.device().path().display();
         match saved_blocks(self.device(), identity, &label) {
             Some(Ok(_)) => None,
-            Some(Err(error)) => Some(format!(
-                "{path} cannot be promoted: its resync is unfinished, and its undo file is unusable \
-                 ({error}). Restore that file, or name its directory with --undo-dir. If it is lost, and `kv \
-                 verify` passes on the other host, stop this host's voter, run {ERASE_REPLICA}, and start the voter"
+            Some(Err(error)) => Some(Problem::new(
+                format!(
+                    "{path} cannot be promoted: its resync is unfinished, and its undo file is unusable \
+                     ({error})"
+                ),
+                format!(
+                    "Restore that file, or name its directory with --undo-dir. If it is lost, and `kv \
+                     verify` passes on the other host, stop this host's voter, run {ERASE_REPLICA}, and \
+                     start the voter"
+                ),
             )),
-            None => Some(format!(
-                "{path} cannot be promoted: its resync is unfinished, and has no undo file. Let the other \
-                 host finish the resync. If that host's replica is lost, restore a backup, or try \
-                 `ostrakon kv export --salvage`"
+            None => Some(Problem::new(
+                format!("{path} cannot be promoted: its resync is unfinished, and has no undo file"),
+                "Let the other host finish the resync. If that host's replica is lost, restore a backup, or \
+                 try `ostrakon kv export --salvage`",
             )),
         }
     }

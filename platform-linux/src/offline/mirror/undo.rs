@@ -101,7 +101,7 @@ fn commit(
     locked.require_standalone()?;
     let is_own = matches!(on_witness, Some(Content::Witness(found, _)) if found == locked.identity);
     if onto_witness && !is_own {
-        return Err(MirrorError::Refused(format!(
+        return Err(MirrorError::refused(format!(
             "{} is not the witness of this replica. Omit --onto-witness, or run `ostrakon mirror witness` \
              first",
             witness.display()
@@ -199,7 +199,7 @@ fn resume_move(
     onto_witness: bool,
 ) -> Result<(Volume, Spare)> {
     let refuse = |advice: &str| {
-        MirrorError::Refused(format!(
+        MirrorError::refused(format!(
             "{} already holds this volume in unreplicated form. {advice}",
             witness.display()
         ))
@@ -268,7 +268,7 @@ fn require_intact(plain: &Volume) -> Result<()> {
     let Some(flaw) = inspection.lost_blocks().next() else {
         return Ok(());
     };
-    Err(MirrorError::Refused(format!(
+    Err(MirrorError::refused(format!(
         "block {} of the moved volume {} is corrupt, so the replica is not erased. Check that device, and save the \
          replica's keys with `ostrakon kv export REPLICA --salvage`",
         flaw.block,

@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use super::{Location, MirrorError, Result, codec};
 use crate::disk::{BlockIo, IoError, UndoFile};
+use crate::problem::Problem;
 use crate::sys::block_device::Encryption;
 
 static ASSUMED_DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
@@ -62,16 +63,22 @@ impl UndoStorage {
         let location = Location::of(&self.file.new_path());
         match &self.named_directory {
             // It is never created, because its encrypted filesystem may not be mounted yet.
-            Some(directory) if !directory.is_dir() => Err(MirrorError::Refused(format!(
-                "--undo-dir {}: no such directory. Mount its filesystem, or create the directory",
-                directory.display()
-            ))),
+            Some(directory) if !directory.is_dir() => Err(MirrorError::refused(
+                Problem::new(
+                    format!("--undo-dir {}: no such directory", directory.display()),
+                    "Mount its filesystem, or create the directory",
+                )
+                .on("undo-dir"),
+            )),
             Some(_) => location.require_configured_mount(),
-            None if self.lacks_encryption() => Err(MirrorError::Refused(format!(
-                "the replica {} is encrypted, but its undo file and exports would hold its keys in {}, which is \
-                 not. Set `undo-dir` to a directory on an encrypted filesystem, and restart this voter",
-                self.replica.display(),
-                location.directory().display()
+            None if self.lacks_encryption() => Err(MirrorError::refused(Problem::new(
+                format!(
+                    "the replica {} is encrypted, but its undo file and exports would hold its keys in {}, \
+                     which is not",
+                    self.replica.display(),
+                    location.directory().display()
+                ),
+                "Set `undo-dir` to a directory on an encrypted filesystem, and restart this voter",
             ))),
             None => Ok(()),
         }

@@ -8,6 +8,7 @@ use ostrakon_core::store::{
 };
 
 use super::growth_yield::as_chosen;
+use crate::problem::Problem;
 
 /// The remedy for what the formats before 3 cannot do.
 pub(crate) const UPGRADE: &str = "stop all nodes, and run `ostrakon upgrade`";
@@ -121,7 +122,7 @@ impl Limit {
     }
 
     /// The warning for an option that asks for more than this store allows.
-    pub(crate) fn warning(self, option: &str, asked: usize, layout: &Layout) -> Option<String> {
+    pub(crate) fn warning(self, option: &str, asked: usize, layout: &Layout) -> Option<Problem> {
         let allowed = self.of(layout);
         let needed = self.needed_for(asked, layout);
         (needed > allowed).then(|| {
@@ -131,12 +132,24 @@ impl Limit {
                 needed
             };
             let remedy = self.remedy(layout, reachable);
-            if asked > allowed {format!("{option} is {asked}, but this store allows only {allowed}. {remedy}")} else {format!(
-                    "{option} is {asked}, which needs up to {needed} bytes in the store's encoding, but this store \
-                     allows only {allowed}. A value of {} would fit. {remedy}",
-                    // A fifth always fits, because the encoding at most quadruples a request.
-                    allowed.saturating_sub(needed - asked).max(allowed / 5)
-                )}
+            if asked > allowed {
+                Problem::new(
+                    format!("{option} is {asked}, but this store allows only {allowed}"),
+                    remedy,
+                )
+            } else {
+                Problem::new(
+                    format!(
+                        "{option} is {asked}, which needs up to {needed} bytes in the store's encoding, but \
+                         this store allows only {allowed}"
+                    ),
+                    format!(
+                        "A value of {} would fit. {remedy}",
+                        // A fifth always fits, because the encoding at most quadruples a request.
+                        allowed.saturating_sub(needed - asked).max(allowed / 5)
+                    ),
+                )
+            }
         })
     }
 }
@@ -148,11 +161,13 @@ mod tests {
     #[test]
     fn warns_if_request_limit_lacks_encoding_margin() {
         let warning = |stored: usize, asked: usize| -> Option<String> {
-            Limit::Request.warning(
-                "--max",
-                asked,
-                &Layout::plan_large(1 << 18, Some(stored)).unwrap(),
-            )
+            Limit::Request
+                .warning(
+                    "--max",
+                    asked,
+                    &Layout::plan_large(1 << 18, Some(stored)).unwrap(),
+                )
+                .map(String::from)
         };
         for asked in [2 << 20, 10 << 20] {
             assert!(warning(asked, asked).unwrap().contains("store's encoding"));

@@ -70,6 +70,7 @@ pub(crate) use survey::{Scope, Survey};
 use super::OfflineError;
 use super::change::ChangeError;
 use super::format::FormatError;
+use crate::problem::Problem;
 
 /// Why a store cannot be read or rewritten.
 #[derive(Debug)]
@@ -137,7 +138,7 @@ impl fmt::Display for StoreError {
             Self::Unreadable(block) => write!(f, "block {block} cannot be read, but may be intact, so nothing \
                 has changed. Check the device and its paths, and repeat this command. If the errors are \
                 permanent, add --accept-loss, which discards the data listed above"),
-            Self::NeedsUpgrade => f.write_str("the store has format 1, which can lose acknowledged writes; expected format 2 or later. Stop all nodes, and run `ostrakon upgrade` once"),
+            Self::NeedsUpgrade => Problem::from(self).fmt(f),
             Self::MayHaveCrashed => f.write_str("the volume still lists nodes, which are running or have crashed. Stop ostrakon on every host, or power the host off. If the error persists after that, add --voters-are-stopped"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
             Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: stop all nodes, and run `ostrakon upgrade --store-for-linux` first"),
@@ -160,6 +161,19 @@ impl fmt::Display for StoreError {
                 run `ostrakon kv export --salvage`, and import the output into a new volume"),
             Self::LeftClosed(cause) => write!(f, "{cause}. No keys are lost, but the nodes may be unable \
                 to open the store until you run this command again"),
+        }
+    }
+}
+
+impl From<&StoreError> for Problem {
+    fn from(error: &StoreError) -> Self {
+        match error {
+            StoreError::Change(ChangeError::Volume(error)) => error.into(),
+            StoreError::NeedsUpgrade => Problem::new(
+                "the store has format 1, which can lose acknowledged writes; expected format 2 or later",
+                "Stop all nodes, and run `ostrakon upgrade` once",
+            ),
+            _ => error.to_string().into(),
         }
     }
 }

@@ -239,10 +239,7 @@ impl ClientFences {
     }
 
     /// Returns an event unless the report repeats the last failure, or is of a cancelled fence.
-    fn record(&mut self, now: Instant, client: &FencedClient, mut report: FenceReport) -> Option<Notice> {
-        for failure in &mut report.failures {
-            *failure = failure.replace("former leader", "client");
-        }
+    fn record(&mut self, now: Instant, client: &FencedClient, report: FenceReport) -> Option<Notice> {
         let progress = self.clients.get_mut(&client.rid);
         if report.how.is_none() {
             let progress = progress?;

@@ -130,19 +130,26 @@ impl FenceDevices {
         }
     }
 
-    pub(super) fn risks(&self) -> impl Iterator<Item = String> {
-        let failures = self.standbys.values().filter_map(|standby| {
-            Some(format!(
-                "fencing the standby at {} may fail once it leads: {}",
-                standby.entry.addr,
-                truncate_reason(standby.failure.as_ref()?)
+    pub(super) fn risks(&self) -> impl Iterator<Item = Reason> {
+        // An agent's output may differ in each query, so it does not identify a risk.
+        let risk = |key: String, text: String| Reason { key, ..text.into() };
+
+        let failures = self.standbys.values().filter_map(move |standby| {
+            let addr = standby.entry.addr;
+            let why = truncate_reason(standby.failure.as_ref()?);
+            Some(risk(
+                format!("fence of {addr}"),
+                format!("fencing the standby at {addr} may fail once it leads: {why}"),
             ))
         });
         let unknown = match &self.own_failure {
-            Some(why) if self.lacks_peer => Some(format!(
-                "whether this host can be fenced is unknown, because no other host queries its fence device, \
-                 and its own query fails: {}. Run `ostrakon check` on another host",
-                truncate_reason(why)
+            Some(why) if self.lacks_peer => Some(risk(
+                "own fence".to_owned(),
+                format!(
+                    "whether this host can be fenced is unknown, because no other host queries its fence \
+                     device, and its own query fails: {}. Run `ostrakon check` on another host",
+                    truncate_reason(why)
+                ),
             )),
             _ => None,
         };
@@ -245,7 +252,7 @@ mod tests {
         ] {
             devices.follow(&ClusterView::new(1, Some(&roster), None), own);
             assert_eq!(
-                devices.risks().any(|risk| risk.contains("is unknown")),
+                devices.risks().any(|risk| risk.text.contains("is unknown")),
                 is_unknown
             );
         }

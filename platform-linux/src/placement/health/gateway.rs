@@ -19,8 +19,6 @@ pub(crate) struct GatewayReport {
     pub(crate) fault: Option<String>,
     /// A finding that only degrades the verdict.
     pub(crate) risk: Option<String>,
-    /// Advice for `ostrakon check`.
-    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

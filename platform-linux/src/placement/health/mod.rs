@@ -66,6 +66,8 @@ use super::self_check::{SelfCheck, truncate_reason};
 use super::successors::SuccessorWatch;
 use super::{Member, MountId, SelfCheckFn, ServiceSnapshot, VoterMount};
 use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steering};
+use crate::placement::CloneRecord;
+use crate::placement::Reason;
 
 const NO_STORE_MEMORY: &str = "cannot allocate memory for the store. Raise the memory and locked-memory \
     limits, or lower --store-cache. This node keeps retrying";
@@ -104,7 +106,9 @@ pub(crate) struct HealthMonitor {
     /// A leader's request to itself, until the exchange is free.
     switchover: Option<Message>,
     /// The risks that the self-check has found.
-    setup_risks: Vec<String>,
+    setup_risks: Vec<Reason>,
+    /// The keys of the risks in this voter's report.
+    risk_keys: Vec<String>,
     orders: Orders,
     self_check: SelfCheck,
     /// Why the last test write failed.
@@ -157,6 +161,7 @@ impl HealthMonitor {
             handover: HandoverTimer::default(),
             switchover: None,
             setup_risks: Vec::new(),
+            risk_keys: Vec::new(),
             orders: orders.clone(),
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
             posted: None,
@@ -256,6 +261,7 @@ impl HealthMonitor {
             .application
             .poll(now, mount, &mut self.own, self.roster.as_ref());
         let clone_record = self.cloned_disk.poll(now, mount);
+        self.own.has_copied_disk = clone_record == Some(CloneRecord::Proven);
         let gateway = self.gateway.report();
         if self.own.access.as_ref() != gateway.as_ref().map(|report| &report.access) {
             self.own.access = gateway.as_ref().map(|report| report.access.clone());
@@ -376,20 +382,39 @@ impl HealthMonitor {
         }
         let mut found = self.setup_risks.clone();
         found.extend(self.fence_devices.risks());
-        found.extend(self.gateway.report().and_then(|report| report.risk.clone()));
+        found.extend(
+            self.gateway
+                .report()
+                .and_then(|report| Some(report.risk.clone()?.into())),
+        );
         found.extend(
             self.roster
                 .as_ref()
-                .and_then(|roster| Some(roster.access_gap(&self.own)?.to_string())),
+                .and_then(|roster| Some(roster.access_gap(&self.own)?.to_string().into())),
         );
-        let before = std::mem::replace(
-            &mut self.own.risks,
-            found.iter().take(RISKS_MAX).cloned().collect(),
-        );
+
+        let (texts, mut keys): (Vec<_>, Vec<_>) = found.into_iter().map(|risk| (risk.text, risk.key)).unzip();
+        self.own.risks = texts.iter().take(RISKS_MAX).cloned().collect();
+        keys.truncate(RISKS_MAX);
+
         // A changing figure, such as the free space, is not worth another log line.
-        let wording = |risks: &[String]| -> String { risks.concat().replace(char::is_numeric, "") };
-        (wording(&before) != wording(&self.own.risks))
-            .then(|| Notice::Impaired(Part::Setup, (!found.is_empty()).then(|| found.join(". Also, "))))
+        if keys == self.risk_keys {
+            return None;
+        }
+        self.risk_keys = keys;
+        Some(Notice::Impaired(
+            Part::Setup,
+            (!texts.is_empty()).then(|| texts.join(". Also, ")),
+        ))
+    }
+
+    /// The position of the risk that is also the reason why this voter is unfit.
+    fn unfit_risk(&self) -> Option<usize> {
+        if self.own.unfit.is_none() || self.own.has_refused_filesystem {
+            return None;
+        }
+        let fault = self.self_check.own_fault()?;
+        self.risk_keys.iter().position(|key| *key == fault.key)
     }
 
     /// Runs a follower's self-check. One that is not meant to take over only tests that it can vote.
@@ -538,6 +563,7 @@ impl HealthMonitor {
         notices.extend(self.application.fence_clients(now, mount, &mut self.own, roster));
         self.own.stop_obstacle = self.self_check.poll_stop(now, is_active);
         notices.extend(self.poll_risks(now, is_standby && leader.is_some()));
+        self.own.unfit_risk = self.unfit_risk();
         // While the store reopens, this voter reconnects and has no roster.
         if let Some(roster) = &self.roster
             && self.own.role != Role::OnlyVotes

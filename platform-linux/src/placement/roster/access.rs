@@ -8,6 +8,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::problem::Problem;
+
 /// A short hash. It detects configuration mistakes, and authenticates nothing.
 pub type Fingerprint = u32;
 
@@ -195,40 +197,51 @@ impl TlsAccess {
     }
 }
 
-impl fmt::Display for AccessGap<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
+impl AccessGap<'_> {
+    pub(crate) fn problem(&self) -> Problem {
+        let cause = match self.cause {
+            GapCause::Scheme(scheme) => Problem::new(
+                format!("it has no {scheme} URL for them"),
+                "Use the same URL schemes in listen-client-urls on all hosts",
+            ),
+            GapCause::Name(name) if !name.contains(['.', ':']) && name != "localhost" => Problem::new(
+                format!("its certificate is not valid for {name}"),
+                "Reissue it with that subjectAltName, in the domain that clients use",
+            ),
+            GapCause::Name(name) => Problem::new(
+                format!("its certificate is not valid for {name}"),
+                "Reissue it with that subjectAltName",
+            ),
+            GapCause::Issuer => Problem::new(
+                "its certificate chain leads to another CA",
+                "Use one CA, and include any intermediate in cert-file",
+            ),
+            GapCause::ClientCa => Problem::new(
+                "it requires client certificates that those clients may not have",
+                "Use the same trusted-ca-file on all hosts",
+            ),
+            GapCause::AnyClient => Problem::new(
+                "that host serves everybody while authentication is off, and this one only local users",
+                "Enable authentication, or use trusted-ca-file or allow-any-client on all hosts",
+            ),
+            GapCause::LocalUsers => Problem::new(
+                "its allow-local-users lacks one of that host's users",
+                "Use the same value on all hosts",
+            ),
+            GapCause::Restriction(option) => {
+                Problem::new(format!("its {option} differs"), "Use the same value on all hosts")
+            }
+        };
+
+        cause.after(format_args!(
             "clients of {} may be unable to use this etcd gateway, because ",
             self.peer
-        )?;
-        match self.cause {
-            GapCause::Scheme(scheme) => write!(
-                f,
-                "it has no {scheme} URL for them. Use the same URL schemes in listen-client-urls on all \
-                 hosts"
-            ),
-GapCause::Name(name) if !name.contains(['.', ':']) && name != "localhost" => write!(f, "its certificate is not valid for {name}. Reissue it with that subjectAltName, in the domain that \
-                 clients use"),
-GapCause::Name(name) => write!(
-                f,
-                "its certificate is not valid for {name}. Reissue it with that subjectAltName"
-            ),
-            GapCause::Issuer => f.write_str(
-                "its certificate chain leads to another CA. Use one CA, and include any intermediate in cert-file",
-            ),
-            GapCause::ClientCa => f.write_str(
-                "it requires client certificates that those clients may not have. Use the same \
-                 trusted-ca-file on all hosts",
-            ),
-            GapCause::AnyClient => f.write_str(
-                "that host serves everybody while authentication is off, and this one only local users. Enable \
-                 authentication, or use trusted-ca-file or allow-any-client on all hosts",
-            ),
-            GapCause::LocalUsers => f.write_str(
-                "its allow-local-users lacks one of that host's users. Use the same value on all hosts",
-            ),
-            GapCause::Restriction(option) => write!(f, "its {option} differs. Use the same value on all hosts"),
-        }
+        ))
+    }
+}
+
+impl fmt::Display for AccessGap<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.problem().fmt(f)
     }
 }

@@ -19,6 +19,7 @@ use crate::host::{HeapMemory, Host, HostEvent, HostOptions, LoopExtension, Order
 use crate::offline::{Table, Volume};
 use crate::placement::poller::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyCommand, Subject};
+use crate::problem::Problem;
 
 /// A leader that has not responded after this time counts as unresponsive.
 const ANSWER_TIME: Duration = Duration::from_millis(1_500);
@@ -45,8 +46,12 @@ pub(crate) enum NoReplyReason {
 }
 
 impl NoReplyReason {
-    pub(crate) const TABLE_FULL: &str =
-        "its client table is full. Stop a client, or move to a new volume with a higher --clients-max";
+    pub(crate) fn table_full() -> Problem {
+        Problem::new(
+            "its client table is full",
+            "Stop a client, or move to a new volume with a higher --clients-max",
+        )
+    }
 }
 
 /// Queries and commands the cluster on one device. Each session blocks.

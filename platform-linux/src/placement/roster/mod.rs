@@ -105,6 +105,9 @@ pub(crate) struct Voter {
     /// Findings that put data at risk, with their remedies. Not in `impaired`, which blocks a switchover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) risks: Vec<String>,
+    /// Which of them is the same finding as `unfit`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unfit_risk: Option<usize>,
     /// The fence timeout with which this voter has started, if it has an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fence_timeout_ms: Option<u64>,
@@ -147,6 +150,9 @@ pub(crate) struct Voter {
     /// Whether the gateway process works, and its fault in `impaired` is in a TLS file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_invalid_certificate: bool,
+    /// Whether the fault of the shared disk in `impaired` is proven, and not merely suspected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_copied_disk: bool,
     /// Only sent. Without it, release 0.9.1 says that the next two fields are not checked.
     #[serde(default)]
     pub(crate) checks_as_leader: bool,
@@ -205,6 +211,7 @@ impl Voter {
             settings: Settings::new(),
             gateway: None,
             risks: Vec::new(),
+            unfit_risk: None,
             fence_timeout_ms: None,
             listens: false,
             replication_addr: None,
@@ -219,6 +226,7 @@ impl Voter {
             awaits_no_boots: false,
             access: None,
             has_invalid_certificate: false,
+            has_copied_disk: false,
             checks_as_leader: true,
             write_failure: None,
             stop_obstacle: None,

@@ -90,7 +90,7 @@ impl AdminClient<'_> {
         let Some(reply) = reply.map_err(MoveError::Failed)? else {
             return Err(refused(&match self.no_reply.get() {
                 NoReplyReason::TableFull => {
-                    format!("cannot query the leader, because {}", NoReplyReason::TABLE_FULL)
+                    format!("cannot query the leader, because {}", NoReplyReason::table_full())
                 }
                 _ => "no leader responds".to_owned(),
             }));

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::journal::rescue_journal;
 use super::launch::helper_command;
 use crate::leftovers::claims;
+use crate::problem::Problem;
 use crate::sys::device_tag;
 use crate::sys::mount_table::MountWatch;
 use crate::sys::{devices, mounted};
@@ -40,13 +41,14 @@ impl Filesystem {
     ///
     /// # Errors
     /// A message for the operator.
-    pub(crate) fn check_device(&self) -> Result<(), String> {
+    pub(crate) fn check_device(&self) -> Result<(), Problem> {
         let missing = "no such block device; expected a name from /dev/disk/by-id";
         devices::block_device(&self.device).ok_or(missing)?;
         if self.is_mounted_here() {
-            return Err("this host has mounted the device, so two hosts could write to it. Unmount it, and remove it from \
-                 /etc/fstab"
-                .to_owned());
+            return Err(Problem::new(
+                "this host has mounted the device, so two hosts could write to it",
+                "Unmount it, and remove it from /etc/fstab",
+            ));
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use ostrakon_core::format::ids::VolumeId;
 use super::health::run_within;
 use super::launch::Action;
 use super::{Launch, Service, ocf};
+use crate::problem::Problem;
 use crate::runtime::{Note, RuntimeDir};
 
 impl Service {
@@ -16,7 +17,7 @@ impl Service {
     ///
     /// # Errors
     /// A message for the operator, if the resource runs.
-    pub(crate) fn probe(&self, volume: VolumeId) -> Result<(), String> {
+    pub(crate) fn probe(&self, volume: VolumeId) -> Result<(), Problem> {
         let Launch::Ocf(ocf) = &self.launch else {
             return Ok(());
         };
@@ -30,10 +31,12 @@ impl Service {
         probe.stdout(Stdio::null()).stderr(Stdio::null());
         // An agent may fail without the shared disks, so an error proves nothing.
         if run_within(probe, time, || false).is_ok_and(ocf::is_active) {
-            return Err(format!(
-                "--ocf: the resource of {} already runs on this host, so it could run on two hosts. Stop it, \
-                 and let only ostrakon start it",
-                ocf.path().display()
+            return Err(Problem::new(
+                format!(
+                    "--ocf: the resource of {} already runs on this host, so it could run on two hosts",
+                    ocf.path().display()
+                ),
+                "Stop it, and let only ostrakon start it",
             ));
         }
         Ok(())

@@ -9,6 +9,7 @@ use rustix::process::{Gid, Uid};
 use serde::{Deserialize, Serialize};
 
 use super::launch::helper_command;
+use crate::problem::Problem;
 use crate::program::ProcessSettings;
 use crate::sys::{child, kernel};
 
@@ -30,7 +31,7 @@ impl User {
     ///
     /// # Errors
     /// If there is no such account.
-    pub(crate) fn find(name: &str) -> Result<Self, String> {
+    pub(crate) fn find(name: &str) -> Result<Self, Problem> {
         match lookup("getent", "passwd", name)?.split(':').collect::<Vec<_>>()[..] {
             [name, _, uid, gid, _, home, ..] => Ok(Self {
                 name: name.to_owned(),
@@ -38,12 +39,15 @@ impl User {
                 gid: gid.to_owned(),
                 home: home.to_owned(),
             }),
-            _ => Err("this host has no such user. Add it, with the same UID on every host".to_owned()),
+            _ => Err(Problem::new(
+                "this host has no such user",
+                "Add it, with the same UID on every host",
+            )),
         }
     }
 
     /// This user, or else the present one, with another main group.
-    pub(crate) fn with_group(user: Option<Self>, group: &str) -> Result<Self, String> {
+    pub(crate) fn with_group(user: Option<Self>, group: &str) -> Result<Self, Problem> {
         let gid = find_group(group)?;
         let user = user.map_or_else(|| Self::find(&rustix::process::getuid().as_raw().to_string()), Ok)?;
         Ok(Self {
@@ -96,11 +100,16 @@ impl User {
 }
 
 /// Looks a group up, by its name or number.
-pub(crate) fn find_group(group: &str) -> Result<Gid, String> {
+pub(crate) fn find_group(group: &str) -> Result<Gid, Problem> {
     let found = lookup("getent", "group", group)?;
     let gid = found.split(':').nth(2);
-    number(gid.ok_or("this host has no such group. Add it, with the same GID on every host")?)
-        .map(Gid::from_raw)
+    let gid = gid.ok_or_else(|| {
+        Problem::new(
+            "this host has no such group",
+            "Add it, with the same GID on every host",
+        )
+    })?;
+    Ok(Gid::from_raw(number(gid)?))
 }
 
 /// Empty if there is no such name.

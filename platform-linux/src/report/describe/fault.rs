@@ -108,7 +108,7 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
         ),
         Fault::SeatTaken => ("seat_taken", store::SEAT_TAKEN.to_owned()),
         Fault::DiskTrouble(trouble) => ("disk_trouble", format!("shared disk problem: {trouble:?}")),
-        Fault::DiskNotShared { .. } => ("disk_not_shared", Part::COPIED_DISK.to_owned()),
+        Fault::DiskNotShared { .. } => ("disk_not_shared", Part::copied_disk().to_string()),
         other => ("other", format!("{other:?}")),
     }
 }

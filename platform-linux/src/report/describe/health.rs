@@ -10,6 +10,7 @@ use serde_json::json;
 use super::{Description, new_description};
 use crate::fence::FenceReport;
 use crate::host::{Copies, Fill, Part};
+use crate::report::names::Names;
 
 pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
     if let Some(why) = why {
@@ -49,15 +50,16 @@ pub(super) fn history_dropped(revisions: u64) -> Description {
     new_description("history_dropped", json!({ "revisions": revisions }), text)
 }
 
-pub(super) fn client_quarantined(client: Rid, address: IpAddr) -> Description {
+pub(super) fn client_quarantined(client: Rid, address: IpAddr, names: &Names) -> Description {
+    let host = names.on_host(client);
     new_description(
         "client_quarantined",
         json!({ "client": client.to_string(), "address": address }),
-        format!("client {client} at {address} is lost, and keeps its resources until it is fenced"),
+        format!("client {client}{host} at {address} is lost, and keeps its resources until it is fenced"),
     )
 }
 
-pub(super) fn client_fence(address: IpAddr, report: &FenceReport) -> Description {
+pub(super) fn client_fence(address: IpAddr, report: &FenceReport, names: &Names) -> Description {
     let client = report.victim.rid;
     let (event, message) = match &report.how {
         Some(how) => ("client_fenced", how.to_string()),
@@ -66,7 +68,7 @@ pub(super) fn client_fence(address: IpAddr, report: &FenceReport) -> Description
             report.failures.join("; ").replace('\n', " / "),
         ),
     };
-    let text = format!("client {client} at {address}: {message}");
+    let text = format!("client {client}{} at {address}: {message}", names.on_host(client));
     new_description(
         event,
         json!({ "client": client.to_string(), "address": address, "message": message }),

@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 pub(super) use self::fault::kind_and_message;
 use self::program::describe_program;
 use self::store::describe_store;
+use super::names::Names;
 use crate::fence::coverage::Survives;
 use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
@@ -44,6 +45,7 @@ pub(crate) struct Narrator {
     server_addr: Option<SocketAddr>,
     /// The last ballot of this mount. Its fences and faults belong to the ballot's term.
     ballot: Option<Ballot>,
+    names: Names,
 }
 
 fn fields(value: Value) -> Map<String, Value> {
@@ -70,13 +72,22 @@ fn new_description(event: &'static str, value: Value, text: impl Into<String>) -
 
 impl Narrator {
     /// Creates a formatter for the mount with this rid and server address.
-    pub(crate) const fn new(rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) -> Self {
+    pub(crate) fn new(rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) -> Self {
         Self {
             rid,
             volume,
             server_addr,
             ballot: None,
+            names: Names::default(),
         }
+    }
+
+    /// Begins another mount. The names of the hosts stay known.
+    pub(crate) fn restart(&mut self, rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) {
+        *self = Self {
+            names: std::mem::take(&mut self.names),
+            ..Self::new(rid, volume, server_addr)
+        };
     }
 
     /// One line of JSON: `event`, `rid`, `at_ms`, then the fields of the event.
@@ -105,10 +116,16 @@ impl Narrator {
 
     /// Describes an event. Remembers this node's last ballot, whose term later events report.
     pub(crate) fn describe(&mut self, event: &HostEvent) -> Description {
-        match event {
-            HostEvent::Mount(event) => self.describe_mount(event),
-            HostEvent::Notice(notice) => describe_notice(notice),
+        if let HostEvent::Notice(Notice::Host(rid, node)) = event {
+            self.names.learn(*rid, node);
         }
+
+        let mut description = match event {
+            HostEvent::Mount(event) => self.describe_mount(event),
+            HostEvent::Notice(notice) => describe_notice(notice, &self.names),
+        };
+        self.names.add_to(&mut description.fields);
+        description
     }
 
     fn term(&self) -> Option<u64> {
@@ -146,7 +163,8 @@ impl Narrator {
             Event::Connected { server, addr } => {
                 let addr = addr.or(self.server_addr).map(|addr| addr.to_string());
                 let text = format!(
-                    "leader {server}{}",
+                    "leader {server}{}{}",
+                    self.names.on_host(server.rid),
                     addr.as_ref().map_or(String::new(), |addr| format!(" at {addr}"))
                 );
                 new_description(
@@ -158,7 +176,7 @@ impl Narrator {
             Event::Disconnected { server } => new_description(
                 "disconnected",
                 json!({ "term": server.term.0, "server_rid": server.rid.to_string() }),
-                format!("leader {server}"),
+                format!("leader {server}{}", self.names.on_host(server.rid)),
             ),
             Event::VoterAfterAll => new_description(
                 "voter",
@@ -197,7 +215,7 @@ impl Narrator {
                 )
             }
             Event::GaveUp { ballot, why } => {
-                let (name, by, text) = gave_up(*why);
+                let (name, by, text) = gave_up(*why, &self.names);
                 new_description(
                     "gave_up",
                     json!({ "term": ballot.term.0, "why": name, "by": by.map(self::ballot) }),
@@ -243,7 +261,7 @@ impl Narrator {
             "victim_rid": victim.rid.to_string(),
             "victim_term": victim.term.0,
         });
-        let mut text = format!("leader {victim}");
+        let mut text = format!("leader {victim}{}", self.names.on_host(victim.rid));
         if let Some(attempt) = attempt {
             value["attempt"] = json!(attempt);
             text += &format!(", attempt {attempt}");
@@ -270,7 +288,11 @@ impl Narrator {
             Event::Superseded { ballot, by } => new_description(
                 "superseded",
                 json!({ "term": ballot.term.0, "by_term": by.term.0, "by_rid": by.rid.to_string() }),
-                format!("term {}: {by} takes over", ballot.term),
+                format!(
+                    "term {}: {by}{} takes over",
+                    ballot.term,
+                    self.names.on_host(by.rid)
+                ),
             ),
             Event::StoppedServing { ballot, clean } => new_description(
                 "stopped_serving",
@@ -288,7 +310,10 @@ impl Narrator {
             Event::ClientEvicted(rid) => new_description(
                 "client_evicted",
                 json!({ "term": self.term(), "client": rid.to_string() }),
-                format!("client {rid} was fenced, or did not reconnect in time"),
+                format!(
+                    "client {rid}{} was fenced, or did not reconnect in time",
+                    self.names.on_host(*rid)
+                ),
             ),
             other => unreachable!("{other:?} is no event of a server"),
         }
@@ -354,10 +379,14 @@ const fn unmounted(how: Unmounted) -> &'static str {
 }
 
 /// Why a candidacy ended: a stable name, the other ballot involved, and a message.
-fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
+fn gave_up(why: GaveUp, names: &Names) -> (&'static str, Option<Ballot>, String) {
     match why {
         GaveUp::TooFewVotes => ("too_few_votes", None, "not enough votes in time".to_owned()),
-        GaveUp::Higher(by) => ("higher", Some(by), format!("candidate {by} has a higher ballot")),
+        GaveUp::Higher(by) => (
+            "higher",
+            Some(by),
+            format!("candidate {by}{} has a higher ballot", names.on_host(by.rid)),
+        ),
         GaveUp::Overtaken => (
             "overtaken",
             None,
@@ -366,12 +395,15 @@ fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
         GaveUp::FenceRefused(by) => (
             "fence_refused",
             Some(by),
-            format!("leader {by} could not be fenced"),
+            format!("leader {by}{} could not be fenced", names.on_host(by.rid)),
         ),
         GaveUp::CannotFence(by) => (
             "cannot_fence",
             Some(by),
-            format!("leader {by} has no lease, and this host has no fence agent"),
+            format!(
+                "leader {by}{} has no lease, and this host has no fence agent",
+                names.on_host(by.rid)
+            ),
         ),
         GaveUp::ServerReached => ("server_reached", None, "a leader is reachable".to_owned()),
         GaveUp::Unmounting => ("unmounting", None, "leaving".to_owned()),
@@ -383,7 +415,7 @@ fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
     }
 }
 
-fn describe_notice(notice: &Notice) -> Description {
+fn describe_notice(notice: &Notice, names: &Names) -> Description {
     match notice {
         Notice::PageCache(path) => new_description(
             "page_cache",
@@ -478,7 +510,7 @@ fn describe_notice(notice: &Notice) -> Description {
                 silencing.summary(),
             )
         }
-        Notice::Fence(report) => describe_report(report),
+        Notice::Fence(report) => describe_report(report, names),
         Notice::Program(event) => describe_program(event),
         Notice::Store(notice, age) => describe_store(*notice, *age),
         Notice::Settling(time) => new_description(
@@ -500,8 +532,8 @@ fn describe_notice(notice: &Notice) -> Description {
         | Notice::Successors(_) => placement::describe(notice),
         Notice::Impaired(part, why) => health::impaired(*part, why.as_deref()),
         Notice::HistoryDropped(revisions) => health::history_dropped(*revisions),
-        Notice::ClientQuarantined(client, address) => health::client_quarantined(*client, *address),
-        Notice::ClientFence(address, report) => health::client_fence(*address, report),
+        Notice::ClientQuarantined(client, address) => health::client_quarantined(*client, *address, names),
+        Notice::ClientFence(address, report) => health::client_fence(*address, report, names),
         Notice::StoreFill(fill) => health::fill(*fill),
         Notice::Copies(copies) => health::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),
@@ -519,13 +551,14 @@ fn describe_notice(notice: &Notice) -> Description {
     }
 }
 
-fn describe_report(report: &FenceReport) -> Description {
+fn describe_report(report: &FenceReport, names: &Names) -> Description {
+    let victim = format!("{}{}", report.victim, names.on_host(report.victim.rid));
     let how = report.how.as_ref().map(How::to_string);
     let failures = report.failures.join("; ").lines().collect::<Vec<_>>().join(" / ");
     let text = match &how {
-        Some(how) if failures.is_empty() => format!("leader {}: {how}", report.victim),
-        Some(how) => format!("leader {}: {how}; earlier failures: {failures}", report.victim),
-        None => format!("leader {} is not fenced: {failures}", report.victim),
+        Some(how) if failures.is_empty() => format!("leader {victim}: {how}"),
+        Some(how) => format!("leader {victim}: {how}; earlier failures: {failures}"),
+        None => format!("leader {victim} is not fenced: {failures}"),
     };
     new_description(
         "fence_report",

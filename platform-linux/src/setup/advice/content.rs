@@ -102,7 +102,7 @@ pub(in crate::setup) fn mountable(
         .filter_map(|each| each.kind.as_deref())
         .filter(|kind| !fits(kind))
     {
-        about.no_failover(
+        about.on("filesystem").no_failover(
             format!("--filesystem {node}: the device holds {found}, but the configured type is {kind}"),
             format!("Correct the device, or set the type to {found}"),
         );

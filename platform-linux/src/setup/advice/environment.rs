@@ -125,7 +125,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
         .as_ref()
         .is_some_and(|line| line.trim().is_empty())
     {
-        about.warn(
+        about.on("check").warn(
             "--check is empty, so the service always counts as healthy",
             "Specify a command, or remove the option",
         );
@@ -137,7 +137,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
         Ok(advised) => advised,
         Err(_) if !ocf.path().exists() => return,
         Err(why) => {
-            return about.warn(
+            return about.on("ocf").warn(
                 format!("--ocf: the agent recommends no timeouts, because its meta-data {why}"),
                 "Set ready-timeout and stop-timeout explicitly",
             );
@@ -149,7 +149,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
         ("--stop-timeout-ms", ocf.timeouts.stop, advised.stop),
     ] {
         if let Some((given, advised)) = given.zip(advised).filter(|(given, advised)| given < advised) {
-            about.warn(
+            about.on(option).warn(
                 format!("{option} is {given:?}, but the agent recommends at least {advised:?}"),
                 "Remove this option",
             );
@@ -166,7 +166,7 @@ pub(in crate::setup) fn address_conflicts(options: &Options, findings: &mut Find
         .flat_map(|service| &service.parts.addresses)
     {
         if let Ok(Some(rival)) = address.conflicting_mac() {
-            findings.about(Topic::Address).warn(
+            findings.about(Topic::Address).on_value("address", address).warn(
                 format!("--address {address}: the machine {rival} already uses this address"),
                 "Remove the address there, or choose a free one",
             );
@@ -225,7 +225,7 @@ pub(super) fn metrics(options: &Options, findings: &mut Findings) {
         .as_ref()
         .filter(|path| path.extension().is_none_or(|end| end != "prom"))
     {
-        findings.about(Topic::Files).warn(
+        findings.about(Topic::Files).on("metrics-file").warn(
             format!(
                 "--metrics-file {}: node_exporter ignores this file name",
                 path.display()

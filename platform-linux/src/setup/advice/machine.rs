@@ -47,13 +47,13 @@ pub(super) fn network(options: &Options, findings: &mut Findings) {
         return;
     }
     if addr.ip().is_loopback() {
-        about.warn(
+        about.on("server-addr").warn(
             format!("--server-addr {addr}: no other host can reach this address"),
             "Choose another address from the output of `ip address`",
         );
     }
     if addr.port() >= SAFE_PORTS_END {
-        about.warn(
+        about.on("server-addr").warn(
             format!("--server-addr {addr}: another user or the NFS client could take this port first"),
             format!("Choose a port below {SAFE_PORTS_END}, such as 340"),
         );
@@ -139,7 +139,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     let this = format!("this host is a virtual machine ({kind})");
     let agent = format!("the hypervisor's fence agent{examples}");
     if options.lease().is_some() {
-        about.hazard(
+        about.on_value("fence", "lease").hazard(
             Hazard::VirtualMachine,
             format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"),
             format!("Replace the lease with {agent}"),
@@ -147,7 +147,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     }
     let is_on_fabric = |disk: &BlockDevice| !longest_stall(disk).is_zero();
     if options.is_scsi() && super::bottom_disks(options).iter().any(is_on_fabric) {
-        about.hazard(
+        about.on("fence").hazard(
             Hazard::VirtualMachine,
             format!(
                 "--fence scsi: {this}, and a pause can delay an NVMe over Fabrics write until after a fence"
@@ -155,7 +155,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
             format!("Use {agent}"),
         );
     } else if options.is_scsi() && !super::has_iscsi(options) {
-        about.warn(
+        about.on("fence").warn(
             format!(
                 "--fence scsi: {this}, and may share its initiator with other guests, or be paused \
                 during a write"

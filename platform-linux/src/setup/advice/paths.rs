@@ -120,12 +120,11 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
         {
             // A timeout that sysfs does not show is no evidence.
             let is_unsafe = options.io_timeout < io_timeout::least(disk) || lacks_keep_alive(disk);
-            let (text, remedy) = why.split_once(". ").unwrap_or((&why, "See docs/storage.md"));
             about.hazard_if(
                 is_unsafe && !options.lacks_fence,
                 Hazard::ShortIoTimeout,
-                text,
-                remedy,
+                why.text,
+                why.remedy.as_deref().unwrap_or("See docs/storage.md"),
             );
         }
         if let Some(session) = disk.iscsi_session() {
@@ -143,7 +142,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     let limit = timeout_secs(options);
     let drop_time = io_timeout::drop_time(disk);
     if options.io_timeout < io_timeout::least(disk) {
-        about.hazard_if(
+        about.on("io-timeout-ms").hazard_if(
             !options.lacks_fence,
             Hazard::ShortIoTimeout,
             format!(

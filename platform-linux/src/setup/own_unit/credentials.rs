@@ -5,6 +5,7 @@ use rustix::process::{self, Gid};
 use rustix::thread::{self, CapabilitySet};
 
 use super::properties::Properties;
+use crate::problem::Problem;
 use crate::program::service::find_group;
 
 pub(super) struct Credentials {
@@ -16,11 +17,11 @@ pub(super) struct Credentials {
 impl Credentials {
     /// # Errors
     /// A setting names a group that this host does not have. systemd then refuses to start the unit.
-    pub(super) fn of(properties: &Properties) -> Result<Self, String> {
-        let groups = |setting: &'static str| -> Result<Vec<Gid>, String> {
+    pub(super) fn of(properties: &Properties) -> Result<Self, Problem> {
+        let groups = |setting: &'static str| -> Result<Vec<Gid>, Problem> {
             let find = |name: String| match name.parse::<u32>() {
                 Ok(number) if number != u32::MAX => Ok(Gid::from_raw(number)),
-                _ => find_group(&name).map_err(|why| format!("{setting}={name}: {why}")),
+                _ => find_group(&name).map_err(|why| why.after(format_args!("{setting}={name}: "))),
             };
             properties.list(setting).map(find).collect()
         };

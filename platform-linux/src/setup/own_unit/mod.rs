@@ -19,6 +19,7 @@ use self::properties::Properties;
 use super::finding::TopicFindings;
 use super::{Cause, Failure, Findings, Options, Setup, Topic};
 use crate::net::port;
+use crate::problem::Problem;
 use crate::sys::root::Root;
 
 /// With these settings the unit has another user or another root directory, which `check` cannot imitate.
@@ -36,8 +37,7 @@ pub(crate) struct OwnUnit {
 
 /// A setting that will not reach the daemon, or a file that it cannot use.
 pub(crate) struct UnitProblem {
-    /// Its second sentence is the remedy.
-    pub(crate) message: String,
+    pub(crate) message: Problem,
     /// The daemon would not start, or would lack an argument or an access restriction.
     pub(crate) is_fatal: bool,
 }
@@ -46,9 +46,9 @@ impl UnitProblem {
     fn report(&self, cause: Cause, about: &mut TopicFindings<'_>) {
         const REMEDY: &str = "Allow it with `systemctl edit`";
         if self.is_fatal {
-            about.refuse_error(cause, &self.message, REMEDY);
+            about.refuse_error(cause, self.message.clone(), REMEDY);
         } else {
-            about.warn_error(&self.message, REMEDY);
+            about.warn_error(self.message.clone(), REMEDY);
         }
     }
 }
@@ -72,8 +72,7 @@ impl OwnUnit {
         }
     }
 
-    /// The second sentence of `message` is the remedy.
-    pub(crate) fn warn(&mut self, message: String) {
+    pub(crate) fn warn(&mut self, message: Problem) {
         self.problems.push(UnitProblem {
             message,
             is_fatal: false,
@@ -134,7 +133,11 @@ impl OwnUnit {
         let credentials = match Credentials::of(&self.properties) {
             Ok(credentials) => credentials,
             Err(why) => {
-                return about.refuse_error(Cause::Host, format!("{name} has {why}"), "Correct the unit");
+                return about.refuse_error(
+                    Cause::Host,
+                    why.after(format_args!("{name} has ")),
+                    "Correct the unit",
+                );
             }
         };
         let mounts = Mounts::of(&self.properties);
@@ -174,9 +177,13 @@ impl OwnUnit {
             let may_start = starts_by_hand && !obstacles.iter().any(|obstacle| obstacle.is_fatal);
             // The unit of a service has no sandbox.
             if may_start && options.service.is_none() && !needs.iter().any(awaits_owner) {
-                obstacles.extend(dry_run_start(options).err().map(|failure| UnitProblem {
-                    message: format!("with the capabilities of {name}, {}", failure.why),
-                    is_fatal: true,
+                obstacles.extend(dry_run_start(options).err().map(|failure| {
+                    UnitProblem {
+                        message: failure
+                            .why
+                            .after(format_args!("with the capabilities of {name}, ")),
+                        is_fatal: true,
+                    }
                 }));
             }
             obstacles
@@ -201,45 +208,53 @@ impl OwnUnit {
         mounts: &Mounts,
         reassigned: &[PathBuf],
     ) -> Option<UnitProblem> {
-        let problem = |why: &str, is_fatal: bool| {
-            let (fact, remedy) = why.split_once(". ").unwrap_or((why, ""));
+        let problem = |why: Problem, is_fatal: bool| {
             let loss = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
+            let text = format!(
+                "{} {}: {} {}{loss}",
+                need.option,
+                need.path.display(),
+                self.name,
+                why.text
+            );
             Some(UnitProblem {
-                message: format!(
-                    "{} {}: {} {fact}{loss}. {remedy}",
-                    need.option,
-                    need.path.display(),
-                    self.name
-                ),
+                message: Problem { text, ..why }.on(need.option),
                 is_fatal: is_fatal && need.loss.is_none(),
             })
         };
         let Some((real, is_denied)) = need.probe() else {
             return problem(
-                "may lack access to this path, which could not be checked because it hangs. Check again \
-                 when it responds",
+                Problem::new(
+                    "may lack access to this path, which could not be checked because it hangs",
+                    "Check again when it responds",
+                ),
                 false,
             );
         };
         if mounts.visibility(&real) == Visibility::Replaced {
             return problem(
-                "sees a different directory at this path, which was not checked. Start the unit, and read \
-                 its log",
+                Problem::new(
+                    "sees a different directory at this path, which was not checked",
+                    "Start the unit, and read its log",
+                ),
                 false,
             );
         }
         if is_denied && !reassigned.iter().any(|directory| real.starts_with(directory)) {
-            let why = format!(
-                "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that \
-                 permission to the user or group root, with search permission on all parent directories",
-                if need.usage == FileUsage::Read {
-                    "read"
-                } else {
-                    "write to"
-                },
-                real.display()
+            let why = Problem::new(
+                format!(
+                    "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}",
+                    if need.usage == FileUsage::Read {
+                        "read"
+                    } else {
+                        "write to"
+                    },
+                    real.display()
+                ),
+                "Grant that permission to the user or group root, with search permission on all parent \
+                 directories",
             );
-            return problem(&why, true);
+            return problem(why, true);
         }
         // Files beside an uninstalled configuration belong to a manual test, which has no sandbox.
         if !self.is_installed
@@ -252,17 +267,23 @@ impl OwnUnit {
         }
         if mounts.visibility(&real) == Visibility::Uncertain && need.usage != FileUsage::Read {
             return problem(
-                "can write there only with some versions of systemd. Add ReadWritePaths=/run with `systemctl edit`",
+                Problem::new(
+                    "can write there only with some versions of systemd",
+                    "Add ReadWritePaths=/run with `systemctl edit`",
+                ),
                 false,
             );
         }
-        problem(&self.path_problem(need, &real, mounts)?, self.is_installed)
+        problem(self.path_problem(need, &real, mounts)?, self.is_installed)
     }
 
     /// Why the sandbox hides this path or makes it read-only. `real` is the path without symlinks.
-    fn path_problem(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<String> {
+    fn path_problem(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<Problem> {
         if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
-            return Some("resolves a relative path from /. Specify an absolute path".to_owned());
+            return Some(Problem::new(
+                "resolves a relative path from /",
+                "Specify an absolute path",
+            ));
         }
         // A symbolic link must be visible too.
         let visibility = match mounts.visibility(&need.path) {
@@ -272,16 +293,18 @@ impl OwnUnit {
         match visibility {
             Visibility::Private(_) if need.usage == FileUsage::Scratch => None,
             Visibility::Private(setting) | Visibility::Empty(setting) | Visibility::Inaccessible(setting) => {
-                Some(format!(
-                    "does not see this path, because of {setting} in its sandbox. Move the file, or \
-                 change that setting with `systemctl edit`"
+                Some(Problem::new(
+                    format!("does not see this path, because of {setting} in its sandbox"),
+                    "Move the file, or change that setting with `systemctl edit`",
                 ))
             }
-            Visibility::Protected | Visibility::ReadOnly if need.usage != FileUsage::Read => Some(format!(
-                "sees {} read-only. Allow it with `systemctl edit`: add ReadWritePaths=, or StateDirectory= below /var/lib, \
-                 or RuntimeDirectory= below /run",
-                real.display()
-            )),
+            Visibility::Protected | Visibility::ReadOnly if need.usage != FileUsage::Read => {
+                Some(Problem::new(
+                    format!("sees {} read-only", real.display()),
+                    "Allow it with `systemctl edit`: add ReadWritePaths=, or StateDirectory= below /var/lib, \
+                     or RuntimeDirectory= below /run",
+                ))
+            }
             _ => None,
         }
     }
@@ -297,8 +320,9 @@ fn dry_run_start(options: &Options) -> Result<(), Failure> {
         .flatten()
         .find(is_forbidden)
     {
-        return Err(Cause::Host.because(format_args!(
-            "it is not permitted to listen at {addr}. Allow CAP_NET_BIND_SERVICE with `systemctl edit`"
+        return Err(Cause::Host.because(Problem::new(
+            format!("it is not permitted to listen at {addr}"),
+            "Allow CAP_NET_BIND_SERVICE with `systemctl edit`",
         )));
     }
     let (setup, mut findings) = Setup::examine(options.clone());
@@ -349,7 +373,7 @@ mod tests {
                     &Mounts::of(&unit.properties),
                 )
             };
-            assert!(judge("").unwrap().contains(words), "{path}");
+            assert!(judge("").unwrap().to_string().contains(words), "{path}");
             assert_eq!(judge(drop_in), None, "{path}");
         }
     }

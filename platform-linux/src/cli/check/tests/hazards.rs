@@ -241,7 +241,11 @@ fn path_that_comes_back_with_a_hazard_is_refused_at_the_next_mount() {
     host.sh("session targetname iqn.a");
     let refusal = setup.examine_paths().accept().unwrap_err();
     assert_eq!(refusal.cause, Cause::Host);
-    assert!(refusal.why.contains("io-timeout = \"5s\""), "{}", refusal.why);
+    assert!(
+        refusal.why.to_string().contains("io-timeout = \"5s\""),
+        "{}",
+        refusal.why
+    );
 }
 
 #[test]

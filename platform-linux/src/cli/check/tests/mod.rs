@@ -217,7 +217,7 @@ fn report_lists_all_findings_and_startup_verdict() {
         findings,
         file,
     };
-    assert_eq!(report.verdict(), Some((Exit::Usage, refusal.why)));
+    assert_eq!(report.verdict(), Some((Exit::Usage, refusal.why.to_string())));
     let json = report.json();
     let text = report.text();
     let findings = json["findings"].as_array().unwrap().iter();
@@ -261,5 +261,40 @@ fn unknown_key_gets_suggestion_from_any_daemon() {
     let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
     std::fs::write(&file, "listen-clent-urls = 'http://127.0.0.1:2379'").unwrap();
     let why = subject::Subject::of(&[file.path().into()]).err().unwrap().why;
-    assert!(why.ends_with("Did you mean listen-client-urls?"), "{why}");
+    assert!(
+        why.to_string().ends_with("Did you mean listen-client-urls?"),
+        "{why}"
+    );
+}
+
+#[test]
+fn path_with_a_full_stop_stays_whole() {
+    let host = Host::new();
+    host.sh("mkdir 'vol. 2'; truncate -s 2M 'vol. 2/blank.img'");
+    let refusal_of = |name: &str| {
+        let options = Options {
+            device: host.path(name),
+            ..host.options("--fence script:true")
+        };
+        let (_, findings) = Setup::examine_all(options);
+        let refusal = findings
+            .iter()
+            .find(|finding| finding.topic == Topic::Volume)
+            .unwrap();
+        (refusal.text.clone(), refusal.remedy.clone().unwrap())
+    };
+
+    let (text, remedy) = refusal_of("vol. 2/disk.img");
+    assert!(text.contains("/vol. 2/disk.img: No such file"), "{text}");
+    assert!(remedy.starts_with("Check the device name"), "{remedy}");
+
+    let (text, remedy) = refusal_of("vol. 2/blank.img");
+    assert!(
+        text.ends_with("/vol. 2/blank.img holds no ostrakon volume"),
+        "{text}"
+    );
+    assert!(
+        remedy.starts_with("If it had one") && remedy.ends_with("(for two hosts)"),
+        "{remedy}"
+    );
 }

@@ -160,7 +160,14 @@ fn rejects_missing_namespace_support_when_required() {
     let mut findings = Findings::default();
     let failure = Err(std::io::ErrorKind::OutOfMemory.into());
     crate::setup::report_namespaces(&host.options(SERVICE), &failure, &mut findings);
-    assert!(findings.accept().unwrap_err().why.contains("cannot create"));
+    assert!(
+        findings
+            .accept()
+            .unwrap_err()
+            .why
+            .to_string()
+            .contains("cannot create")
+    );
 }
 
 /// Capabilities belong to a thread, so other tests keep theirs.

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::cli::daemon::Daemon;
 use crate::cli::etcd;
+use crate::problem::{Culprit, Problem};
 use crate::runtime::RuntimeDir;
 use crate::stderr_log::log_error;
 use crate::sys::device_tag;
@@ -130,10 +131,8 @@ impl ServiceFile {
         let Some(file) = file.filter(|file| file.device().is_ok()) else {
             return Err(error);
         };
-        let period = if error.ends_with('?') { "" } else { "." };
-        log_error(format_args!(
-            "{error}{period} Fix this before ostrakon starts again on this host"
-        ));
+        log_error(error);
+        log_error("fix this error before ostrakon starts again on this host");
         Ok(Self { hash: None, ..file })
     }
 
@@ -248,59 +247,50 @@ impl ServiceFile {
         Ok([&arguments, &options, program, &dashes, &words].concat())
     }
 
-    /// Replaces `NAME.host.toml` in a message by its path, and points there for a missing host key.
-    fn name_host_file(&self, message: &str) -> String {
-        if self.settings.is_empty() {
-            return message.to_owned();
-        }
-        let hint =
-            if message.contains("not provided: --server-addr") || message.contains("not provided: --seat") {
-                ". Set this host's keys in NAME.host.toml"
-            } else {
-                ""
-            };
-        let message = [message, hint].concat();
+    /// This host's own file, for a message that advises a key in it.
+    pub(in crate::cli) fn describe_host_file(&self) -> String {
         let host_file = self.path.with_extension("host.toml");
         let state = if entry_exists(&host_file) {
             ""
         } else {
             ", which does not exist"
         };
-        message.replace("NAME.host.toml", &format!("{}{state}", host_file.display()))
+        format!("{}{state}", host_file.display())
     }
 
-    /// Prefixes a message with the file and line of the option or value that it mentions.
-    pub(in crate::cli) fn locate(&self, message: &str) -> String {
-        let message = &self.name_host_file(message);
-        let words = message.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
-        let of_option = |word: &str| {
-            let all: Vec<_> = self
-                .settings
-                .iter()
-                .filter(|setting| word.strip_prefix("--") == Some(&setting.option))
-                .collect();
-            let is_quoted = |value: &String| message.contains(value.split(',').next().unwrap_or(value));
-            all.iter()
-                .find(|setting| setting.value.as_ref().is_some_and(is_quoted))
-                .or(all.first())
-                .copied()
-        };
-        let begins = |setting: &&Setting| {
-            setting
-                .value
-                .as_ref()
-                .is_some_and(|value| message.starts_with(&format!("{value}:")))
-        };
-        match self
-            .settings
-            .iter()
-            .find(begins)
-            .or_else(|| words.into_iter().find_map(of_option))
-        {
-            Some(setting) => format!("{}: {message}", setting.origin),
-            None if self.settings.is_empty() => message.to_owned(),
-            None => format!("{}: {message}", self.path.display()),
+    /// Prefixes a problem with the file, and with the line of the option that causes it.
+    pub(in crate::cli) fn locate(&self, mut problem: Problem) -> Problem {
+        if self.settings.is_empty() {
+            return problem;
         }
+
+        let setting = match &problem.culprit {
+            Some(Culprit::Option(option)) => self.first(option),
+            Some(Culprit::Value(option, value)) => {
+                self.with_value(option, value).or_else(|| self.first(option))
+            }
+            Some(Culprit::MissingHostKey) => {
+                problem.remedy = Some(format!("Set this host's keys in {}", self.describe_host_file()));
+                None
+            }
+            None => None,
+        };
+        match setting {
+            Some(setting) => problem.after(format_args!("{}: ", setting.origin)),
+            None => problem.after(format_args!("{}: ", self.path.display())),
+        }
+    }
+
+    fn first(&self, option: &str) -> Option<&Setting> {
+        self.settings.iter().find(|setting| setting.option == option)
+    }
+
+    /// Ignores the parameters after a comma, which `value` may spell differently or omit.
+    fn with_value(&self, option: &str, value: &str) -> Option<&Setting> {
+        let is_same = |written: &str| written.split(',').next() == value.split(',').next();
+        self.settings
+            .iter()
+            .find(|setting| setting.option == option && setting.value.as_deref().is_some_and(is_same))
     }
 }
 

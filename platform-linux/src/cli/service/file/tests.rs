@@ -1,4 +1,5 @@
 use super::*;
+use crate::problem::{Culprit, Problem};
 
 fn file(text: &str) -> Result<ServiceFile, String> {
     let path = PathBuf::from("pg.toml");
@@ -129,13 +130,23 @@ fn unknown_key_gets_only_suggestions_that_the_daemon_takes() {
 
 #[test]
 fn option_error_points_to_config_line() {
-    for (message, origin) in [
-        ("--filesystem /dev/d=/srv: no such block device", "pg.toml:5: "),
-        ("invalid value '0' for '--check-fall <N>'", "pg.toml:16: "),
-        ("pg: no such program", "pg.toml:13: "),
-        ("run needs --server-addr", "pg.toml: "),
+    for (culprit, origin) in [
+        (
+            Some(Culprit::Value("filesystem", "/dev/d=/srv".to_owned())),
+            "pg.toml:5: ",
+        ),
+        (Some(Culprit::option("--check-fall")), "pg.toml:16: "),
+        (Some(Culprit::option("exec")), "pg.toml:13: "),
+        (Some(Culprit::option("server-addr")), "pg.toml: "),
+        (None, "pg.toml: "),
     ] {
-        assert_eq!(file(PG).unwrap().locate(message), format!("{origin}{message}"));
+        // Neither the value `pg` nor the option that the text mentions decides the line.
+        let text = "pg: see --address in NAME.host.toml";
+        let located = file(PG).unwrap().locate(Problem {
+            culprit,
+            ..text.into()
+        });
+        assert_eq!(located.to_string(), format!("{origin}{text}"));
     }
 }
 
@@ -249,7 +260,11 @@ fn missing_file_error_names_the_path() {
     assert!(
         file(PG)
             .unwrap()
-            .locate("see NAME.host.toml")
+            .locate(Problem {
+                culprit: Some(Culprit::MissingHostKey),
+                .."no seat".into()
+            })
+            .to_string()
             .ends_with("pg.host.toml, which does not exist")
     );
     let (_folder, path) = written(PG.as_bytes(), "");

@@ -12,7 +12,7 @@ use crate::host::{Copies, CopyStanding, Part};
 use crate::offline::store::StoreError;
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::setup::GatewayClients;
-use crate::untrusted::{OMISSION, printable, shell_word};
+use crate::untrusted::{printable, shell_word};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::cli) enum Verdict {
@@ -258,9 +258,12 @@ impl Health<'_> {
             ));
         }
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
-        let is_reported = advice.iter().any(|line| line.ends_with(Part::COPIED_DISK));
+        let is_reported = view
+            .hosts
+            .iter()
+            .any(|host| host.voter.is_some_and(|voter| voter.has_copied_disk));
         if is_clone && !is_reported {
-            advice.push(Part::COPIED_DISK.to_owned());
+            advice.push(Part::copied_disk().to_string());
         }
         advice.extend(self.pending_failover().map(failover_advice));
         advice
@@ -275,7 +278,7 @@ impl Health<'_> {
         let mut lines: Vec<_> = host.faults().map(|(_, why)| why.to_owned()).collect();
         if let Some(stopping) = host.stopping() {
             lines.push(stopping.to_owned());
-            add_risks(&mut lines, host);
+            add_risks(&mut lines, host, false);
             return lines;
         }
         let only_votes = matches!(
@@ -301,6 +304,9 @@ impl Health<'_> {
             Blocker::Ineligible(_) => true,
             _ => !host.leads,
         });
+        let unfit = host.voter.and_then(|voter| voter.unfit.as_deref());
+        let has_unfit =
+            matches!(blocker, Some(Blocker::Faulty(why) | Blocker::NeedsConsent(why)) if Some(why) == unfit);
         lines.extend(
             blocker
                 .map(|blocker| match blocker {
@@ -326,7 +332,7 @@ impl Health<'_> {
         lines.extend(
             stop_obstacle.map(|why| format!("a stop would end in a fence, so `move` is refused: {why}")),
         );
-        add_risks(&mut lines, host);
+        add_risks(&mut lines, host, has_unfit);
 
         // The release is no blocker of a leader, or of a voter that only votes.
         let too_old = host.unsupported_release().map(|release| release.to_string());
@@ -388,13 +394,14 @@ impl Health<'_> {
     }
 }
 
-/// Adds the host's risks, except those that a line already has, possibly cut short.
-fn add_risks(lines: &mut Vec<String>, host: HostView<'_>) {
-    for risk in host.risks() {
-        let is_repeated = lines
-            .iter()
-            .any(|line| risk.starts_with(intact_start(line)) || line.starts_with(intact_start(risk)));
-        if !is_repeated {
+/// Adds the host's risks. `has_unfit` says that a line tells why the host is unfit, which may be one of them.
+fn add_risks(lines: &mut Vec<String>, host: HostView<'_>, has_unfit: bool) {
+    let repeated = host
+        .voter
+        .and_then(|voter| voter.unfit_risk)
+        .filter(|_| has_unfit);
+    for (index, risk) in host.risks().iter().enumerate() {
+        if Some(index) != repeated && !lines.contains(risk) {
             lines.push(risk.clone());
         }
     }
@@ -414,11 +421,6 @@ fn failover_advice(failover: PendingFailover) -> String {
             candidate.addr
         ),
     }
-}
-
-/// The part of a message before the text that was omitted to shorten it.
-fn intact_start(message: &str) -> &str {
-    message.split_once(OMISSION).map_or(message, |(start, _)| start)
 }
 
 fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
@@ -462,7 +464,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     );
     state.extend(host.faults().map(|(part, _)| format!("{} impaired", part.name())));
     let own = host.voter.and_then(|voter| voter.copies.as_ref());
-    if own.is_some_and(|own| own.message == Copies::EXPORTING) {
+    if own.is_some_and(|own| own.is_exporting) {
         state.push(Copies::EXPORTING.to_owned());
     }
     // A standby may not know yet that its replica is out of date, so trust the leader's report.
@@ -470,7 +472,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
         (None, _) | (_, None) => NO_VALUE.to_owned(),
         _ if is_replaced(view, host) => "out of date".to_owned(),
         (Some(both), _) if both.count == 2 => "in sync".to_owned(),
-        (Some(both), _) if both.message == Copies::SPLIT_BRAIN => "diverged".to_owned(),
+        (Some(both), _) if both.is_split_brain => "diverged".to_owned(),
         (_, Some(CopyStanding::Alone)) => "standalone".to_owned(),
         _ if host.leads => "current".to_owned(),
         (Some(both), _) => both

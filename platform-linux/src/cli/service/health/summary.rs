@@ -73,7 +73,7 @@ impl Health<'_> {
             (LeaderStatus::TableFull(addr), _) => {
                 format!(
                     "the leader at {addr} is alive, but cannot be queried, because {}",
-                    NoReplyReason::TABLE_FULL
+                    NoReplyReason::table_full()
                 )
             }
             (LeaderStatus::None | LeaderStatus::Unresponsive(_) | LeaderStatus::Unreachable(_), _) => {

@@ -55,12 +55,12 @@ fn inspect<T>(change: impl FnOnce(&mut LeaderReply), read: impl FnOnce(&Health<'
     read(&health)
 }
 
-fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<String>) {
-    let set_release = |reply: &mut LeaderReply| {
+fn status_with(host: MountId, change: impl FnOnce(&mut Voter)) -> (Verdict, Vec<String>) {
+    let change_voter = |reply: &mut LeaderReply| {
         let voters = &mut reply.roster.as_mut().unwrap().voters;
-        voters.get_mut(&host).unwrap().release = release.map(str::to_owned);
+        change(voters.get_mut(&host).unwrap());
     };
-    inspect(set_release, |health| (health.verdict(), health.advice()))
+    inspect(change_voter, |health| (health.verdict(), health.advice()))
 }
 
 #[test]
@@ -77,6 +77,32 @@ fn service_is_not_about_to_start_after_a_fence_during_maintenance() {
         );
         assert!(summary.starts_with(expected), "{summary}");
     }
+}
+
+fn status_with_release(host: MountId, release: Option<&str>) -> (Verdict, Vec<String>) {
+    status_with(host, |voter| voter.release = release.map(str::to_owned))
+}
+
+#[test]
+fn risk_is_left_out_only_if_its_host_says_that_it_is_repeated() {
+    let advice = |unfit_risk| {
+        status_with(2, |voter| {
+            voter.unfit = Some("sdb is slow".to_owned());
+            voter.cannot_lead = true;
+            voter.risks = ["no path to sdb", "no path to sdb1", "sdb is slow. Replace it"]
+                .map(str::to_owned)
+                .into();
+            voter.unfit_risk = unfit_risk;
+        })
+        .1
+    };
+
+    let distinct = ["h2: sdb is slow", "h2: no path to sdb", "h2: no path to sdb1"];
+    assert_eq!(advice(Some(2)), distinct);
+    assert_eq!(
+        advice(None),
+        [&distinct[..], &["h2: sdb is slow. Replace it"]].concat()
+    );
 }
 
 #[test]
