@@ -5,7 +5,7 @@
 //! elsewhere. W is the longest time that a write can stay in flight.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
@@ -55,10 +55,14 @@ fn is_earlier_boot(own: &LogEntry, victim: &LogEntry) -> bool {
 
 /// Whether this machine has this address.
 pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
-    // Nothing is sent. The system only chooses the source address, and for a destination on this
-    // machine both are the same.
-    let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let from = UdpSocket::bind(any).and_then(|socket| {
+    // Nothing is sent. For a destination on this machine, the system chooses the same address as the source. The
+    // exception is a second IPv4 address of a subnet. There, only a local source can connect.
+    let source = match ip {
+        IpAddr::V4(_) if ip.is_loopback() => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V4(_) => ip,
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let from = UdpSocket::bind((source, 0)).and_then(|socket| {
         socket.connect(SocketAddr::new(ip, 9))?;
         socket.local_addr()
     });
