@@ -963,6 +963,8 @@ enum ostrakon_durable_result
     OSTRAKON_DURABLE_RESULT_NOT_FENCEABLE = 14,
     // The leader has refused the registration, because its table of fenced clients is full.
     OSTRAKON_DURABLE_RESULT_TOO_MANY_FENCED_CLIENTS = 15,
+    // Only for `unavailable`: the state was imported, and `restored` is null. This voter hands over.
+    OSTRAKON_DURABLE_RESULT_RESTORE_UNSUPPORTED = 17,
     // `apply` has rejected the request. Its code is added to this value.
     OSTRAKON_DURABLE_RESULT_REJECTED = 65536,
 };
@@ -1634,7 +1636,8 @@ typedef struct ostrakon_application_options {
     // Converts the state of an earlier version, and returns 0. Any other value leaves the state unchanged,
     // and this voter hands over.
     uint32_t (*upgrade)(void *context, struct ostrakon_buffer *state, uint32_t from_version);
-    // The state was imported from a backup. Advance IDs and tokens here.
+    // The state was imported from a backup. Advance IDs and tokens here. Null refuses such a state, and an
+    // empty function accepts it as it is.
     void (*restored)(void *context, struct ostrakon_buffer *state);
     // Returns 0 to refuse the registration of a client whose host could not be fenced.
     uint32_t (*admits)(void *context, const struct ostrakon_fenced_client *client);

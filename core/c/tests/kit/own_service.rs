@@ -224,6 +224,50 @@ fn leader_that_cannot_serve_hands_over() {
 }
 
 #[test]
+fn imported_state_is_served_only_with_a_restored_callback() {
+    thread_local!(static PROBLEM: Cell<u32> = const { Cell::new(0) });
+    extern "C" fn unavailable(_: *mut c_void, result: u32) {
+        PROBLEM.set(result);
+    }
+    unsafe extern "C" fn restored(_: *mut c_void, state: *mut ostrakon_buffer) {
+        // SAFETY: the state has two bytes.
+        unsafe { *(*state).bytes += 100 }
+    }
+
+    let mut pair = Pair::new(Kind::Mount);
+    pair.b.switch_on();
+    assert_eq!(attach(&pair.b, &COUNTER, 4_096), E::None);
+    assert_eq!(send(&mut pair.b, &COUNT), E::None);
+    assert_eq!(receive(&mut pair).1, [1, 0]);
+    // SAFETY: the kit is alive.
+    assert_eq!(unsafe { ostrakon_kit_unmount(pair.b.kit()) }, 0);
+    pair.b.turn();
+    pair.run_for(20 * SECOND);
+
+    ostrakon_fakes::restore_state(&mut pair.world.disk.borrow_mut());
+    let application = ostrakon_application {
+        unavailable: Some(unavailable),
+        ..COUNTER
+    };
+    pair.a.switch_on();
+    assert_eq!(attach(&pair.a, &application, 4_096), E::None);
+    pair.run_until(|_| PROBLEM.get() != 0);
+    assert_eq!(PROBLEM.get(), Outcome::RestoreUnsupported as u32);
+
+    let options = ostrakon_application_options {
+        restored: Some(restored),
+        ..Default::default()
+    };
+    assert_eq!(pair.b.start(), 0);
+    let memory = vec![0u64; 512].leak().as_mut_ptr().cast();
+    // SAFETY: the mount is alive, and the memory stays.
+    let attached =
+        unsafe { ostrakon_durable_attach_with_options(mount_of(&pair.b), &COUNTER, &options, memory, 4_096) };
+    assert_eq!((attached, send(&mut pair.b, &COUNT)), (E::None, E::None));
+    assert_eq!(receive(&mut pair).1[0], 102);
+}
+
+#[test]
 fn voter_without_application_hands_over_if_marked_unreachable() {
     let mut pair = Pair::new(Kind::Mount);
     pair.a.switch_on();

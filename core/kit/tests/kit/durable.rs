@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use ostrakon_core::durable::{Application, Buffer, Client, Error, Request, Server, Spec};
 use ostrakon_core::format::ids::{BootId, HostId};
-use ostrakon_core::server::stream::WithStreams;
+use ostrakon_core::server::stream::{Backend, WithStreams};
 use ostrakon_core::{Config, Duration, FenceOutcome, FixedMemory, Instant, Mount, NoService, Rid, platform};
 use ostrakon_fakes::{AsyncRamDisk, MockBoard, RamDisk, VirtualClock, WakeFlag, until};
 use ostrakon_kit::asynch::AsyncDisk;
@@ -111,6 +111,91 @@ fn counter_continues_after_a_failover() {
         }
     }
     assert_eq!(ids.take(), (1..=20).collect::<Vec<_>>());
+}
+
+/// Lets a lone controller count once. Returns `None` if it refuses the state.
+fn count_alone<A: Application>(medium: &RamDisk, application: A, is_async: bool) -> Option<u8> {
+    type Alone<'a, A> = WithStreams<NoService, &'a RefCell<Server<A, Vec<u8>>>, &'a RefCell<Client>>;
+    let time = medium.time.clone();
+    let server = RefCell::new(Server::new(SPEC, application, vec![0; SPEC.memory_bytes(8)]));
+    let client = RefCell::new(Client::new(SPEC));
+    client.borrow_mut().send(b"").unwrap();
+    let service = |config: &mut Config| {
+        config.checksum = platform::checksum::portable;
+        Alone {
+            service: NoService,
+            backend: &server,
+            caller: &client,
+        }
+    };
+
+    let address = Some(([10, 0, 0, 1], 7000).into());
+    let board = MockBoard::new(1, time.now().0 + 1);
+    let [port, _] = line(&time, 115_200, None, 1);
+    let mut link_memory = LinkMemory::EMPTY;
+    let mut place = Box::<Mount<FixedMemory<8, 12>, Alone<'_, A>>>::new_uninit();
+    let run = |turn: &mut dyn FnMut()| {
+        for _ in 0..60_000 {
+            time.advance(Duration::from_millis(1));
+            turn();
+            if server.borrow().is_unfit() {
+                return None;
+            }
+            if let Some(response) = client.borrow_mut().take_response() {
+                return Some(response.unwrap()[0]);
+            }
+        }
+        panic!("neither a response nor a refusal");
+    };
+
+    if !is_async {
+        let link = Link::new(port, 115_200, &mut link_memory).unwrap();
+        let mut kit = Kit::new(time.clone(), medium.disk(1), board, link);
+        let mount = kit.start_mount(&mut place, address, service).unwrap();
+        return run(&mut || assert!(kit.poll_mount(mount).is_continue()));
+    }
+    let mut buffer = vec![0; 64 * 4096];
+    let disk = AsyncDisk::new(AsyncRamDisk::new(medium), &mut buffer).unwrap();
+    port.outgoing.borrow_mut().unflushed = Some(Vec::new());
+    let link = Link::new(async_port(port, Rc::default()), 115_200, &mut link_memory).unwrap();
+    let mut kit = Kit::new(time.clone(), disk, board, link);
+    let mount = kit.start_mount(&mut place, address, service).unwrap();
+    let sleep = async |span: Duration| {
+        let end = time.now() + span;
+        until(|| time.now() >= end).await;
+    };
+    let mut task = pin!(kit.run_mount_async(mount, sleep));
+    let woken = WakeFlag::new(false);
+    run(&mut || assert!(woken.poll(task.as_mut()).is_pending()))
+}
+
+#[test]
+fn imported_state_is_served_only_by_an_application_with_restored() {
+    struct Advancing;
+
+    impl Application for Advancing {
+        fn apply(
+            &self,
+            state: &mut Buffer<'_>,
+            call: &Request<'_>,
+            out: &mut Buffer<'_>,
+        ) -> Result<(), Error> {
+            Counter.apply(state, call, out)
+        }
+        fn reclaim(&self, _: &mut Buffer<'_>, _: Rid) {}
+        fn restored(&self, state: &mut Buffer<'_>) {
+            state[0] += 100;
+        }
+    }
+
+    for is_async in [false, true] {
+        let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+        assert_eq!(count_alone(&medium, Counter, is_async), Some(1));
+
+        ostrakon_fakes::restore_state(&mut medium.bytes.borrow_mut());
+        assert_eq!(count_alone(&medium, Counter, is_async), None);
+        assert_eq!(count_alone(&medium, Advancing, is_async), Some(102));
+    }
 }
 
 /// The state is the number of reclaims.

@@ -422,6 +422,29 @@ fn import_is_atomic_and_reported_once() {
 }
 
 #[test]
+fn application_without_restored_refuses_only_an_imported_state() {
+    struct Plain;
+
+    impl Application for Plain {
+        fn apply(&self, _: &mut Buffer<'_>, _: &Request<'_>, _: &mut Buffer<'_>) -> Result<(), Error> {
+            Ok(())
+        }
+        fn reclaim(&self, _: &mut Buffer<'_>, _: Rid) {}
+    }
+
+    let mut rig = Rig::with(SPEC);
+    rig.call(0, "a").unwrap();
+    let mut server = Server::new(SPEC, Plain, vec![0; SPEC.memory_bytes(CLIENTS as u32)]);
+    let export = rig.export();
+    assert_eq!(server.try_state(&export, CLIENTS as u32), Ok(()));
+
+    assert!(rig.import(&export, Some(&export), usize::MAX));
+    let refusal = server.try_state(&rig.export(), CLIENTS as u32);
+    assert_eq!(refusal, Err(Problem::RestoreUnsupported));
+    assert!(server.is_unfit());
+}
+
+#[test]
 fn state_copied_from_another_volume_is_not_taken_for_an_empty_one() {
     let mut rig = Rig::with(SPEC);
     rig.call(0, "a").unwrap();

@@ -212,3 +212,20 @@ fn client_shares_a_voters_host_only_within_one_boot() {
         assert_eq!(client.shares_host_with(&voter), expected, "{voter:?}");
     }
 }
+
+#[test]
+fn eviction_from_a_full_table_quarantines_one_recovery_time_later() {
+    let mut rig = crowd(2);
+    rig.server
+        .handle_membership(Membership::Evicting { is_table_full: true });
+    rig.depart(0, Membership::Evicted);
+    assert_eq!(rig.quarantined(), []);
+
+    rig.pass(RECOVERY);
+    assert_eq!(rig.quarantined(), [(rid(0), false)]);
+
+    rig.server
+        .handle_membership(Membership::Evicting { is_table_full: false });
+    rig.depart(1, Membership::Evicted);
+    assert_eq!(rig.quarantined().len(), 2);
+}
