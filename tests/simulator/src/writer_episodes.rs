@@ -1,7 +1,7 @@
 //! Runs of fenced clients on healthy hardware, in which the checks know which fences are needed.
 //!
-//! Each episode is an outage of the whole network, a restore, some closes, or a lost client beside a crash
-//! loop. All other hosts report their ended clients well within the recovery time. So only a lost client may be
+//! Each episode is an outage of the whole network, a restore, some closes, a lost client beside a crash
+//! loop, or a crash while the client table is full. All other hosts report their ended clients well within the recovery time. So only a lost client may be
 //! fenced, and each entry must leave the table within the bounds of docs/direct-writers.md.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +59,9 @@ pub(super) fn world(seed: u64, trace_mode: TraceMode) -> Option<World> {
         options.rules = Rules::DirectWriters;
         options.write_time_max_ms = dice.between(1_000, 4_000);
         options.recovery_ms = dice.between(10_000, 14_000);
+        if seed % 15 == 2 {
+            options.clients_max = options.hosts() as u32;
+        }
         options.durable = Some(DurableProfile {
             every: Span(TICK, TICK),
             state_bytes: 64,
@@ -91,6 +94,7 @@ impl World {
         for _ in 0..3 {
             match self.dice.below(4) {
                 _ if self.failure.is_some() => return,
+                _ if self.options.clients_max as usize == self.hosts.len() => self.crash_in_full_table(),
                 0 => self.outage(),
                 1 => self.restore(),
                 2 => self.closes(),
@@ -127,6 +131,16 @@ impl World {
         let time = self.dice.below(self.recovery_time() / 2);
         self.work_for(time);
         self.heal();
+    }
+
+    /// The restarted client is refused until its predecessor's eviction, and can report only then.
+    fn crash_in_full_table(&mut self) {
+        let host = self.options.voters + self.dice.below(self.options.clients as u64) as usize;
+        self.crash(host);
+
+        let until = self.now + self.recovery_time() + self.dice.below(self.recovery_time() / 2);
+        self.episodes().down_until.insert(host, until);
+        self.work_for(until - self.now);
     }
 
     fn closes(&mut self) {

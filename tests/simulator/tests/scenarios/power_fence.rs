@@ -3,7 +3,7 @@
 use ostrakon_core::platform::event::{Event, GaveUp, Unmounted};
 use ostrakon_simulator::agent::AgentProfile;
 use ostrakon_simulator::host_fault::HostFault;
-use ostrakon_simulator::machine::Rules;
+use ostrakon_simulator::machine::{Machine, Rules};
 use ostrakon_simulator::options::{FenceKind, Span};
 use ostrakon_simulator::run::{Verdict, has_condition, random_world};
 use ostrakon_simulator::scenario::Scenario;
@@ -118,6 +118,24 @@ fn successor_waits_for_request_of_dead_or_frozen_candidate() {
         });
         assert_all_off(without_wait(SLOW), script);
     }
+}
+
+#[test]
+fn successor_that_may_be_fenced_for_a_client_waits_one_timeout() {
+    pair(PROMPT).run(|world| {
+        start(world);
+        let now = world.hosts[1].clock.local(world.now);
+        let Machine::Ours(mount) = &mut world.hosts[1].process.as_mut().unwrap().mount else {
+            unreachable!("the hosts run mounts");
+        };
+        mount.set_may_be_fenced(now, true);
+
+        world.crash(0);
+        world.run_for(TIMEOUT_MS * 9 / 10);
+        assert!(world.hosts[0].power && !world.runs_agent(1));
+        world.expect_leader();
+        assert!(!world.hosts[0].power);
+    });
 }
 
 #[test]
