@@ -1,7 +1,8 @@
 //! An extent allocator whose clients write directly to a shared data disk.
 
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io::Write;
 use std::process::ExitCode;
+use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
 
 use ostrakon_linux::durable::{Application, Buffer, Connection, Error, Request, Rid, Spec, run_voter};
@@ -55,36 +56,46 @@ impl Application for Extents {
     }
 }
 
-#[repr(align(4096))]
-struct Extent([u8; 4096]);
+type AnyError = Box<dyn std::error::Error>;
 
-/// Allocates an extent, and writes each line of stdin to it.
-fn run_client(volume: &str, disk: &str, address: &str) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    // The page cache could write after this process has been killed.
-    let flags = libc::O_DIRECT | libc::O_DSYNC;
-    let disk = std::fs::File::options()
-        .write(true)
-        .custom_flags(flags)
-        .open(disk)?;
-    let connection = Connection::open_fenced(volume, SPEC, address.parse()?, Duration::from_secs(60))?;
-    let write_lines = || -> Result<ExitCode, Box<dyn std::error::Error>> {
-        let response = connection.call(b"")?;
-        let [index, generation] = [0, 1].map(|at| u64::from_le_bytes(response.as_chunks().0[at]));
-        println!("extent {index}, generation {generation}");
-        for line in std::io::stdin().lines() {
-            if connection.must_close() {
-                return Err("the connection has ended".into());
-            }
-            let mut extent = Extent([0; 4096]);
-            std::io::Write::write_all(&mut &mut extent.0[..], line?.as_bytes())?;
-            disk.write_all_at(&extent.0, index * 4096)?;
+/// The lines of stdin, until it ends or a signal asks this process to stop.
+fn input_lines() -> Result<impl Iterator<Item = String>, AnyError> {
+    let (send, lines) = mpsc::channel();
+    let interrupt = send.clone();
+    ctrlc::set_handler(move || drop(interrupt.send(None)))?;
+
+    std::thread::spawn(move || {
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            let _ = send.send(Some(line));
         }
-        Ok(ExitCode::SUCCESS)
-    };
-    let result = write_lines();
-    // Also after an error: without this promise that the writes have ended, this host is fenced.
+        send.send(None)
+    });
+    Ok(lines.into_iter().map_while(|line| line))
+}
+
+/// Allocates an extent, and writes each line to it.
+fn write_lines(connection: &Connection, lines: impl Iterator<Item = String>) -> Result<(), AnyError> {
+    let response = connection.call(b"")?;
+    let [index, generation] = [0, 1].map(|at| u64::from_le_bytes(response.as_chunks().0[at]));
+    println!("extent {index}, generation {generation}");
+
+    for line in lines {
+        let mut extent = [0; 4096];
+        extent.as_mut_slice().write_all(line.as_bytes())?;
+        connection.write_at(0, &extent, index * 4096)?;
+    }
+    Ok(())
+}
+
+fn run_client(volume: &str, disk: &str, address: &str) -> Result<ExitCode, AnyError> {
+    let lines = input_lines()?;
+    let timeout = Duration::from_secs(60);
+    let connection = Connection::open_with_disks(volume, SPEC, address.parse()?, &[disk], timeout)?;
+
+    let written = write_lines(&connection, lines);
+    // Also after an error, so that the leader need not fence this host.
     connection.close()?;
-    result
+    written.map(|()| ExitCode::SUCCESS)
 }
 
 fn main() -> ExitCode {

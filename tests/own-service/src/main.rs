@@ -1,7 +1,7 @@
 //! A highly available ID allocator, with 16 locks and fencing tokens.
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use ostrakon_linux::durable::{Application, Buffer, Connection, Error, Request, Rid, Spec, run_voter};
 
@@ -53,6 +53,15 @@ impl Application for Allocator {
             if *holder == client.value().to_le_bytes() {
                 *holder = FREE;
             }
+        }
+    }
+
+    /// A backup lacks the later IDs. They grow by less than one per microsecond, so the time exceeds them all.
+    fn restored(&self, state: &mut Buffer<'_>) {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        if state.resize(STATE_BYTES).is_ok() {
+            let last = &mut state.as_chunks_mut().0[0];
+            *last = now.max(u64::from_le_bytes(*last)).to_le_bytes();
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A lock server with deliberate faults, for `tests/lifecycle.rs`. Environment variables select its build.
 //! Its client sends each line of stdin, and prints each result as an event.
 
+use std::os::unix::fs::FileExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -38,6 +39,21 @@ impl Application for Locks {
             .then_some(())
             .ok_or(Error::WrongApplication)
     }
+
+    fn restored(&self, _: &mut Buffer<'_>) {}
+}
+
+/// The same with only the required methods.
+struct WithoutRestored;
+
+impl Application for WithoutRestored {
+    fn apply(&self, state: &mut Buffer<'_>, call: &Request<'_>, out: &mut Buffer<'_>) -> Result<(), Error> {
+        Locks.apply(state, call, out)
+    }
+
+    fn reclaim(&self, state: &mut Buffer<'_>, client: Rid) {
+        Locks.reclaim(state, client);
+    }
 }
 
 fn print(text: impl std::fmt::Display) {
@@ -46,10 +62,37 @@ fn print(text: impl std::fmt::Display) {
 
 fn open(device: &str, spec: Spec) -> std::io::Result<Connection> {
     let timeout = Duration::from_millis(setting("TIMEOUT_MS").unwrap_or(120_000).into());
-    match setting("HOST") {
-        Some(host) => Connection::open_fenced(device, spec, [127, 0, 0, host as u8].into(), timeout),
-        None => Connection::open(device, spec, timeout),
+    let Ok(address) = std::env::var("ADDRESS") else {
+        return Connection::open(device, spec, timeout);
+    };
+
+    let address = address.parse().expect("an IP address");
+    match std::env::var("DISK").as_deref() {
+        Ok("none") => Connection::open_fenced(device, spec, address, timeout),
+        disk => Connection::open_with_disks(device, spec, address, &[disk.unwrap_or("data")], timeout),
     }
+}
+
+/// Writes with Rust's default options, and keeps the file open.
+fn write_to_cache(path: &str) {
+    let file = std::fs::File::options()
+        .write(true)
+        .open(path)
+        .expect("it exists");
+    file.write_all_at(&[b'c'; 4096], 0).expect("the cache takes it");
+    std::mem::forget(file);
+}
+
+/// Each of four threads writes its own block.
+fn write_at_once(connection: &Connection) -> std::io::Result<()> {
+    std::thread::scope(|scope| {
+        let threads = [0, 1, 2, 3].map(|block: u8| {
+            scope.spawn(move || connection.write_at(0, &[b'0' + block; 4096], u64::from(block) * 4096))
+        });
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().expect("no thread panics"))
+    })
 }
 
 /// Closes as soon as it must, but checks that rarely.
@@ -71,6 +114,15 @@ fn run_client(device: &str, spec: Spec) {
         match line.as_str() {
             "rid" => print(connection.rid()),
             "drop" => return,
+            "write" => match write_at_once(&connection) {
+                Ok(()) => print("written"),
+                Err(error) => print(error),
+            },
+            "must-close" => print(connection.must_close()),
+            path if path.starts_with('/') => {
+                write_to_cache(path);
+                print("cached");
+            }
             "reopen" => {
                 print(format_args!("{:?}", connection.close()));
                 connection = loop {
@@ -91,7 +143,7 @@ fn run_client(device: &str, spec: Spec) {
 fn main() -> ExitCode {
     let state_bytes = setting("STATE_BYTES").unwrap_or(64) as usize;
     let mut spec = Spec::new("locks", setting("VERSION").unwrap_or(1), state_bytes, 8);
-    if setting("HOST").is_some() {
+    if std::env::var_os("ADDRESS").is_some() {
         spec = spec.with_fenced_clients(4);
     }
     let arguments: Vec<_> = std::env::args().collect();
@@ -108,6 +160,7 @@ fn main() -> ExitCode {
             writer.join().expect("the writer does not panic");
             return code;
         }
+        _ if setting("LACKS_RESTORED").is_some() => return run_voter(spec, WithoutRestored, &arguments[2..]),
         _ => {}
     }
     run_voter(spec, Locks, &arguments[2..])

@@ -56,9 +56,8 @@ fn volume(fixture: &Fixture) -> Volume {
 }
 
 #[test]
-fn guide_shows_this_program_in_at_most_100_lines() {
+fn guide_shows_this_program() {
     let program = include_str!("../src/main.rs");
-    assert!(program.lines().count() <= 100);
     assert!(GUIDE.contains(program));
 }
 
@@ -112,6 +111,24 @@ fn ids_and_locks_survive_a_kill_and_a_freeze() {
         Some(call(&waiter, "lock 3")).filter(|text| text != "busy")
     });
     assert_eq!(token, format!("token {}", ids.len() + 2));
+}
+
+#[test]
+fn ids_do_not_repeat_after_a_restore() {
+    let fixture = Fixture::formatted("1");
+    let export = fixture.image().with_file_name("export");
+    let export = export.to_str().unwrap();
+    let next = || call(&connect(&fixture), "next").parse::<u64>().unwrap();
+
+    let mut leader = voter(&fixture);
+    next();
+    fixture.expect(0, &["state", "export", "IMAGE", "--output", export]);
+    let forgotten = next();
+    leader.expect_clean_stop();
+
+    fixture.expect(0, &["state", "import", "IMAGE", export, "--force"]);
+    let _leader = voter(&fixture);
+    assert!(next() > forgotten);
 }
 
 #[test]

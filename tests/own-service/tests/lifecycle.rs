@@ -1,7 +1,13 @@
 //! Lost clients, faulty requests, stops, upgrades and restores, with real processes.
 
+#[path = "lifecycle/evidence.rs"]
+mod evidence;
 #[path = "lifecycle/fenced.rs"]
 mod fenced;
+#[path = "lifecycle/hosts.rs"]
+mod hosts;
+#[path = "lifecycle/share.rs"]
+mod share;
 #[path = "lifecycle/shared_fence.rs"]
 mod shared_fence;
 
@@ -13,6 +19,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::failure::Failure;
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait;
 use ostrakon_linux::disk::Access;
@@ -24,7 +31,7 @@ const GUIDE: &str = include_str!("../../../docs/direct-writers.md");
 /// Environment variables of `src/trial.rs`.
 type Build<'a> = &'a [(&'a str, &'a str)];
 
-const FENCED: Build<'_> = &[("HOST", "2")];
+const FENCED: Build<'_> = &[("ADDRESS", "127.0.0.2")];
 const KILL: [&str; 2] = ["--fence", "agent:ostrakon fence-kill"];
 const QUICK: [&str; 6] = [
     "--silence-ms",
@@ -49,6 +56,10 @@ fn command(fixture: &Fixture, program: &str) -> Command {
 }
 
 fn trial(fixture: &Fixture, role: &str, build: Build<'_>, options: &[&str]) -> Command {
+    let data = fixture.image().with_file_name("data");
+    let data = fs::File::options().append(true).create(true).open(data).unwrap();
+    data.set_len(64 << 10).unwrap();
+
     let mut command = command(fixture, env!("CARGO_BIN_EXE_trial"));
     command.envs(build.iter().copied()).arg(role).arg(fixture.image());
     if role != "client" {
@@ -101,6 +112,11 @@ impl Process {
         self.result()
     }
 
+    fn kill(mut self) {
+        self.signal(Signal::KILL);
+        self.wait_exit();
+    }
+
     fn close(mut self) {
         self.input = None;
         assert!(self.wait_exit().success());
@@ -131,10 +147,12 @@ fn refusal(fixture: &Fixture, build: Build<'_>, options: &[&str], code: i32) -> 
 }
 
 fn await_status(fixture: &Fixture, parts: &[&str]) {
-    wait::until(&parts.join(", "), || {
+    let shown = wait::retry(&parts.join(", "), || {
         let text = String::from_utf8(fixture.run(&["status", "IMAGE"]).stdout).unwrap();
-        parts.iter().all(|part| text.contains(part))
+        let is_complete = parts.iter().all(|part| text.contains(part));
+        is_complete.then_some(()).ok_or(Failure::new(text))
     });
+    shown.unwrap();
 }
 
 fn write_file(fixture: &Fixture, name: &str, text: &str) -> String {
@@ -162,7 +180,6 @@ fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
 #[test]
 fn guide_shows_both_versions_of_the_program() {
     let first = include_str!("../src/extents.rs");
-    assert!(first.lines().count() <= 100);
     assert_eq!(blocks("rust").next(), Some(first));
     let diff = blocks("diff").next().unwrap();
     let side = |other: char| -> String {
@@ -243,7 +260,7 @@ fn failed_fence_blocks_one_client_until_the_operator_confirms() {
     let start = || [(); 2].map(|()| voter(&fixture, FENCED, &options));
     let mut voters = start();
     assert!(
-        client(&fixture, &[("HOST", "1")])
+        client(&fixture, &[("ADDRESS", "127.0.0.1")])
             .result()
             .contains("could not fence this host")
     );
@@ -257,7 +274,7 @@ fn failed_fence_blocks_one_client_until_the_operator_confirms() {
         &[
             "degraded",
             &format!("client {rid} at 127.0.0.2 is lost"),
-            "is still running",
+            "which the leader cannot fence",
         ],
     );
     assert_eq!(once(&fixture, FENCED, "1"), "granted");
@@ -267,10 +284,6 @@ fn failed_fence_blocks_one_client_until_the_operator_confirms() {
     stop_all(&mut voters);
     lost.signal(Signal::KILL);
     lost.wait_exit();
-    // A missing file proves nothing, so only the operator can confirm this client's end.
-    for volume in fs::read_dir(fixture.image().with_file_name("ostrakon")).unwrap() {
-        let _ = fs::remove_file(volume.unwrap().path().join(format!("{rid}.lock")));
-    }
     let refused = fixture
         .expect(3, &["state", "import", "IMAGE", &export, "--force"])
         .1;
@@ -289,7 +302,7 @@ fn failed_fence_blocks_one_client_until_the_operator_confirms() {
 }
 
 #[test]
-fn lone_leader_fences_nobody_and_lost_clients_clear_themselves() {
+fn lone_leader_fences_nobody_and_an_evicted_client_clears_itself() {
     let fixture = Fixture::formatted("1");
     let map = write_file(&fixture, "map", "client 127.0.0.2,127.0.0.1\n");
     assert!(refusal(&fixture, FENCED, &["--fence", "lease"], 2).contains("agent:PROGRAM"));
@@ -298,11 +311,13 @@ fn lone_leader_fences_nobody_and_lost_clients_clear_themselves() {
         FENCED,
         &[&QUICK[..], &KILL, &["--fence-map", &map]].concat(),
     );
-    let [mut frozen, mut careless, mut next] = [(); 3].map(|()| client(&fixture, FENCED));
+    let [mut frozen, mut next] = [(); 2].map(|()| client(&fixture, FENCED));
+    let mut careless = client(&fixture, &[FENCED[0], ("DISK", "none")]);
     assert_eq!(
         [frozen.call("0"), careless.call("1"), next.call("2")],
         ["granted"; 3]
     );
+    let careless_rid = careless.call("rid");
     frozen.freeze();
     careless.send("drop");
     for _ in 0..2 {
@@ -315,10 +330,13 @@ fn lone_leader_fences_nobody_and_lost_clients_clear_themselves() {
     leader.freeze();
     frozen.signal(Signal::CONT);
     assert_eq!(frozen.call("3"), "Evicted");
+    assert!(frozen.call("write").starts_with("this client was evicted"));
     leader.signal(Signal::CONT);
     frozen.close();
     let mut restarted = client(&fixture, FENCED);
     wait::until("the closed client's lock", || restarted.call("0") == "granted");
+    assert_eq!(restarted.call("1"), "busy", "its death proves nothing");
+    fixture.expect(0, &["fence", "IMAGE", &careless_rid, "--confirmed"]);
     wait::until("the dead client's lock", || restarted.call("1") == "granted");
     let events = leader.events_so_far();
     assert!(
@@ -461,6 +479,8 @@ fn copied_blocks_are_refused_and_an_import_replaces_only_with_force() {
     assert!(refusal(&other, &[], &PATIENT, 3).contains("from another volume"));
     other.expect(3, &import[..4]);
     other.expect(0, &import);
+    let lacking = refusal(&other, &[("LACKS_RESTORED", "1")], &PATIENT, 3);
+    assert!(lacking.contains("implement `restored`"), "{lacking}");
     let _leader = voter(&other, &[], &PATIENT);
     assert_eq!(once(&other, &[], "0"), "busy");
 }

@@ -3,22 +3,22 @@
 use super::*;
 
 /// With this recovery time, only a report can free a client's lock.
-fn patient_voter(fixture: &Fixture, role: &str) -> Process {
+pub(super) fn patient_voter(fixture: &Fixture, role: &str) -> Process {
     let map = write_file(fixture, "map", "client 127.0.0.2,127.0.0.1\n");
     let options = [&PATIENT[..], &QUICK[4..], &["--fence-map", &map]].concat();
     Process::start(trial(fixture, role, FENCED, &options))
 }
 
 #[test]
-fn restore_frees_closed_and_killed_clients_without_a_fence() {
+fn restore_frees_closed_and_dropped_clients_without_a_fence() {
     let fixture = Fixture::formatted("1");
     let mut leader = patient_voter(&fixture, "voter");
-    let [mut closed, mut killed] = [(); 2].map(|()| client(&fixture, FENCED));
-    assert_eq!([closed.call("0"), killed.call("1")], ["granted"; 2]);
+    let [mut closed, mut dropped] = [(); 2].map(|()| client(&fixture, FENCED));
+    assert_eq!([closed.call("0"), dropped.call("1")], ["granted"; 2]);
     let export = write_file(&fixture, "export", "");
     fixture.expect(0, &["state", "export", "IMAGE", "--output", &export]);
-    killed.signal(Signal::KILL);
-    killed.wait_exit();
+    dropped.send("drop");
+    dropped.wait_exit();
     assert_eq!(once(&fixture, FENCED, "2"), "granted");
     closed.close();
     leader.expect_clean_stop();
