@@ -43,6 +43,8 @@ pub(super) enum Scenario {
     Shutdown,
     /// Commands explain a squashed root, a mount that is not retried, and a stale share
     NfsAdvice,
+    /// A leader is killed while its write is queued on NFS, and its restart waits for that write
+    KilledOnNfs,
 }
 
 impl Scenario {
@@ -58,6 +60,7 @@ impl Scenario {
             Self::PowerCut => cut_each_host(&mut setups::nfs_witness(lab, manual)?),
             Self::Shutdown => shutdown(&mut setups::nfs_witness(lab, manual)?),
             Self::NfsAdvice => nfs_advice(lab, manual),
+            Self::KilledOnNfs => killed_on_nfs(lab, manual),
         }
     }
 }
@@ -257,6 +260,60 @@ fn nfs_advice(mut lab: Lab, manual: &Manual) -> Result<()> {
     }
     lab.run_ok(Node::A, "ostrakon mirror witness etcd")?;
     cluster.wait_until_healthy("the remount")
+}
+
+/// A frozen filesystem on the NAS holds writes back, and still answers reads.
+fn killed_on_nfs(mut lab: Lab, manual: &Manual) -> Result<()> {
+    const IMAGE: &str = "/mnt/nas/store.img";
+    let start = |unit: &str| {
+        let addr = Node::A.ip();
+        format!(
+            "systemd-run --unit={unit} ostrakon mount {IMAGE} --seat 1 --server-addr {addr}:340 --io-timeout-ms 10000"
+        )
+    };
+    setups::share_by_nfs(&mut lab, manual)?;
+    lab.run_ok(
+        Node::A,
+        &format!("ostrakon format {IMAGE} --size 16M --store --no-fence"),
+    )?;
+    lab.run_ok(Node::A, &start("first"))?;
+    within(FAILOVER_LIMIT, "a put", || {
+        lab.run_ok(Node::A, &format!("ostrakon kv put {IMAGE} town Athens"))
+    })?;
+
+    lab.run_ok(
+        Node::Nas,
+        "systemd-run sh -c 'sleep 1; fsfreeze -f /; sleep 45; fsfreeze -u /'; sleep 2",
+    )?;
+    lab.run(
+        Node::A,
+        &format!("timeout 3 ostrakon kv put {IMAGE} river Ilisos"),
+    )?;
+    lab.run_ok(Node::A, "systemctl kill --signal=KILL first")?;
+    within(COMMAND_LIMIT, "the exit of the killed leader", || {
+        expect_output(&mut lab, Node::A, "systemctl is-active first", "failed")
+    })?;
+    lab.report("the killed leader has exited, although its write is queued");
+
+    lab.run_ok(Node::A, &start("second"))?;
+    within(COMMAND_LIMIT, "the wait for that write", || {
+        expect_output(
+            &mut lab,
+            Node::A,
+            "journalctl -u second",
+            "waiting for a hung disk request",
+        )
+    })?;
+    within(RECOVERY_LIMIT, "the store's return", || {
+        expect_output(
+            &mut lab,
+            Node::A,
+            &format!("ostrakon kv get {IMAGE} town"),
+            "Athens",
+        )
+    })?;
+    lab.report("its restart has waited for that write, and serves");
+    Ok(())
 }
 
 fn expect_output(lab: &mut Lab, host: Node, command: &str, expected: &str) -> Result<()> {
