@@ -11,6 +11,7 @@ mod report;
 mod rotation;
 mod scale;
 mod service;
+mod writes;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -26,7 +27,7 @@ use report::{CHART, Report};
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 10] = [
     ("etcd", gateway::run),
     ("tuned", gateway::tuned::run),
     ("sweep", gateway::resync::run),
@@ -34,6 +35,7 @@ const PARTS: [Part; 9] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("service", service::run),
+    ("writes", writes::run),
     ("idle", idle::run),
     ("scale", scale::run),
 ];
