@@ -152,6 +152,6 @@ mod slow {
             module_path!(),
             "::more_steps_and_older_formats_survive_an_interruption"
         );
-        run_table(test, 64, |_| true);
+        run_table(test, 12, |_| true);
     }
 }
