@@ -158,9 +158,7 @@ impl Batch<'_> {
     pub(super) fn execute(&mut self, now: Instant, client: Rid, slot: &mut Slot) -> Result<(), Problem> {
         let view = self.image.view();
         let is_for_table = slot.flags & Slot::FOR_TABLE != 0;
-        let is_confirmation = is_for_table
-            && Entry::ref_from_bytes(slot.message())
-                .is_ok_and(|entry| entry.stage != FenceStage::Registered as u8);
+        let is_confirmation = is_confirmation(slot);
 
         match view.session(client.value()) {
             // A client's numbers only grow, and no release or confirmation is saved. So an earlier node with this
@@ -275,6 +273,13 @@ impl Batch<'_> {
         self.image.set_session(head, slot.message());
         self.note_change();
     }
+}
+
+/// Whether the request is a release, or a report of a client's end.
+pub(super) fn is_confirmation(slot: &Slot) -> bool {
+    slot.flags & Slot::FOR_TABLE != 0
+        && Entry::ref_from_bytes(slot.message())
+            .is_ok_and(|entry| entry.stage != FenceStage::Registered as u8)
 }
 
 fn refuse(slot: &mut Slot, error: Error) {

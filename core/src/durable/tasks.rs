@@ -1,6 +1,6 @@
 //! Chooses and runs a leader's next change of the image.
 
-use super::batch::Batch;
+use super::batch::{Batch, is_confirmation};
 use super::slots::{Slot, SlotState, Slots};
 use super::storage::Storage;
 use super::{Error, Problem};
@@ -85,12 +85,14 @@ impl Parts<'_> {
             }
         }
         is_mounted?;
-        // Missing clients keep their sessions during a hold, so a new client may have to wait for its end.
+        // Missing clients keep their sessions during a hold, so a new client may have to wait for its end. Its
+        // report needs no session, and must arrive before then.
         let is_holding = deadlines.is_holding() || deadlines.restart.is_running();
         let is_full = is_holding && view.sessions().count() >= self.storage.site.clients as usize;
         [self.cursors.next_request, 0].into_iter().find_map(|from| {
             let (index, _) = self.slots.in_state(SlotState::QUEUED).find(|(index, slot)| {
-                *index >= from && (!is_full || view.session(slot.client.get()).is_some())
+                *index >= from
+                    && (!is_full || is_confirmation(slot) || view.session(slot.client.get()).is_some())
             })?;
             Some(Task::Request(index))
         })
