@@ -20,7 +20,12 @@ const QUEUEING_FILESYSTEMS: [FsWord; 2] = [libc::NFS_SUPER_MAGIC as _, libc::FUS
 /// If the device cannot be examined or read.
 #[doc(hidden)]
 pub fn await_queued_writes(device: &Path) -> io::Result<()> {
-    if !device.metadata()?.is_file() || !QUEUEING_FILESYSTEMS.contains(&rustix::fs::statfs(device)?.f_type) {
+    // A FUSE server need not implement this call.
+    let may_queue = |path| {
+        let filesystem = rustix::fs::statfs(path).ok();
+        filesystem.is_none_or(|it| QUEUEING_FILESYSTEMS.contains(&it.f_type))
+    };
+    if !device.metadata()?.is_file() || !may_queue(device) {
         return Ok(());
     }
 
