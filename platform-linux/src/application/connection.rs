@@ -42,6 +42,8 @@ const TIMEOUT_MAX_MICROS: u128 = 1 << 62;
 #[derive(Debug)]
 pub struct Connection {
     rid: Rid,
+    /// The process that has opened it. A forked child has a copy, but neither its thread nor its lock.
+    process: u32,
     spec: Spec,
     timeout: Duration,
     shared: Arc<Shared>,
@@ -215,6 +217,7 @@ impl Connection {
             })?;
         Ok(Self {
             rid,
+            process: std::process::id(),
             spec,
             timeout,
             shared,
@@ -230,9 +233,7 @@ impl Connection {
     /// # Errors
     /// See [`CallError`].
     pub fn call(&self, request: &[u8]) -> Result<Vec<u8>, CallError> {
-        if self.disks.has_failed_write() {
-            return Err(CallError::WriteFailed);
-        }
+        self.check_usable()?;
         self.shared
             .run(Operation::Request(request.to_vec()), self.timeout)
     }
@@ -267,15 +268,28 @@ impl Connection {
         self.disks.size(disk)
     }
 
-    fn check_right_to_write(&self) -> Result<(), CallError> {
-        let shared = &self.shared;
-        if self.disks.has_failed_write() {
+    fn is_forked_copy(&self) -> bool {
+        self.process != std::process::id()
+    }
+
+    fn check_usable(&self) -> Result<(), CallError> {
+        if self.is_forked_copy() {
+            Err(CallError::Forked)
+        } else if self.disks.has_failed_write() {
             Err(CallError::WriteFailed)
-        } else if shared.is_evicted.load(Ordering::SeqCst) || shared.has_ended.load(Ordering::SeqCst) {
-            Err(shared.end_reason())
         } else {
             Ok(())
         }
+    }
+
+    fn check_right_to_write(&self) -> Result<(), CallError> {
+        self.check_usable()?;
+
+        let shared = &self.shared;
+        if shared.is_evicted.load(Ordering::SeqCst) || shared.has_ended.load(Ordering::SeqCst) {
+            return Err(shared.end_reason());
+        }
+        Ok(())
     }
 
     /// The node ID, which the application sees as [`Request::client`](ostrakon_core::durable::Request::client).
@@ -300,6 +314,9 @@ impl Connection {
     /// If no leader has recorded the close. This host is then fenced, unless one of its voters or fenced clients
     /// reports it in time.
     pub fn close(mut self) -> Result<(), CallError> {
+        if self.is_forked_copy() {
+            return Err(CallError::Forked);
+        }
         self.release(self.timeout)
     }
 
@@ -337,6 +354,11 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        if self.is_forked_copy() {
+            // The lock and the thread are the parent's, which may still write.
+            return std::mem::forget((self.lock.take(), self.thread.take()));
+        }
+
         if self.disks.is_empty() {
             // The process may go on writing, so its lock stays.
             std::mem::forget(self.lock.take());

@@ -15,6 +15,9 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use super::CallError;
 use super::error::invalid;
 use crate::disk::{Access, AlignedBuffer, DeviceFile, DeviceKind, IoError, OpenError};
+use crate::offline::superblock_of;
+use crate::sys::block_device::BlockDevice;
+use crate::sys::devices;
 use crate::sys::file_id::identity;
 
 /// A longer transfer is split, which bounds each thread's buffer.
@@ -42,12 +45,22 @@ impl DataDisk {
             OpenError::Kind { .. } => io::Error::new(io::ErrorKind::InvalidInput, error),
         })?;
 
-        if identity(&rustix::fs::fstat(&file)?) == identity(&rustix::fs::fstat(volume)?) {
+        let device = block_device(&file)?;
+        let surrounds_volume = device.is_some() && block_device(volume)?.map(|it| it.whole_disk()) == device;
+        let is_volume = identity(&rustix::fs::fstat(&file)?) == identity(&rustix::fs::fstat(volume)?);
+        if is_volume || surrounds_volume || superblock_of(&file).is_ok() {
             return Err(invalid(format!(
-                "{} holds the volume, which a write would destroy; expected a separate disk or partition",
+                "{} holds a volume, which a write would destroy; expected a separate disk or partition",
                 path.display()
             )));
         }
+        if device.is_some_and(|device| device.attribute_is("ro", "1")) {
+            return Err(invalid(format!(
+                "{} is read-only; expected a writable disk. See `blockdev --setrw`",
+                path.display()
+            )));
+        }
+
         Ok(Self {
             file,
             bytes: AtomicU64::new(0),
@@ -197,6 +210,11 @@ impl DataDisks {
     fn idle_buffers(&self) -> MutexGuard<'_, Vec<AlignedBuffer>> {
         self.buffers.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn block_device(file: &DeviceFile) -> io::Result<Option<BlockDevice>> {
+    let number = devices::numbers(rustix::fs::fstat(file)?.st_rdev);
+    Ok((file.kind() == DeviceKind::Block).then(|| BlockDevice::of(number)))
 }
 
 /// Where each part of a split transfer begins.

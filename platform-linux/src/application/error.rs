@@ -23,6 +23,8 @@ pub enum CallError {
     WriteFailed,
     /// [`close`](super::Connection::close) could not flush this host's dirty pages in time.
     NotFlushed,
+    /// This process is a forked child of the one that has opened the connection.
+    Forked,
 }
 
 impl fmt::Display for CallError {
@@ -46,6 +48,9 @@ impl fmt::Display for CallError {
                 "this host's dirty pages were not written in time, so it may be fenced: look for a hung disk or \
                  mount in `dmesg`",
             ),
+            Self::Forked => {
+                f.write_str("this connection belongs to the parent process: open a new one after the fork")
+            }
         }
     }
 }

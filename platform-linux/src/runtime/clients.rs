@@ -1,7 +1,7 @@
 //! Keeps the lock files of an application's fenced clients as records of their end.
 //!
-//! A free lock shows that its client has closed or died, and a note whether that has ended its writes. The file outlasts the client's entry in the state,
-//! because a restore may bring that entry back, also on another volume.
+//! A free lock shows that its client has closed or died, and a note whether that has ended its writes. The file
+//! outlasts the client's entry in the state, because a restore may bring that entry back, also on another volume.
 
 use std::fs::{self, File};
 use std::time::SystemTime;

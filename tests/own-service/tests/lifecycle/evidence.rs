@@ -163,8 +163,10 @@ fn failed_write_ends_all_writes_and_calls_but_not_the_close() {
 
     processes::run("blockdev", &["--setro", &disk.path]).unwrap();
     let failure = writer.call("write");
+    let refusal = client(&fixture, &[FENCED[0], ("DISK", &disk.path)]).result();
     processes::run("blockdev", &["--setrw", &disk.path]).unwrap();
     assert_ne!(failure, "written");
+    assert!(refusal.contains("is read-only"), "{refusal}");
 
     assert!(writer.call("write").contains("may still land"));
     assert_eq!(
@@ -175,6 +177,15 @@ fn failed_write_ends_all_writes_and_calls_but_not_the_close() {
     wait::until("the closed client's lock", || {
         once(&fixture, FENCED, "0") == "granted"
     });
+}
+
+#[test]
+fn volume_is_no_data_disk_under_another_name() {
+    let fixture = Fixture::formatted("1");
+    fs::copy(fixture.image(), fixture.image().with_file_name("alias")).unwrap();
+
+    let refusal = client(&fixture, &[FENCED[0], ("DISK", "alias")]).result();
+    assert!(refusal.contains("holds a volume"), "{refusal}");
 }
 
 #[test]
