@@ -3,7 +3,7 @@
 //! Only proof counts: a record of the close, a later boot, or the death of a client whose writes end with its
 //! process. docs/internals/design.md#when-a-fence-is-skipped has the reasons.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,10 @@ use crate::offline::state::read_state;
 use crate::runtime::{Found, RuntimeDir};
 use crate::sys::root::Root;
 
-/// A client may die before its registration is committed. So the state is read again this long after its death.
-const SECOND_READ_DELAY: Duration = Duration::from_secs(5);
+/// A client may die while its registration waits for a stalled disk. So the state is read again at this interval after
+/// its death, for a minute.
+const REREAD_INTERVAL: Duration = Duration::from_secs(3);
+const REREADS: u32 = 20;
 
 /// The clients that the state lists as registered or quarantined. `None` if it cannot be read.
 fn listed_clients(volume: &Volume) -> Option<Vec<FencedClient>> {
@@ -57,20 +59,15 @@ pub(super) fn ended_clients(volume: &Volume) -> Vec<Rid> {
     select_ended(&listed_clients(volume).unwrap_or_default())
 }
 
-/// When the state must be read for a local client that no longer runs.
-#[derive(Clone, Copy, Debug)]
-enum NextRead {
-    First,
-    Second(Instant),
-    None,
-}
-
 /// Repeats [`ended_clients`], but reads the shared disk only if something has changed on this host.
 #[derive(Debug)]
 pub(super) struct EndWatch {
     device: PathBuf,
     volume: VolumeId,
-    stopped: BTreeMap<Rid, NextRead>,
+    /// The local clients that no longer run.
+    stopped: BTreeSet<Rid>,
+    rereads_left: u32,
+    reread_at: Instant,
     /// The listed clients of other boots. One has ended if this host gets its address, which may come up late.
     of_other_boots: Vec<FencedClient>,
     /// The last read has failed, or has found a client to report.
@@ -82,7 +79,9 @@ impl EndWatch {
         Self {
             device: device.to_owned(),
             volume,
-            stopped: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            rereads_left: 0,
+            reread_at: Instant::now(),
             of_other_boots: Vec::new(),
             must_read: true,
         }
@@ -101,12 +100,9 @@ impl EndWatch {
         let Some(mut listed) = volume.as_ref().and_then(listed_clients) else {
             return Vec::new();
         };
-        for next in self.stopped.values_mut() {
-            *next = match *next {
-                NextRead::First => NextRead::Second(now + SECOND_READ_DELAY),
-                NextRead::Second(at) if now < at => NextRead::Second(at),
-                NextRead::Second(_) | NextRead::None => NextRead::None,
-            };
+        if now >= self.reread_at {
+            self.rereads_left = self.rereads_left.saturating_sub(1);
+            self.reread_at = now + REREAD_INTERVAL;
         }
 
         let ended = select_ended(&listed);
@@ -121,22 +117,19 @@ impl EndWatch {
         let known = std::mem::take(&mut self.stopped);
 
         for rid in dirs.iter().flat_map(|dir| dir.clients(self.volume)) {
-            if let Some(&next) = known.get(&rid) {
-                self.stopped.insert(rid, next);
+            if known.contains(&rid) {
+                self.stopped.insert(rid);
             } else if matches!(kill::look(&dirs, Some(self.volume), rid), Found::Dead) {
-                self.stopped.insert(rid, NextRead::First);
+                self.stopped.insert(rid);
+                self.must_read = true;
+                self.rereads_left = REREADS;
             }
         }
     }
 
     fn is_read_due(&self, now: Instant) -> bool {
-        let is_due = |next: &NextRead| match *next {
-            NextRead::First => true,
-            NextRead::Second(at) => now >= at,
-            NextRead::None => false,
-        };
         self.must_read
-            || self.stopped.values().any(is_due)
+            || (self.rereads_left > 0 && now >= self.reread_at)
             || (self.of_other_boots.iter()).any(|client| is_address_of_this_host(client.address))
     }
 }

@@ -53,18 +53,20 @@ pub(super) fn keep_reporting(
     }
 }
 
-/// A voter reports too, because no client may start on its host after a crash, a reboot or a restore.
-pub(crate) fn report_as_voter(volume: &Volume, spec: Spec) {
+/// A voter reports too, because no client may start on its host after a crash, a reboot or a restore. It needs
+/// no application for that.
+pub(crate) fn report_as_voter(device: &Path, volume: VolumeId) {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
-        let device = volume.device().path().to_owned();
+        let path = device.to_owned();
         let report = move |ended: &[Rid]| {
-            if let Ok(volume) = Volume::open(&device, Access::Read) {
-                let _ = Connection::confirm_fences(volume, spec, ended, VOTER_TIMEOUT);
+            if let Ok(volume) = Volume::open(&path, Access::Read)
+                && let Some(label) = application_label(&volume)
+            {
+                let _ = Connection::confirm_fences(volume, Spec::of_label(label), ended, VOTER_TIMEOUT);
             }
         };
-        let is_running = || !shutdown::has_begun();
-        keep_reporting(volume.device().path(), volume.state().volume, is_running, report);
+        keep_reporting(device, volume, || !shutdown::has_begun(), report);
     });
 }
 

@@ -9,7 +9,7 @@ use ostrakon_core::durable::{
     Application, Buffer, Error, FencedClient, Label, Problem, Request, Server, Spec,
 };
 
-use crate::application::{report_as_voter, shutdown};
+use crate::application::shutdown;
 use crate::fence::ClientHosts;
 use crate::offline::Volume;
 use crate::offline::reserved::{application_label, check_blank, check_owner};
@@ -86,9 +86,6 @@ impl OwnApplication {
             )));
         }
         shutdown::note_voter(volume.state().volume);
-        if own.has_fenced_clients() {
-            report_as_voter(volume, self.spec);
-        }
         Ok(server)
     }
 

@@ -105,6 +105,10 @@ impl Node {
         self.start_monitors(id, replicated, param.unwrap_or_default())?;
         if let Some(health) = &mut self.carried.health {
             health.application.required = label.map(|label| label.to_string());
+            if let Some(fence_config) = &host.means {
+                let known = self.application.map(|own| own.spec.label()).or(label);
+                health.application.watch_host(known, fence_config, &self.orders);
+            }
             if let (Some(own), Some(fence_config)) = (self.application, &host.means) {
                 health
                     .application

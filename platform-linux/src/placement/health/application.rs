@@ -6,6 +6,7 @@ use ostrakon_core::durable::{Label, Problem};
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::client_fences::ClientFences;
+use super::own_clients::OwnClients;
 use crate::disk::Access;
 use crate::fence::{ClientHosts, FenceConfig};
 use crate::host::{Fill, HostEvent, Notice, Orders};
@@ -68,9 +69,18 @@ pub(crate) struct ApplicationWatch {
     pub(crate) required: Option<String>,
     state_check: Option<StateCheck>,
     fences: Option<ClientFences>,
+    /// `None` if the application is known to have no fenced clients.
+    own_clients: Option<OwnClients>,
 }
 
 impl ApplicationWatch {
+    /// For every voter, because fenced clients may run beside one without the application. `known` is its own
+    /// application, or else the volume's.
+    pub(crate) fn watch_host(&mut self, known: Option<Label>, config: &FenceConfig, orders: &Orders) {
+        let may_have_clients = known.is_none_or(|label| label.has_fenced_clients());
+        self.own_clients = may_have_clients.then(|| OwnClients::new(config, orders));
+    }
+
     /// For a voter that runs the application `own`, and has passed its preflight check.
     pub(crate) fn start(
         &mut self,
@@ -97,6 +107,9 @@ impl ApplicationWatch {
         if let Some(fences) = &mut self.fences {
             fences.handle_event(event);
         }
+        if let Some(own_clients) = &mut self.own_clients {
+            own_clients.handle_event(event);
+        }
     }
 
     /// Fences lost clients, and reports those that it cannot fence.
@@ -107,6 +120,12 @@ impl ApplicationWatch {
         own: &mut Voter,
         roster: Option<&Roster>,
     ) -> Vec<Notice> {
+        let has_application = self.required.is_some() || own.application.is_some();
+        if let (Some(own_clients), true) = (&mut self.own_clients, has_application) {
+            own_clients.keep_reporting();
+            mount.set_may_be_fenced(now, own_clients.poll(now));
+        }
+
         let Some(fences) = &mut self.fences else {
             return Vec::new();
         };

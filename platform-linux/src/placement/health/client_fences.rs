@@ -13,7 +13,6 @@ use ostrakon_core::{Rid, VolumeId};
 
 use super::boot_allowance::{BOOT_ALLOWANCE, BootAllowance};
 use super::fenced_hosts::FencedHosts;
-use super::own_clients::OwnClients;
 use super::powered_off::PoweredOff;
 use crate::clock;
 use crate::fence::{ClientHosts, FenceAgent, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
@@ -57,7 +56,6 @@ pub(super) struct ClientFences {
     unfenceable: Option<LogEntry>,
     fenced_hosts: FencedHosts,
     powered_off: PoweredOff,
-    own_clients: OwnClients,
     pub(super) boot_allowance: BootAllowance,
     reload: Background<()>,
     reload_at: Instant,
@@ -90,7 +88,6 @@ impl ClientFences {
             unfenceable: (!config.agents.iter().any(FenceAgent::is_kill)).then_some(config.own),
             fenced_hosts: FencedHosts::default(),
             powered_off: PoweredOff::default(),
-            own_clients: OwnClients::new(&config, orders),
             boot_allowance: BootAllowance::new(clock::now()),
             fencer: Fencer::of_node(config, Arc::new(move || wake.wake_up())),
             hosts,
@@ -104,13 +101,11 @@ impl ClientFences {
 
     pub(super) fn handle_event(&mut self, event: &HostEvent) {
         self.fenced_hosts.handle_event(event);
-        self.own_clients.handle_event(event);
     }
 
     pub(super) fn poll(&mut self, now: Instant, mount: &mut VoterMount) -> Vec<Notice> {
         self.reload_hosts(now);
         self.fenced_hosts.update(mount);
-        mount.set_may_be_fenced(now, self.own_clients.poll(now));
         self.boot_allowance
             .note_connections(|client| mount.is_client_connected(client));
         self.powered_off
@@ -196,8 +191,8 @@ impl ClientFences {
         }
         if self.boot_allowance.delays_fence(now, client.rid) {
             return Some(format!(
-                "all voters have just started, so its host gets {} to boot and report it",
-                humantime::format_duration(clock::std_duration(BOOT_ALLOWANCE))
+                "all voters have just started, so its host gets {} minutes to boot and report it",
+                clock::std_duration(BOOT_ALLOWANCE).as_secs() / 60
             ));
         }
 

@@ -6,11 +6,13 @@
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_core::VolumeId;
 use ostrakon_core::durable::{FenceStage, FencedClient};
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use crate::application::report_as_voter;
 use crate::disk::Access;
 use crate::fence::{FenceConfig, is_address_of_this_host};
 use crate::host::{HostEvent, Orders};
@@ -32,6 +34,7 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct OwnClients {
     device: PathBuf,
+    volume: VolumeId,
     own: LogEntry,
     stage: Stage,
     read: Background<bool>,
@@ -41,6 +44,7 @@ impl OwnClients {
     pub(super) fn new(config: &FenceConfig, orders: &Orders) -> Self {
         Self {
             device: config.device.clone(),
+            volume: config.volume,
             own: config.own,
             stage: Stage::Standby,
             read: Background::new(orders.clone()),
@@ -55,6 +59,11 @@ impl OwnClients {
             }
             _ => {}
         }
+    }
+
+    /// Starts the reports of this host's ended clients, unless they already run.
+    pub(super) fn keep_reporting(&self) {
+        report_as_voter(&self.device, self.volume);
     }
 
     /// Returns whether the former leader may be fencing this host.

@@ -51,8 +51,12 @@ impl Site {
     fn command(&self, host: usize, role: &str) -> Command {
         let address = self.lan.addr(host).ip().to_string();
         let mut command = trial(&self.fixture, "client", &[("ADDRESS", &address)], &[]);
-        if role == "voter" {
-            command = super::command(&self.fixture, env!("CARGO_BIN_EXE_trial"));
+        if role != "client" {
+            let program = match role {
+                "mount" => binary_under_test().to_str().unwrap().to_owned(),
+                _ => env!("CARGO_BIN_EXE_trial").to_owned(),
+            };
+            command = super::command(&self.fixture, &program);
             command
                 .env("ADDRESS", &address)
                 .arg(role)
@@ -146,7 +150,7 @@ fn client_host_that_boots_late_and_gets_its_address_late_is_not_fenced() {
 
     let _voters = [site.voter(0), site.voter(1)];
     let mut next = site.holder(1, "1");
-    site.await_status(1, "its host gets 5m to boot");
+    site.await_status(1, "its host gets 5 minutes to boot");
     // Without the allowance, the fence would be due within one recovery time.
     std::thread::sleep(std::time::Duration::from_secs(4));
     assert_eq!(next.call("0"), "busy");
@@ -187,9 +191,20 @@ fn client_host_that_boots_late_and_gets_its_address_late_is_not_fenced() {
 #[test]
 #[ignore = "needs root"]
 fn successor_waits_while_its_own_host_may_be_fenced_for_a_client() {
+    check_that_successor_waits("voter");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn successor_without_the_application_waits_too() {
+    check_that_successor_waits("mount");
+}
+
+fn check_that_successor_waits(role: &str) {
     let Some(site) = Site::new() else { return };
     let leader = site.voter(0);
-    let mut successor = site.voter(1);
+    let mut successor = site.start(1, &site.command(1, role));
+    successor.wait("connected");
     let frozen = site.holder(1, "0");
 
     frozen.freeze();
