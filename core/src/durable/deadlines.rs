@@ -13,8 +13,10 @@ pub(super) struct Deadlines {
     pub(super) hold_until: Instant,
     /// During this hold, an eviction proves no full absence.
     pub(super) evicts_early: bool,
-    /// The client table had no free slot when the last eviction began.
+    /// The client table had no free slot at some time in the absence of the client that was evicted last.
     pub(super) evicts_from_full_table: bool,
+    /// Until this time, an eviction ends an absence that began while the table was full.
+    full_table_counts_until: Instant,
     /// The wait for the last write of each confirmed client.
     pub(super) drain: Wait,
     /// Such a wait has ended since the table was last searched.
@@ -38,6 +40,7 @@ impl Deadlines {
         hold_until: Instant::NEVER,
         evicts_early: false,
         evicts_from_full_table: false,
+        full_table_counts_until: Instant(0),
         drain: Wait::for_all(0, Instant::NEVER),
         may_have_drained: false,
         restart: Wait::NONE,
@@ -52,6 +55,7 @@ impl Deadlines {
             hold_until: now + timeouts.recovery_time,
             evicts_early: false,
             evicts_from_full_table: false,
+            full_table_counts_until: Instant(0),
             drain: Wait::for_all(0, now + timeouts.write_time_max),
             may_have_drained: false,
             restart: Wait::NONE,
@@ -83,6 +87,13 @@ impl Deadlines {
             self.evicts_early = false;
         }
         self.restart.expire(now, count) || has_expired
+    }
+
+    pub(super) fn note_eviction(&mut self, now: Instant, is_table_full: bool) {
+        if is_table_full {
+            self.full_table_counts_until = now + self.timeouts.recovery_time;
+        }
+        self.evicts_from_full_table = now < self.full_table_counts_until;
     }
 
     pub(super) const fn note_quarantine(&mut self, now: Instant) {

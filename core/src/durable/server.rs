@@ -361,9 +361,8 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
                 self.deadlines.evicts_early = true;
                 return self.deadlines.hold(now);
             }
-            Membership::Evicting { is_table_full } => {
-                self.deadlines.evicts_from_full_table = is_table_full;
-                return;
+            Membership::Evicting { now, is_table_full } => {
+                return self.deadlines.note_eviction(now, is_table_full);
             }
             Membership::Evicted(_) if self.deadlines.evicts_early => return,
             // A report of a fenced client's end needs the slot that has only now become free. So its host gets

@@ -115,6 +115,8 @@ pub enum Membership {
     Evicted(Rid),
     /// An eviction begins. [`Evicted`](Self::Evicted) follows when it is durable.
     Evicting {
+        /// The time.
+        now: Instant,
         /// Whether no client could have joined until now.
         is_table_full: bool,
     },

@@ -196,7 +196,7 @@ impl<S: Service> Parts<'_, S> {
                 self.notify_backend(if now.since(since) < reconnect_timeout {
                     Membership::EvictingEarly(now)
                 } else {
-                    Membership::Evicting { is_table_full }
+                    Membership::Evicting { now, is_table_full }
                 });
             }
             self.evict(slot as u32);

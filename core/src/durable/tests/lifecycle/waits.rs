@@ -215,17 +215,22 @@ fn client_shares_a_voters_host_only_within_one_boot() {
 
 #[test]
 fn eviction_from_a_full_table_quarantines_one_recovery_time_later() {
-    let mut rig = crowd(2);
-    rig.server
-        .handle_membership(Membership::Evicting { is_table_full: true });
-    rig.depart(0, Membership::Evicted);
+    let mut rig = crowd(3);
+    let evict = |rig: &mut Rig, client: usize, is_table_full: bool| {
+        let now = rig.now;
+        rig.server
+            .handle_membership(Membership::Evicting { now, is_table_full });
+        rig.depart(client, Membership::Evicted);
+    };
+
+    // The first eviction has freed a slot, but the second host has had no time to use it.
+    evict(&mut rig, 0, true);
+    evict(&mut rig, 1, false);
     assert_eq!(rig.quarantined(), []);
 
-    rig.pass(RECOVERY);
-    assert_eq!(rig.quarantined(), [(rid(0), false)]);
-
-    rig.server
-        .handle_membership(Membership::Evicting { is_table_full: false });
-    rig.depart(1, Membership::Evicted);
+    rig.pass(RECOVERY.times(2));
     assert_eq!(rig.quarantined().len(), 2);
+
+    evict(&mut rig, 2, false);
+    assert_eq!(rig.quarantined().len(), 3);
 }
