@@ -1,6 +1,5 @@
 //! An extent allocator whose clients write directly to a shared data disk.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
@@ -60,7 +59,7 @@ type AnyError = Box<dyn std::error::Error>;
 
 /// The lines of stdin, until it ends or a signal asks this process to stop.
 fn input_lines() -> Result<impl Iterator<Item = String>, AnyError> {
-    let (send, lines) = mpsc::channel();
+    let (send, lines) = mpsc::sync_channel(0);
     let interrupt = send.clone();
     ctrlc::set_handler(move || drop(interrupt.send(None)))?;
 
@@ -74,25 +73,26 @@ fn input_lines() -> Result<impl Iterator<Item = String>, AnyError> {
 }
 
 /// Allocates an extent, and writes each line to it.
-fn write_lines(connection: &Connection, lines: impl Iterator<Item = String>) -> Result<(), AnyError> {
+fn write_lines(connection: &Connection) -> Result<(), AnyError> {
+    let lines = input_lines()?;
     let response = connection.call(b"")?;
     let [index, generation] = [0, 1].map(|at| u64::from_le_bytes(response.as_chunks().0[at]));
     println!("extent {index}, generation {generation}");
 
     for line in lines {
         let mut extent = [0; 4096];
-        extent.as_mut_slice().write_all(line.as_bytes())?;
+        let start = extent.get_mut(..line.len()).ok_or("a line exceeds 4,096 bytes")?;
+        start.copy_from_slice(line.as_bytes());
         connection.write_at(0, &extent, index * 4096)?;
     }
     Ok(())
 }
 
 fn run_client(volume: &str, disk: &str, address: &str) -> Result<ExitCode, AnyError> {
-    let lines = input_lines()?;
     let timeout = Duration::from_secs(60);
     let connection = Connection::open_with_disks(volume, SPEC, address.parse()?, &[disk], timeout)?;
 
-    let written = write_lines(&connection, lines);
+    let written = write_lines(&connection);
     // Also after an error, so that the leader need not fence this host.
     connection.close()?;
     written.map(|()| ExitCode::SUCCESS)
