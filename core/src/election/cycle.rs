@@ -343,6 +343,7 @@ impl Election {
 
     fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, ring: bool) {
         let voter = &mut self.voter;
+        let published_cycle = voter.latency.cycle();
         voter.latency.io_took(now, took);
         if let Some(error) = outcome.write_error() {
             let at = if ring {
@@ -371,6 +372,11 @@ impl Election {
             VoterStage::Lead(lead) if voter.inputs.facts.serving => {
                 let next = lead.wrote(now, voter);
                 self.take_step(now, next);
+            }
+            stage @ VoterStage::Lead(lead) => {
+                let pause = lead.pause_for_server(now, published_cycle, voter);
+                let pause = pause.max(voter.pause(now, stage));
+                self.take_step(now, Next::Pause(pause));
             }
             stage if !ring && stage.wants_to_ring(now, voter) => self.step = CycleStep::RingDue,
             stage => {

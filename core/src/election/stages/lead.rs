@@ -215,11 +215,27 @@ impl Lead {
         } else {
             pause.min(voter.detection.scale(BELL_INTERVAL))
         };
+        Next::Pause(self.until_renewal(now, pause, voter))
+    }
+
+    /// Shortens a pause, so that it ends when the lease must be renewed.
+    fn until_renewal(&self, now: Instant, pause: Duration, voter: &Voter) -> Duration {
         let renewal = voter.settings.lease.map(|lease| {
             let renew_at = self.checked_at + lease.divided(RENEWALS_PER_LEASE);
             renew_at.since(now)
         });
-        Next::Pause(renewal.map_or(pause, |renew_in| pause.min(renew_in)))
+        renewal.map_or(pause, |renew_in| pause.min(renew_in))
+    }
+
+    /// The pause after a write while the server starts. On a disk that takes one request at a time, the server
+    /// runs only then. Other voters allow two `published` cycles for the next write, and the pause takes one.
+    pub(in crate::election) fn pause_for_server(
+        &self,
+        now: Instant,
+        published: Duration,
+        voter: &Voter,
+    ) -> Duration {
+        self.until_renewal(now, published.min(BELL_INTERVAL), voter)
     }
 
     /// Decides after a read of the whole region. Reasons to stop come first. A lease is renewed only
