@@ -105,6 +105,20 @@ pub trait Driver {
     {
         self.write(sector, bytes, time_left()?)
     }
+
+    /// Receives the time while this board leads and no earlier leader's write can still land. `None` says that it
+    /// does not lead, or that a request has failed.
+    ///
+    /// A wrapper should forward this call. Otherwise `Sdmmc` writes every sector, also those that it has already zeroed.
+    fn note_leadership(&mut self, _now: Option<Instant>) {}
+
+    /// Whether a fence's `Done` counts as `Drained`. That holds if the disk is the only shared storage, and no call
+    /// can succeed before the earlier writes of all boards have ended.
+    ///
+    /// A wrapper should forward this call, unless it sends some blocks to another medium.
+    fn is_drained_by_fence(&self) -> bool {
+        false
+    }
 }
 
 /// A [`Disk`] backed by a blocking [`Driver`]. It executes one request at a time.
@@ -174,6 +188,10 @@ impl<D: Driver> BlockingDisk<'_, D> {
     /// Like `execute`, and shows the result to the swap guard.
     fn execute_guarded(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<usize, DiskError> {
         let length = self.execute(clock, request);
+        if length.is_err() {
+            self.driver.note_leadership(None);
+        }
+
         let result = length.map(|length| &self.buffer[..length]);
         self.guard.record(|| clock.now(), request, result);
         length
@@ -234,6 +252,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
+        self.driver.note_leadership(None);
         self.guard = SwapGuard::new(write_time_max);
         self.pending = None;
         self.failures = FailureTracker::new(write_time_max);
@@ -245,6 +264,14 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
 
     fn set_read_retry_time(&mut self, time_max: Duration) {
         self.guard.set_retry_time(time_max, &mut self.failures);
+    }
+
+    fn note_leadership(&mut self, now: Option<Instant>) {
+        self.driver.note_leadership(now);
+    }
+
+    fn is_drained_by_fence(&self) -> bool {
+        self.driver.is_drained_by_fence()
     }
 
     fn check_medium(&mut self, now: Instant) {

@@ -133,7 +133,9 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         loop {
             let now = clock.now();
             match self.board.next_order(now) {
-                Some(Order::Fenced(victim, outcome)) => elector.handle_fence(now, victim, outcome),
+                Some(Order::Fenced(victim, outcome)) => {
+                    elector.handle_fence(now, victim, self.outcome_on_disk(outcome));
+                }
                 Some(Order::Unmount) => elector.unmount(now),
                 Some(Order::Force) => elector.force(),
                 Some(Order::Reachable(_)) => {}

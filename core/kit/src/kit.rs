@@ -60,6 +60,9 @@ pub struct Kit<C, D, B, N = ()> {
     has_twin: bool,
     /// The disk knows this run's volume.
     pub(crate) is_volume_bound: bool,
+    /// The volume has no fence, so an earlier leader may still write while this one leads.
+    #[cfg(feature = "store")]
+    pub(crate) has_seats: bool,
     /// The mount has found that its rid was used before.
     #[cfg(feature = "client")]
     pub(crate) has_reused_rid: bool,
@@ -132,6 +135,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             last_seen_leader: None,
             has_twin: false,
             is_volume_bound: false,
+            #[cfg(feature = "store")]
+            has_seats: false,
             #[cfg(feature = "client")]
             has_reused_rid: false,
             #[cfg(feature = "client")]
@@ -295,6 +300,12 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             let until = now;
             leadership = Leadership::StepDown { ballot, by, until };
         }
+
+        let is_sole_writer = matches!(leadership, Leadership::Lead { .. });
+        #[cfg(feature = "store")]
+        let is_sole_writer = is_sole_writer && !self.has_seats;
+        self.disk.note_leadership(is_sole_writer.then_some(now));
+
         let remains = self.board.follow(now, leadership);
         match (leadership, remains) {
             (Leadership::Lead { ballot, .. }, _) => self.leading_ballot = Some(ballot),
@@ -333,17 +344,27 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         let victim = &request.victim;
         let own = self.board.fence_param();
         if victim.fence_param != own || is_empty(&own) {
-            return self.board.fence(self.clock.now(), request);
+            let outcome = self.board.fence(self.clock.now(), request)?;
+            return Some(self.outcome_on_disk(outcome));
         }
         // The victim has our own parameter, so it is normally an earlier run of this controller. Return
         // `Done` rather than `Drained`, because its last write may still be in flight. But if we saw it
         // alive, it is a peer with a duplicate parameter, and the fence must fail. So it must for any
         // later boot of that peer.
         if !self.has_twin && self.last_seen_leader != Some(victim.ballot.rid) {
-            return Some(FenceOutcome::Done);
+            return Some(self.outcome_on_disk(FenceOutcome::Done));
         }
         self.board.warn(Error::Twin);
         Some(FenceOutcome::Failed)
+    }
+
+    /// A candidate reads and writes the superblock after its fence. On some disks, their success proves that the
+    /// victim's last write has ended.
+    pub(crate) fn outcome_on_disk(&self, outcome: FenceOutcome) -> FenceOutcome {
+        match outcome {
+            FenceOutcome::Done if self.disk.is_drained_by_fence() => FenceOutcome::Drained,
+            other => other,
+        }
     }
 }
 

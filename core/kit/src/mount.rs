@@ -252,6 +252,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         if !self.is_volume_bound
             && let Some(view) = mount.super_view()
         {
+            #[cfg(feature = "store")]
+            {
+                self.has_seats = view.state.geometry.has_seats();
+            }
             self.bind_volume(view.state.volume);
         }
         let clock = &self.clock;
@@ -266,7 +270,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                 self.has_unmount_order = true;
             }
             match order {
-                Some(Order::Fenced(victim, outcome)) => mount.handle_fence(now, victim, outcome),
+                Some(Order::Fenced(victim, outcome)) => {
+                    mount.handle_fence(now, victim, self.outcome_on_disk(outcome));
+                }
                 Some(Order::Unmount) => mount.unmount(now),
                 Some(Order::Force) => mount.force(),
                 Some(Order::Reachable(is_reachable)) => self.is_reachable = is_reachable,

@@ -232,6 +232,16 @@ pub trait Disk {
     /// may wait for read errors to pass. A wrapper should forward this call.
     fn set_read_retry_time(&mut self, _time_max: Duration) {}
 
+    /// Called in each turn, with the time while this board leads and no earlier leader's write can still land. The
+    /// disk may then rely on what it has written since. A wrapper should forward this call.
+    fn note_leadership(&mut self, _now: Option<Instant>) {}
+
+    /// Whether a fence's `Done` counts as `Drained`, because this is the only shared storage, and no request can
+    /// succeed before the earlier writes of all boards have ended. A wrapper should forward this call.
+    fn is_drained_by_fence(&self) -> bool {
+        false
+    }
+
     /// Precedes the authorization of a write. A store node also calls it after a failed request. The disk may
     /// check its medium, and return no [`buffer`](Self::buffer) meanwhile.
     fn check_medium(&mut self, now: Instant);

@@ -25,7 +25,7 @@ pub struct Doorbell {
     pub term: Term,
 }
 
-const RESERVED_FROM: usize = 88;
+pub(super) const RESERVED_FROM: usize = 88;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]

@@ -228,6 +228,13 @@ pub fn names_volume(bytes: &[u8], volume: &VolumeId) -> bool {
     Header::ref_from_prefix(bytes).is_ok_and(|(header, _)| header.volume == volume.0)
 }
 
+/// The number of the kind of an unverified block of this format version, and the bytes after its header.
+pub(super) fn kind_and_body(bytes: &[u8]) -> Option<(u16, &[u8])> {
+    let (header, body) = Header::ref_from_prefix(bytes).ok()?;
+    let is_known = header.magic.get() == MAGIC && header.version.get() == VERSION;
+    is_known.then_some((header.kind.get(), body))
+}
+
 /// The format version and the volume of an intact block. Every version keeps these fields in place.
 pub fn intact_header(bytes: &[u8], at: BlockNo, checksum: Checksum) -> Option<(u16, VolumeId)> {
     let header = Header::ref_from_prefix(bytes).ok()?.0;

@@ -13,6 +13,7 @@ pub(crate) mod header;
 pub(crate) mod layout;
 pub(crate) mod quorum;
 pub(crate) mod superblock;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +41,7 @@ pub use {
     layout::NewVolume,
     quorum::{Answer, FenceParam, LogEntry, QuorumHead, RegionBlock, VoteKind, encode_empty, encode_quorum},
     superblock::SuperBlock,
+    tail::Tail,
 };
 
 pub(crate) use quorum::{PackedEntry, RegionEntries, encode_entries};

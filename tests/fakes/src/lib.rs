@@ -10,6 +10,7 @@ mod disk;
 pub mod hal;
 pub mod i2c_chip;
 mod restore;
+pub mod sd_card;
 pub mod spi_chip;
 mod task;
 mod wire;

@@ -1,4 +1,4 @@
-//! An SDHC card on SPI at 8 MHz, for embedded-sdmmc's real `SdCard`. It follows chapter 7 of the SD physical
+//! An SDHC card on SPI, for embedded-sdmmc's real `SdCard`. It follows chapter 7 of the SD physical
 //! layer specification. Written sectors are durable only when the card's busy signal ends. After power-on
 //! and after CMD0 the card is *idle*: it accepts only the commands of its initialization, which takes 200 ms.
 
@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::rc::Rc;
 
-use embedded_hal::delay::DelayNs;
-use embedded_hal::spi::{ErrorKind, ErrorType, Operation, SpiDevice};
 use ostrakon_core::{Duration, Instant};
-use ostrakon_fakes::RamDisk;
 use ostrakon_kit::Clock;
+use ostrakon_kit::embedded_hal::delay::DelayNs;
+use ostrakon_kit::embedded_hal::spi::{ErrorKind, ErrorType, Operation, SpiDevice};
+
+use crate::RamDisk;
 
 const SECTOR: usize = 512;
 const COMMAND_BYTES: usize = 6;
@@ -35,26 +36,38 @@ enum Mode {
     Receiving(usize),
 }
 
+/// The card's timing, its faults, and what it has seen.
 #[derive(Default)]
-pub(crate) struct State {
-    pub(crate) program_time: Duration,
+pub struct State {
+    /// The time of a byte on the bus. The default is that of 8 MHz.
+    pub byte_ns: Option<u64>,
+    /// The time from a read command to its data.
+    pub read_time: Duration,
+    /// The time for which a write keeps the card busy.
+    pub program_time: Duration,
     /// Only the status register shows this.
-    pub(crate) fails_to_program: bool,
-    pub(crate) corrupts_next_read: bool,
-    pub(crate) corrupts_next_command: bool,
+    pub fails_to_program: bool,
+    /// The next data has a wrong CRC.
+    pub corrupts_next_read: bool,
+    /// The next command arrives with a wrong CRC.
+    pub corrupts_next_command: bool,
+    /// This many more reads return zeros, with a valid CRC.
+    pub zero_reads: usize,
     /// Reads of this sector have a wrong CRC.
-    pub(crate) bad_sector: Option<usize>,
+    pub bad_sector: Option<usize>,
     /// The socket is empty.
-    pub(crate) is_absent: bool,
+    pub is_absent: bool,
     /// The board loses power after this many more bytes: its transactions fail.
-    pub(crate) bytes_left: Option<usize>,
+    pub bytes_left: Option<usize>,
     /// A command has arrived while a sector was being programmed.
-    pub(crate) was_interrupted: bool,
+    pub was_interrupted: bool,
     /// The index of each command.
-    pub(crate) commands: Vec<u8>,
+    pub commands: Vec<u8>,
     /// Not idle.
-    pub(crate) is_ready: bool,
+    pub is_ready: bool,
     checks_crc: bool,
+    /// The bus time that the clock does not show yet.
+    pending_ns: u64,
     initializing_since: Option<Instant>,
     mode: Mode,
     received: Vec<u8>,
@@ -65,7 +78,7 @@ pub(crate) struct State {
 
 /// Its clones are the same card.
 #[derive(Clone)]
-pub(crate) struct SpiCard(pub(crate) RamDisk, pub(crate) Rc<RefCell<State>>);
+pub struct SpiCard(pub RamDisk, pub Rc<RefCell<State>>);
 
 /// A CRC of `width` bits with an initial value of zero.
 fn crc(bytes: &[u8], width: u32, polynomial: u32) -> u32 {
@@ -117,6 +130,7 @@ impl State {
         };
         self.mode = Mode::Commands;
         self.replies = [IDLE_BYTE, error | u8::from(!self.is_ready)].into();
+        self.pending_ns += u64::from(index == 17) * self.read_time.0 * 1_000;
         self.corrupts_next_read |= index == 17 && self.bad_sector == Some(sector);
         match index {
             _ if error != 0 => {}
@@ -131,6 +145,10 @@ impl State {
             13 => self
                 .replies
                 .push_back(if self.fails_to_program { ECC_FAILED } else { 0 }),
+            17 if self.zero_reads > 0 => {
+                self.zero_reads -= 1;
+                self.reply_with_data(&[0; SECTOR]);
+            }
             17 => self.reply_with_data(&flash[sector * SECTOR..][..SECTOR]),
             18 => self.mode = Mode::Streaming(sector),
             24 | 25 => self.mode = Mode::Receiving(sector),
@@ -181,9 +199,12 @@ impl SpiCard {
             }
             *bytes_left -= 1;
         }
-        self.0.time.advance(Duration(1));
-        let now = self.0.time.now();
         let state: &mut State = &mut self.1.borrow_mut();
+        state.pending_ns += state.byte_ns.unwrap_or(1_000);
+        self.0.time.advance(Duration(state.pending_ns / 1_000));
+        state.pending_ns %= 1_000;
+
+        let now = self.0.time.now();
         let flash: &mut [u8] = &mut self.0.bytes.borrow_mut();
         if state.is_absent {
             return IDLE_BYTE;

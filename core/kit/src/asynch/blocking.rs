@@ -1,6 +1,6 @@
 //! Runs a blocking disk driver, such as `Sdmmc`, in the async run loops.
 
-use ostrakon_core::{DiskError, Duration};
+use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::{AsyncDisk, AsyncDriver};
 use crate::{Driver, Error};
@@ -58,5 +58,13 @@ impl<D: Driver> AsyncDriver for Blocking<D> {
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
         self.0.write_before(sector, bytes, time_left)
+    }
+
+    fn note_leadership(&mut self, now: Option<Instant>) {
+        self.0.note_leadership(now);
+    }
+
+    fn is_drained_by_fence(&self) -> bool {
+        self.0.is_drained_by_fence()
     }
 }

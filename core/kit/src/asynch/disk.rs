@@ -87,6 +87,14 @@ pub trait AsyncDriver {
     ) -> Result<(), DiskError> {
         self.write(sector, bytes, time_left()?).await
     }
+
+    /// As [`Driver::note_leadership`](crate::Driver::note_leadership).
+    fn note_leadership(&mut self, _now: Option<Instant>) {}
+
+    /// As [`Driver::is_drained_by_fence`](crate::Driver::is_drained_by_fence).
+    fn is_drained_by_fence(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -122,6 +130,11 @@ pub struct AsyncDisk<'a, D> {
     guard: SwapGuard,
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     needs_flush: bool,
+    is_drained_by_fence: bool,
+    /// The last note of leadership. The driver gets it before its next request.
+    leads: bool,
+    /// The leadership was interrupted since the driver's last request, or that request has failed.
+    has_lapsed: bool,
     pub(super) transfer_blocks: u32,
     capacity_blocks: u64,
     /// `None` while the driver owns it.
@@ -145,6 +158,9 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
             failures: FailureTracker::new(Duration(u64::MAX)),
             guard: SwapGuard::new(Duration(u64::MAX)),
             needs_flush: false,
+            is_drained_by_fence: driver.is_drained_by_fence(),
+            leads: false,
+            has_lapsed: false,
             transfer_blocks: sectors::transfer_blocks(buffer),
             capacity_blocks: driver.sectors() >> sector_shift(driver.sector_bytes()),
             buffer: Some(buffer),
@@ -181,7 +197,18 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         Some((request.attempt(), self.buffer.take()?, self.needs_flush))
     }
 
+    /// Passes on the notes that have arrived while `serve` owned the driver.
+    fn forward_leadership(&mut self, driver: &mut D, clock: &impl Clock) {
+        if core::mem::take(&mut self.has_lapsed) {
+            driver.note_leadership(None);
+        }
+        if self.leads {
+            driver.note_leadership(Some(clock.now()));
+        }
+    }
+
     fn end(&mut self, transferred: Result<usize, DiskError>, buffer: &'a mut [u8], needs_flush: bool) {
+        self.has_lapsed |= transferred.is_err();
         self.buffer = Some(buffer);
         self.needs_flush = needs_flush;
         self.state = match self.state {
@@ -205,6 +232,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
+        self.note_leadership(None);
         self.guard = SwapGuard::new(write_time_max);
         self.failures = FailureTracker::new(write_time_max);
         self.state = match self.state {
@@ -222,6 +250,15 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
 
     fn set_read_retry_time(&mut self, time_max: Duration) {
         self.guard.set_retry_time(time_max, &mut self.failures);
+    }
+
+    fn note_leadership(&mut self, now: Option<Instant>) {
+        self.leads = now.is_some();
+        self.has_lapsed |= !self.leads;
+    }
+
+    fn is_drained_by_fence(&self) -> bool {
+        self.is_drained_by_fence
     }
 
     fn check_medium(&mut self, now: Instant) {
@@ -304,6 +341,8 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
             shared.has_input.set(true);
             continue;
         }
+
+        shared.with(|kit| kit.disk.forward_leadership(driver, &kit.clock));
         let time_left = || shared.with(|kit| request.time_left(&kit.clock));
         let transferred = execute(driver, &request, buffer, &mut needs_flush, time_left).await;
         shared.with(|kit| {
@@ -352,6 +391,7 @@ async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
         time_left()?;
         let result = execute(driver, &probe, bytes, &mut false, time_left).await;
         shared.with(|kit| {
+            kit.disk.has_lapsed |= result.is_err();
             kit.disk
                 .guard
                 .record(|| kit.clock.now(), &probe, result.map(|_| &bytes[..]));

@@ -105,6 +105,14 @@ where
         self.arbiter
             .with_bus(&self.clock, limit, |limit| self.driver.flush(limit))?
     }
+
+    fn note_leadership(&mut self, now: Option<ostrakon_core::Instant>) {
+        self.driver.note_leadership(now);
+    }
+
+    fn is_drained_by_fence(&self) -> bool {
+        self.driver.is_drained_by_fence()
+    }
 }
 
 #[cfg(all(feature = "shared-memory", feature = "embedded-hal-async"))]
@@ -186,5 +194,13 @@ where
         let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
         let result = self.driver.flush(limit).await;
         self.arbiter.release().and(result)
+    }
+
+    fn note_leadership(&mut self, now: Option<ostrakon_core::Instant>) {
+        self.driver.note_leadership(now);
+    }
+
+    fn is_drained_by_fence(&self) -> bool {
+        self.driver.is_drained_by_fence()
     }
 }

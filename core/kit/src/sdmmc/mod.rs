@@ -2,19 +2,23 @@
 //! it can be the kit's shared disk.
 //!
 //! By default each command moves one sector. Only then does that crate's `SdCard` wait for a write and
-//! check its status.
+//! check its status. Most blocks end in zero sectors, which it then leaves out as far as
+//! `docs/internals/design.md#short-transfers` allows.
 
 mod checked_spi;
 mod spi_card;
+mod zeros;
 
 /// The version of `embedded-sdmmc` whose `BlockDevice` a card must implement.
 pub use embedded_sdmmc;
 use embedded_sdmmc::{Block, BlockDevice, BlockIdx};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::{DiskError, Duration};
+use ostrakon_core::format::Tail;
+use ostrakon_core::{DiskError, Duration, Instant};
 
 use crate::{Driver, Error};
 pub use spi_card::{SpiCard, SpiSpeed};
+use zeros::KnownZeros;
 
 /// Sectors per multi-block command: one 4 KiB volume block.
 const BLOCK_SECTORS: usize = BLOCK_BYTES / Block::LEN;
@@ -39,9 +43,11 @@ pub struct Sdmmc<D> {
     sectors: u32,
     has_multi_block_reads: bool,
     has_multi_block_writes: bool,
+    is_drained_by_fence: bool,
     /// Whether the device was initialized again since the last call.
     take_restart: fn(&D) -> bool,
     device: D,
+    zeros: KnownZeros,
 }
 
 impl<D: BlockDevice> Sdmmc<D> {
@@ -55,8 +61,10 @@ impl<D: BlockDevice> Sdmmc<D> {
             sectors: device.num_blocks().map_err(|_| Error::NoDisk)?.0,
             has_multi_block_reads: false,
             has_multi_block_writes: false,
+            is_drained_by_fence: false,
             take_restart: |_| false,
             device,
+            zeros: KnownZeros::NONE,
         })
     }
 
@@ -79,11 +87,11 @@ impl<D: BlockDevice> Sdmmc<D> {
 
     /// Fails a request during which the card was initialized again, even if a retry has succeeded. It may be
     /// another card, and only an error makes the kit check that.
-    fn finish(&self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+    fn finish(&mut self, mut result: Result<(), DiskError>) -> Result<(), DiskError> {
         if (self.take_restart)(&self.device) {
-            return Err(DiskError::Failed);
+            result = Err(DiskError::Failed);
         }
-        result
+        result.inspect_err(|_| self.zeros.forget_all())
     }
 
     /// Checks that a request covers whole sectors within the device, and returns its first sector.
@@ -94,21 +102,24 @@ impl<D: BlockDevice> Sdmmc<D> {
     }
 
     fn read_command(
-        &self,
+        &mut self,
         first: u32,
         blocks: &mut [Block],
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
         time_left()?;
-        self.device
-            .read(blocks, BlockIdx(first))
-            .map_err(|_| DiskError::Failed)
+        if self.device.read(blocks, BlockIdx(first)).is_err() {
+            // A retry may hide this error from the caller.
+            self.zeros.forget_all();
+            return Err(DiskError::Failed);
+        }
+        Ok(())
     }
 
     /// Device errors do not distinguish a bad medium from a removed card or a noisy bus. So a medium error
     /// is reported only if the read keeps failing while another volume block stays readable.
     fn read_or_diagnose(
-        &self,
+        &mut self,
         first: u32,
         blocks: &mut [Block],
         time_left: TimeLeft<'_>,
@@ -133,7 +144,7 @@ impl<D: BlockDevice> Sdmmc<D> {
     /// Reads `N` sectors per command. Not inlined, so that only multi-block commands take 4 KiB of stack.
     #[inline(never)]
     fn read_sectors<const N: usize>(
-        &self,
+        &mut self,
         mut first: u32,
         sectors: &mut [Sector],
         time_left: TimeLeft<'_>,
@@ -156,7 +167,7 @@ impl<D: BlockDevice> Sdmmc<D> {
     /// Like `read_sectors`, for a write.
     #[inline(never)]
     fn write_sectors<const N: usize>(
-        &self,
+        &mut self,
         mut first: u32,
         sectors: &[Sector],
         time_left: TimeLeft<'_>,
@@ -179,9 +190,69 @@ impl<D: BlockDevice> Sdmmc<D> {
         Ok(())
     }
 
+    /// Reads one sector per command, and leaves out the tail of a polled block.
+    fn read_short(
+        &mut self,
+        first: u32,
+        sectors: &mut [Sector],
+        time_left: TimeLeft<'_>,
+    ) -> Result<(), DiskError> {
+        if sectors.len() != BLOCK_SECTORS {
+            self.zeros.forget(first, sectors.len());
+            return self.read_sectors::<1>(first, sectors, time_left);
+        }
+
+        self.read_sectors::<1>(first, &mut sectors[..1], time_left)?;
+        let end = match Tail::of(&sectors[0]).and_then(|tail| tail.unread_from) {
+            Some(bytes) => bytes.div_ceil(Block::LEN),
+            None => {
+                // The next write may be the repair of what this read finds.
+                self.zeros.forget(first, BLOCK_SECTORS);
+                BLOCK_SECTORS
+            }
+        };
+
+        sectors[end..].as_flattened_mut().fill(0);
+        self.read_sectors::<1>(first + 1, &mut sectors[1..end], time_left)
+    }
+
+    /// Writes one sector per command, and leaves out the zeros that this leader has written before.
+    fn write_short(
+        &mut self,
+        first: u32,
+        sectors: &[Sector],
+        time_left: TimeLeft<'_>,
+    ) -> Result<(), DiskError> {
+        let known_used = self.zeros.used_sectors(first);
+        self.zeros.forget(first, sectors.len());
+        let tail = match sectors {
+            [head, ..] if sectors.len() == BLOCK_SECTORS => Tail::of(head),
+            _ => None,
+        };
+        let Some(tail) = tail else {
+            return self.write_sectors::<1>(first, sectors, time_left);
+        };
+
+        let last_used = sectors.iter().rposition(|sector| *sector != [0; Block::LEN]);
+        let used = last_used.map_or(0, |index| index + 1);
+        let end = if tail.is_reusable {
+            known_used.max(used)
+        } else {
+            BLOCK_SECTORS
+        };
+
+        // The zeros go first. A torn block is then valid for a short read only if it is for a full one.
+        self.write_sectors::<1>(first + used as u32, &sectors[used..end], time_left)?;
+        self.write_sectors::<1>(first, &sectors[..used], time_left)?;
+        if tail.is_reusable {
+            self.zeros.note_write(first, used);
+        }
+        Ok(())
+    }
+
     /// Waits until the card has programmed these sectors, and checks their contents.
     fn read_back(
-        &self,
+        &mut self,
         first: u32,
         written: &[Sector],
         block: &mut [Block],
@@ -241,9 +312,10 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
     ) -> Result<(), DiskError> {
         let first = self.check_range(sector, bytes)?;
         let result = if self.has_multi_block_reads {
+            self.zeros.forget(first, bytes.len() / Block::LEN);
             self.read_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks_mut().0, &time_left)
         } else {
-            self.read_sectors::<1>(first, bytes.as_chunks_mut().0, &time_left)
+            self.read_short(first, bytes.as_chunks_mut().0, &time_left)
         };
         self.finish(result)
     }
@@ -258,8 +330,16 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         let result = if self.has_multi_block_writes {
             self.write_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks().0, &time_left)
         } else {
-            self.write_sectors::<1>(first, bytes.as_chunks().0, &time_left)
+            self.write_short(first, bytes.as_chunks().0, &time_left)
         };
         self.finish(result)
+    }
+
+    fn note_leadership(&mut self, now: Option<Instant>) {
+        self.zeros.note_leadership(now);
+    }
+
+    fn is_drained_by_fence(&self) -> bool {
+        self.is_drained_by_fence
     }
 }

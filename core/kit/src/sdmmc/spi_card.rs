@@ -78,6 +78,16 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> Sdmmc<SpiCard
             ..Self::new(card)?
         })
     }
+
+    /// Declares that this card is the only storage that the boards share. A failover then need not wait for W:
+    /// `SdCard` begins no command while the card is busy, so a new leader's claim follows the old one's last write.
+    ///
+    /// **Do not call this if a leader also writes to another shared device.**
+    #[must_use]
+    pub const fn as_only_shared_storage(mut self) -> Self {
+        self.is_drained_by_fence = true;
+        self
+    }
 }
 
 impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> SpiCard<S, D, F> {

@@ -16,7 +16,7 @@ mod mounts;
 mod power_fence;
 mod rules;
 mod sd_card;
-mod sd_model;
+mod sd_short;
 mod stack;
 mod standard;
 mod swaps;

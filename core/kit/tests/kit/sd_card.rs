@@ -8,24 +8,23 @@ use std::rc::Rc;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::*;
+use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock, poll_once};
 use ostrakon_kit::asynch::AsyncDisk;
 use ostrakon_kit::sdmmc::{self, Sdmmc, SpiSpeed};
 use ostrakon_kit::{BlockingDisk, Clock, Disk, Driver, Kit};
 
-use crate::sd_model::SpiCard;
-
-const LIMIT: Duration = Duration::from_secs(4);
+pub(crate) const LIMIT: Duration = Duration::from_secs(4);
 const DATA: [u8; BLOCK_BYTES] = [0x5a; _];
 
-type CardDriver = Sdmmc<sdmmc::SpiCard<SpiCard, SpiCard, fn(&mut SpiCard, SpiSpeed)>>;
+pub(crate) type CardDriver = Sdmmc<sdmmc::SpiCard<SpiCard, SpiCard, fn(&mut SpiCard, SpiSpeed)>>;
 
-fn boot(card: &SpiCard) -> Result<CardDriver, ostrakon_kit::Error> {
+pub(crate) fn boot(card: &SpiCard) -> Result<CardDriver, ostrakon_kit::Error> {
     Sdmmc::on_spi(card.clone(), card.clone(), |_, _| {})
 }
 
 /// Runs `work` on a board that loses power after this many bytes on the bus.
-fn die_after<T>(card: &SpiCard, bytes: usize, work: impl FnOnce() -> T) -> T {
+pub(crate) fn die_after<T>(card: &SpiCard, bytes: usize, work: impl FnOnce() -> T) -> T {
     card.1.borrow_mut().bytes_left = Some(bytes);
     let result = work();
     card.1.borrow_mut().bytes_left = None;
@@ -37,11 +36,11 @@ fn interrupt_initialization(card: &SpiCard) {
     assert!(die_after(card, 2_000, || boot(card)).is_err() && !card.1.borrow().is_ready);
 }
 
-fn write(driver: &mut impl Driver, sector: u64, bytes: &[u8]) -> Result<(), DiskError> {
+pub(crate) fn write(driver: &mut impl Driver, sector: u64, bytes: &[u8]) -> Result<(), DiskError> {
     driver.write_before(sector, bytes, || Ok(LIMIT))
 }
 
-fn card(program_ms: u64, is_multi_block: bool) -> (SpiCard, CardDriver) {
+pub(crate) fn card(program_ms: u64, is_multi_block: bool) -> (SpiCard, CardDriver) {
     let card = SpiCard(RamDisk::formatted(&VirtualClock::default(), 0), Rc::default());
     card.1.borrow_mut().program_time = Duration::from_millis(program_ms);
     let driver = boot(&card).unwrap();
@@ -52,7 +51,7 @@ fn card(program_ms: u64, is_multi_block: bool) -> (SpiCard, CardDriver) {
     }
 }
 
-fn count(card: &SpiCard, index: u8) -> usize {
+pub(crate) fn count(card: &SpiCard, index: u8) -> usize {
     card.1
         .borrow()
         .commands
