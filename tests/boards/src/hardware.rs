@@ -1,23 +1,31 @@
 //! The parts of a simulated board. Each board has its own time, which its blocking disk advances.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 
 use embedded_io::{ErrorType, Read, ReadReady, Write, WriteReady};
-use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{
     DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal,
     Remains,
 };
 use ostrakon_fakes::Wire;
+use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_kit::{Board, Clock, Driver, Order, TickRate};
 
+use crate::card::new_card;
 use crate::{Loss, Medium, Scheduler, Setup, Signal};
 
 pub(crate) const BITS_PER_SECOND: u32 = 1_000_000;
 const TICK_HZ: u32 = 100;
 const TICK_US: u64 = 1_000_000 / TICK_HZ as u64;
+
+/// The time from a reset to the start of the firmware.
+const BOOT_TIME: Duration = Duration::from_millis(500);
+
+/// `ResetLine` pulses for this long.
+const RESET_PULSE: Duration = Duration::from_millis(25);
 
 #[derive(Default)]
 pub(crate) struct BoardState {
@@ -34,6 +42,20 @@ pub(crate) struct BoardState {
     pub(crate) warning: Cell<Option<ostrakon_kit::Error>>,
     /// The serial line to this board.
     pub(crate) incoming: RefCell<Wire>,
+    /// The board is in reset, and boots at this time.
+    pub(crate) reboots_at: Cell<Option<Instant>>,
+    /// The board is reset after this many more bytes on the card's bus.
+    pub(crate) card_bytes_left: Cell<Option<usize>>,
+}
+
+impl BoardState {
+    pub(crate) fn reset(&self, now: Instant) {
+        for flag in [&self.is_on, &self.leads, &self.serves] {
+            flag.set(false);
+        }
+        self.card_bytes_left.set(None);
+        self.reboots_at.set(Some(now + BOOT_TIME));
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -49,7 +71,7 @@ pub(crate) enum FenceState {
 #[derive(Default)]
 pub(crate) struct Chassis {
     pub(crate) boards: [BoardState; 2],
-    pub(crate) disk: RefCell<Vec<u8>>,
+    pub(crate) disk: Rc<RefCell<Vec<u8>>>,
     pub(crate) is_cable_dead: Cell<bool>,
     pub(crate) blocks_read: Cell<u64>,
     /// The writes of each block.
@@ -57,6 +79,32 @@ pub(crate) struct Chassis {
     pub(crate) medium: Cell<Medium>,
     pub(crate) fence: Cell<FenceState>,
     pub(crate) bus_free_at: Cell<Instant>,
+    card: OnceCell<SpiCard>,
+    pub(crate) sector_writes: Cell<u64>,
+    /// At this time, a dead leader's garbled write spoils this byte of the disk.
+    pub(crate) late_write: Cell<Option<(Instant, usize)>>,
+    /// The blocks whose last byte has changed without a write.
+    pub(crate) rotten_blocks: RefCell<Vec<u64>>,
+}
+
+impl Chassis {
+    pub(crate) fn card(&self) -> &SpiCard {
+        self.card.get_or_init(|| new_card(self.disk.clone()))
+    }
+
+    pub(crate) fn land_late_write(&self, now: Instant) {
+        if let Some((_, offset)) = self.late_write.get().filter(|&(at, _)| at <= now) {
+            self.late_write.set(None);
+            self.disk.borrow_mut()[offset] = 1;
+        }
+    }
+
+    /// Whether only such a byte differs from what was written at this sector.
+    pub(crate) fn has_rotten_tail(&self, sector: u64, stored: &[u8], written: &[u8]) -> bool {
+        let block = sector / (BLOCK_BYTES / SECTOR_BYTES) as u64;
+        self.rotten_blocks.borrow().contains(&block)
+            && stored[..BLOCK_BYTES - 1] == written[..BLOCK_BYTES - 1]
+    }
 }
 
 /// The clock, disk, serial port and pins of one board.
@@ -95,12 +143,12 @@ impl Hardware {
             (Medium::Ideal, _) => (1_000, 0),
             (Medium::SdCard, false) => (500, 200),
             (Medium::SdCard, true) => (2_000, 400),
-            (Medium::SpiBus, false) => (500, 1_600),
-            (Medium::SpiBus, true) => (2_000, 1_600),
+            (Medium::SpiBus | Medium::Sdmmc(_), false) => (500, 1_600),
+            (Medium::SpiBus | Medium::Sdmmc(_), true) => (2_000, 1_600),
         };
         let start = match medium {
             Medium::Ideal => self.now(),
-            Medium::SdCard | Medium::SpiBus => self.now().max(self.chassis.bus_free_at.get()),
+            _ => self.now().max(self.chassis.bus_free_at.get()),
         };
         self.own()
             .now
@@ -170,12 +218,20 @@ impl Board for Hardware {
 
     fn fence(&mut self, _: Instant, _: &FenceRequest) -> Option<FenceOutcome> {
         match self.chassis.fence.get() {
+            _ if !self.own().is_on.get() => None,
             FenceState::Works => {
                 let was_on = self.peer().is_on.replace(false);
                 assert!(
                     !was_on || self.peer().loss.get().is_some(),
                     "a healthy board is fenced"
                 );
+
+                if let Medium::Sdmmc(_) = self.setup.medium {
+                    self.own().now.set(self.now() + RESET_PULSE);
+                }
+                if self.peer().loss.get() == Some(Loss::Reset) {
+                    self.peer().reset(self.now());
+                }
                 Some(self.setup.fence)
             }
             FenceState::Fails => Some(FenceOutcome::Failed),
@@ -199,9 +255,8 @@ impl Board for Hardware {
     }
 
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
-        self.own()
-            .leads
-            .set(matches!(leadership, Leadership::Lead { .. }));
+        let leads = matches!(leadership, Leadership::Lead { .. });
+        self.own().leads.set(leads && self.own().is_on.get());
         Some(Remains::Nothing)
     }
 
@@ -254,7 +309,7 @@ impl WriteReady for Hardware {
 impl Write for Hardware {
     fn write(&mut self, bytes: &[u8]) -> Result<usize, Infallible> {
         let is_listening = self.peer().is_on.get() && self.peer().boots_at.get() <= self.now();
-        if is_listening && !self.chassis.is_cable_dead.get() {
+        if is_listening && self.own().is_on.get() && !self.chassis.is_cable_dead.get() {
             self.peer()
                 .incoming
                 .borrow_mut()

@@ -3,6 +3,9 @@
 
 #![forbid(unsafe_code)]
 
+mod card;
+#[cfg(test)]
+mod card_search;
 mod hardware;
 mod loss;
 #[cfg(test)]
@@ -10,9 +13,10 @@ mod tests;
 
 use std::rc::Rc;
 
+use card::Storage;
 use hardware::{BITS_PER_SECOND, Chassis, Hardware};
 pub use loss::Loss;
-use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{Config, Duration, Elector, FenceOutcome, Instant};
 use ostrakon_fakes::format_volume;
@@ -63,6 +67,19 @@ pub enum Medium {
     SdCard,
     /// The same card on a bus of about 20 Mbit/s, where each block takes 1.6 ms.
     SpiBus,
+    /// That card and bus at the level of bytes, under the kit's `Sdmmc` and embedded-sdmmc's `SdCard`.
+    Sdmmc(CardUse),
+}
+
+/// How a board sets `Sdmmc` up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CardUse {
+    /// With `as_only_shared_storage`, as in the guide.
+    OnlyStorage,
+    /// Without it, so that a successor waits for W.
+    OneOfSeveral,
+    /// The same, and it moves all sectors of each block, as release 0.9.1 does.
+    WholeBlocks,
 }
 
 /// The declared size of the volume, which decides the length of the store's log.
@@ -136,6 +153,16 @@ impl Setup {
             volume: Volume::Small,
         }
     }
+
+    /// Boards that share an SD card as in the guide, whose fence only resets the peer.
+    pub const fn on_card(role: Role, silence_ms: Option<u64>, usage: CardUse) -> Self {
+        Self {
+            write_time_ms: Some(12_000),
+            fence: FenceOutcome::Done,
+            medium: Medium::Sdmmc(usage),
+            ..Self::new(role, silence_ms, 4)
+        }
+    }
 }
 
 /// The cost of one failover.
@@ -162,7 +189,7 @@ const QUIET_TIME: Duration = Duration::from_secs(140);
 /// Turns a livelock into a failure.
 const STALLED_TURNS_MAX: u32 = 100_000;
 
-type Disk = BlockingDisk<'static, Hardware>;
+type Disk = BlockingDisk<'static, Storage>;
 
 enum Firmware {
     Elector(Box<Kit<Hardware, Disk, Hardware>>, &'static mut Elector),
@@ -183,7 +210,10 @@ impl Controller {
         hardware.own().boots_at.set(hardware.now());
         let setup = hardware.setup;
         let part = || hardware.clone();
-        let disk = BlockingDisk::new(part(), vec![0; setup.buffer_kib * 1024].leak()).expect("a buffer");
+        let storage = (0..3)
+            .find_map(|_| Storage::open(part()))
+            .expect("a working card");
+        let disk = BlockingDisk::new(storage, vec![0; setup.buffer_kib * 1024].leak()).expect("a buffer");
         let adjust = |config: &mut Config| {
             config.silence_max = setup.silence_ms.map_or(config.silence_max, Duration::from_millis);
             config.write_time_max = setup
@@ -220,6 +250,7 @@ impl Controller {
         for flag in &[&state.is_on, &state.leads, &state.serves] {
             flag.set(false);
         }
+        state.reboots_at.set(None);
         state.incoming.take();
         state.events.take();
         state.warning.take();
@@ -239,13 +270,17 @@ impl Controller {
     fn due_at(&self) -> Instant {
         let state = self.hardware.own();
         if !state.is_on.get() || matches!(state.loss.get(), Some(Loss::Hang)) {
-            return Instant::NEVER;
+            return state.reboots_at.get().unwrap_or(Instant::NEVER);
         }
         let arrival = self.hardware.own().incoming.borrow().next_arrival();
         self.wake_at.min(arrival).max(self.hardware.now())
     }
 
     fn turn(&mut self) {
+        if let Some(at) = self.hardware.own().reboots_at.get() {
+            return self.reboot(at);
+        }
+
         let before = self.hardware.own().now.replace(self.due_at());
         let sleep = match &mut self.firmware {
             Firmware::Elector(kit, elector) => kit.poll_elector(elector).continue_value(),
@@ -254,6 +289,9 @@ impl Controller {
         if sleep.is_none() && self.hardware.own().loss.get() == Some(Loss::Disk) {
             // The run has ended. The board keeps its power, but cannot boot without a disk.
             return self.hardware.own().loss.set(Some(Loss::Hang));
+        }
+        if sleep.is_none() && self.hardware.own().loss.get() == Some(Loss::Reset) {
+            return self.hardware.own().reset(self.hardware.now());
         }
         self.wake_at = self.hardware.sleep_end(sleep.expect("the board keeps running"));
         self.stalled_turns = if self.hardware.now() == before {
@@ -326,6 +364,12 @@ impl Pair {
             && board.due_at() < self.now
         {
             board.turn();
+            let leaders = self
+                .chassis
+                .boards
+                .iter()
+                .filter(|it| it.is_on.get() && it.leads.get());
+            assert!(leaders.count() < 2, "two boards lead");
         }
     }
 
@@ -369,6 +413,7 @@ impl Pair {
     /// Lets the leader put 16 bytes to each of 100 keys in turn, with this pause after each put.
     pub fn put_many(&mut self, puts: u64, pause: Duration) -> Wear {
         self.chassis.writes.borrow_mut().fill(0);
+        self.chassis.sector_writes.set(0);
         for number in 0..puts {
             let leader = &mut self.boards[0];
             let Firmware::Voter(node) = &mut leader.firmware else {
@@ -383,8 +428,9 @@ impl Pair {
             self.run(pause);
         }
         let writes: &[u64] = &self.chassis.writes.borrow();
+        let on_card = self.chassis.sector_writes.get() * SECTOR_BYTES as u64;
         Wear {
-            bytes: writes.iter().sum::<u64>() * BLOCK_BYTES as u64 / puts,
+            bytes: (writes.iter().sum::<u64>() * BLOCK_BYTES as u64 + on_card) / puts,
             hottest_percent: writes.iter().copied().fold(0, u64::max) as f64 * 100.0 / puts as f64,
         }
     }
@@ -401,6 +447,14 @@ impl Pair {
         const SECONDS: u64 = 120;
         self.quiesce();
         self.blocks_written_in(Duration::from_secs(SECONDS)) * (86_400 / SECONDS)
+    }
+
+    /// The write commands per second that the idle pair sends to its card, over a minute.
+    pub fn card_writes_per_second(&mut self) -> f64 {
+        self.quiesce();
+        self.chassis.sector_writes.set(0);
+        self.run(Duration::from_secs(60));
+        self.chassis.sector_writes.get() as f64 / 60.0
     }
 
     /// Cuts the leader's power, and runs until the standby serves.

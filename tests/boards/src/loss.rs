@@ -11,6 +11,8 @@ use crate::{Firmware, Pair};
 pub enum Loss {
     /// It loses its power.
     Power,
+    /// It is reset, and boots again after 500 ms. So it does after a fence.
+    Reset,
     /// Each of its disk requests fails.
     Disk,
     /// Its cable is pulled, and it reports that at once.
@@ -30,6 +32,7 @@ impl Pair {
         state.loss.set(Some(loss));
         match loss {
             Loss::Power => leader.power_off(),
+            Loss::Reset => state.reset(began),
             Loss::Link => {
                 self.chassis.is_cable_dead.set(true);
                 state.order.set(Some(Order::Reachable(false)));

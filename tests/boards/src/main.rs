@@ -5,7 +5,8 @@
 use std::ops::Range;
 use std::process::ExitCode;
 
-use ostrakon_boards::{Failover, Loss, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
+use ostrakon_boards::{CardUse, Failover, Loss, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
+use ostrakon_core::bounds::SECTOR_BYTES;
 use ostrakon_core::{Duration, FenceOutcome};
 
 const HELP: &str = "\
@@ -23,6 +24,14 @@ const HEAD: &str = "\
 const LOSS_HEAD: &str = "\
 | boards | `silence_max` | W | buffer | power, ms | disk, ms | link, ms | hang, ms |
 |---|--:|--:|--:|--:|--:|--:|--:|";
+
+const REBOOT_HEAD: &str = "\
+| boards | `silence_max` | disk | old leader stays off, ms | boots again, ms |
+|---|--:|---|--:|--:|";
+
+const CARD_WEAR_HEAD: &str = "\
+| sectors that the leader writes | bytes per put | write commands per put | write commands per second of idle electors |
+|---|--:|--:|--:|";
 
 const WEAR_HEAD: &str = "\
 | `volume_bytes` | puts | bytes written per put | writes to the hottest block per 100 puts |
@@ -113,11 +122,7 @@ fn row(setup: Setup) -> String {
         .collect();
     format!(
         "| {} | {} | {} KiB | {} | {} ({}) | {} | {} | {} |",
-        if setup.role == Role::Electors {
-            "electors"
-        } else {
-            "voters"
-        },
+        name_of(setup.role),
         setting(setup.silence_ms),
         setup.buffer_kib,
         others.join(", "),
@@ -131,7 +136,8 @@ fn row(setup: Setup) -> String {
 
 fn loss_rows() -> Vec<String> {
     let mut rows = Vec::new();
-    for (role, name) in [(Role::Electors, "electors"), (Role::Voters, "voters")] {
+    for role in [Role::Electors, Role::Voters] {
+        let name = name_of(role);
         for (silence_ms, write_time_ms, buffer_kib, signal) in [
             (None, None, 32, Signal::None),
             (Some(100), None, 32, Signal::None),
@@ -161,15 +167,91 @@ fn loss_cell(setup: Setup, loss: Loss) -> String {
     if (setup.role, loss) == (Role::Electors, Loss::Link) {
         return "no link".to_owned();
     }
-    let mut times: Vec<u64> = seeds(setup.role)
-        .map(|seed| Pair::settled(setup, seed).lose_leader(loss).as_millis_ceil())
-        .collect();
+    spread(seeds(setup.role).map(|seed| Pair::settled(setup, seed).lose_leader(loss)))
+}
+
+/// The median, and the slowest in brackets.
+fn spread(times: impl Iterator<Item = Duration>) -> String {
+    let mut times: Vec<u64> = times.map(Duration::as_millis_ceil).collect();
     times.sort_unstable();
     format!(
         "{} ({})",
         grouped(times[times.len() / 2]),
         grouped(times[times.len() - 1])
     )
+}
+
+fn reboot_rows() -> Vec<String> {
+    let on_bus = |role, silence_ms| Setup {
+        medium: Medium::SpiBus,
+        ..Setup::new(role, silence_ms, 32)
+    };
+    let guide = |role, silence_ms| Setup::on_card(role, silence_ms, CardUse::OnlyStorage);
+    let waiting = Setup::on_card(Role::Electors, None, CardUse::OneOfSeveral);
+
+    let rows = [
+        (guide(Role::Electors, None), "`Sdmmc`"),
+        (waiting, "`Sdmmc`, with other shared storage"),
+        (on_bus(Role::Electors, None), "SPI bus"),
+        (guide(Role::Voters, None), "`Sdmmc`"),
+        (guide(Role::Voters, Some(100)), "`Sdmmc`"),
+        (on_bus(Role::Voters, None), "SPI bus"),
+        (on_bus(Role::Voters, Some(100)), "SPI bus"),
+    ];
+    let row = |(setup, disk): (Setup, &str)| {
+        let [off, back] = [Loss::Power, Loss::Reset].map(|loss| reboot_cell(setup, loss));
+        let boards = name_of(setup.role);
+        format!(
+            "| {boards} | {} | {disk} | {off} | {back} |",
+            setting(setup.silence_ms)
+        )
+    };
+    rows.map(row).into()
+}
+
+/// The store has some puts in its log, which a successor must copy.
+fn reboot_cell(setup: Setup, loss: Loss) -> String {
+    let runs = if setup.role == Role::Electors { 15 } else { 5 };
+    spread((0..runs).map(|seed| {
+        let mut pair = Pair::settled(setup, seed);
+        if setup.role == Role::Voters {
+            pair.put_many(100 + seed, Duration::ZERO);
+            pair.put_many(1, Duration::from_secs(10));
+        }
+        pair.lose_leader(loss)
+    }))
+}
+
+fn card_wear_rows() -> Vec<String> {
+    let row = |(usage, name): (CardUse, &str)| {
+        let mut voters = Pair::settled(Setup::on_card(Role::Voters, None, usage), 0);
+        voters.put_many(200, Duration::ZERO);
+        let bytes = voters.put_many(400, Duration::ZERO).bytes;
+
+        let mut electors = Pair::settled(Setup::on_card(Role::Electors, None, usage), 0);
+        format!(
+            "| {name} | {} | {:.1} | {:.1} |",
+            grouped(bytes),
+            bytes as f64 / SECTOR_BYTES as f64,
+            electors.card_writes_per_second()
+        )
+    };
+    [
+        (CardUse::OnlyStorage, "without its own zeros, as in the guide"),
+        (
+            CardUse::WholeBlocks,
+            "all, as behind a wrapper without `note_leadership`",
+        ),
+    ]
+    .map(row)
+    .into()
+}
+
+const fn name_of(role: Role) -> &'static str {
+    match role {
+        Role::Electors => "electors",
+        Role::Voters | Role::VotersWithDeadCable => "voters",
+    }
 }
 
 fn setting(ms: Option<u64>) -> String {
@@ -220,7 +302,9 @@ fn main() -> ExitCode {
                 println!("{}", row(setup));
             }
             println!("\n{LOSS_HEAD}\n{}", loss_rows().join("\n"));
+            println!("\n{REBOOT_HEAD}\n{}", reboot_rows().join("\n"));
             println!("\n{WEAR_HEAD}\n{}", wear_rows().join("\n"));
+            println!("\n{CARD_WEAR_HEAD}\n{}", card_wear_rows().join("\n"));
         }
         Some("--help" | "-h") => print!("{HELP}"),
         Some(other) => {
@@ -246,7 +330,9 @@ mod tests {
                 .into_iter()
                 .map(row)
                 .chain(loss_rows())
+                .chain(reboot_rows())
                 .chain(wear_rows())
+                .chain(card_wear_rows())
             {
                 assert!(
                     page.contains(&row),
