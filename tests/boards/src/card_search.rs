@@ -55,7 +55,7 @@ impl Search {
             return;
         };
 
-        if let Some(result) = node.result(|_| ()) {
+        if let Some(result) = board.answer.take() {
             let put = self.open[slot].take();
             self.acknowledged.extend(put.filter(|_| result.is_ok()));
         }

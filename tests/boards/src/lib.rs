@@ -202,6 +202,8 @@ struct Controller {
     wake_at: Instant,
     /// The turns since the board's time last advanced.
     stalled_turns: u32,
+    /// The result of a call that was begun. A node does not sleep until it is taken.
+    answer: Option<Result<(), kv::Error>>,
 }
 
 impl Controller {
@@ -240,6 +242,7 @@ impl Controller {
         Self {
             wake_at: hardware.now(),
             stalled_turns: 0,
+            answer: None,
             hardware,
             firmware,
         }
@@ -284,7 +287,11 @@ impl Controller {
         let before = self.hardware.own().now.replace(self.due_at());
         let sleep = match &mut self.firmware {
             Firmware::Elector(kit, elector) => kit.poll_elector(elector).continue_value(),
-            Firmware::Voter(node) => node.poll().ok(),
+            Firmware::Voter(node) => {
+                let sleep = node.poll().ok();
+                self.answer = node.result(|_| ()).or(self.answer);
+                sleep
+            }
         };
         if sleep.is_none() && self.hardware.own().loss.get() == Some(Loss::Disk) {
             // The run has ended. The board keeps its power, but cannot boot without a disk.

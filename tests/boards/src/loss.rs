@@ -49,11 +49,7 @@ impl Pair {
             let standby = &mut self.boards[1];
             let serves = match &mut standby.firmware {
                 Firmware::Elector(..) => standby.hardware.own().leads.get(),
-                Firmware::Voter(node) => node
-                    .result(|_| ())
-                    .transpose()
-                    .expect("an acknowledged put")
-                    .is_some(),
+                Firmware::Voter(_) => standby.answer.transpose().expect("an acknowledged put").is_some(),
             };
             let time = standby.hardware.own().now.get().since(began);
             if serves {
