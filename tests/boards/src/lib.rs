@@ -203,7 +203,7 @@ struct Controller {
     /// The turns since the board's time last advanced.
     stalled_turns: u32,
     /// The result of a call that was begun. A node does not sleep until it is taken.
-    answer: Option<Result<(), kv::Error>>,
+    answer: Option<Result<bool, kv::Error>>,
 }
 
 impl Controller {
