@@ -411,6 +411,33 @@ mod tests {
     use super::*;
 
     #[test]
+    fn forked_copy_neither_writes_nor_frees_the_parents_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let [image, data] = ["image", "data"].map(|name| dir.path().join(name));
+        let stored = ostrakon_harness::released::stored("0.3.0/store.img").unwrap();
+        std::fs::write(&image, stored).unwrap();
+        std::fs::write(&data, [0; 4096]).unwrap();
+
+        let volume = Volume::open(&image, Access::Read).unwrap();
+        let disks = DataDisks::open(&[data], volume.device()).unwrap();
+        let spec = Spec::new("any", 1, 8, 8).with_fenced_clients(1);
+        let mut copy = Connection::start(volume, spec, UNMOUNT_TIMEOUT).unwrap();
+        let (runtime, rid) = (RuntimeDir::at(dir.path()), copy.rid);
+        copy.lock = Some(runtime.lock(copy.shared.volume, rid).unwrap());
+        copy.disks = disks;
+        copy.process += 1;
+
+        assert!(copy.write_at(0, &[1; 4096], 0).is_err());
+        assert_eq!(copy.call(b""), Err(CallError::Forked));
+        copy.shared.orders.give(Order::Unmount);
+        assert_eq!(copy.close(), Err(CallError::Forked));
+        assert!(matches!(
+            runtime.look_everywhere(rid),
+            crate::runtime::Found::Alive(_)
+        ));
+    }
+
+    #[test]
     fn artificial_boot_ids_are_refused_except_in_a_trial() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("proc/vz")).unwrap();
