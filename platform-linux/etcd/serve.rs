@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::select_all;
 use ostrakon_linux::cli::front::{Audience, Settings, Target, Url, ignores_hangups};
-use ostrakon_linux::gateway_support::{Limit, REQUEST_BYTES_MAX, log};
+use ostrakon_linux::gateway_support::{Heartbeat, Limit, REQUEST_BYTES_MAX, log};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         () = gateway.store.link.supervise(gateway.settings.no_leader_timeout) => {}
         () = compaction::run(&gateway.store, &itself.account, gateway.settings.retention()) => {}
         () = keep_reporting(&gateway.settings, target.voter, tls, gateway.is_auth_off()) => {}
-        () = stop.wait() => {}
+        () = stop.wait(&gateway) => {}
     }
     server.stop().await;
     gateway.store.link.close().await;
@@ -152,12 +152,17 @@ impl ShutdownSignal {
         })
     }
 
-    async fn wait(&mut self) {
+    async fn wait(&mut self, gateway: &Arc<Gateway>) {
         let line_ends = async {
             self.parent.writable().await?;
             loop {
                 // The first byte signals readiness, and later ones are heartbeats.
-                let _ = self.parent.try_write(&[1]);
+                let heartbeat = if gateway.awaits_import() {
+                    Heartbeat::AwaitsImport
+                } else {
+                    Heartbeat::Serves
+                };
+                let _ = self.parent.try_write(&[heartbeat as u8]);
                 let Ok(ready) = tokio::time::timeout(HEARTBEAT_INTERVAL, self.parent.readable()).await else {
                     continue;
                 };

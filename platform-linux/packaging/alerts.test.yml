@@ -421,3 +421,14 @@ tests:
         exp_samples:
           - {labels: '{alertname="OstrakonDisconnected"}', value: 2}
           - {labels: '{alertname="OstrakonNoVolume"}', value: 1}
+  - name: a leader that serves no clients
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1x5}
+      - {series: 'ostrakon_outage{volume="v",instance="a"}', values: 0x5}
+      - {series: 'ostrakon_outage{volume="v",instance="b"}', values: 0 1x4}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="OstrakonOutage"}', value: 1}

@@ -26,6 +26,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The service is not ready on any host. Run `ostrakon status`.
+      - alert: OstrakonOutage
+        expr: >
+          max by (volume) (ostrakon_outage) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A host leads, but its store, its application or all gateways refuse clients. Run `ostrakon status`.
       - alert: OstrakonServiceUnhealthy
         expr: >
           max by (volume) (ostrakon_service_ready - ostrakon_service_healthy) == 1

@@ -130,6 +130,16 @@ impl Gateway {
         self.registry.is_auth_off.subscribe()
     }
 
+    /// Whether the last call has found an unfinished import. If so, this checks again in the background.
+    pub(crate) fn awaits_import(self: &Arc<Self>) -> bool {
+        let is_unfinished = self.registry.has_unfinished_import();
+        if is_unfinished {
+            let gateway = Arc::clone(self);
+            tokio::spawn(async move { gateway.registry.refresh().await });
+        }
+        is_unfinished
+    }
+
     pub(crate) fn begin_stop(&self) {
         self.is_stopping.send_replace(true);
     }

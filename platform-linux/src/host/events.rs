@@ -110,6 +110,8 @@ pub enum Notice {
     Impaired(Part, Option<String>),
     /// The space usage of the store that this host runs. `None` when it has stopped.
     StoreFill(Option<Fill>),
+    /// Whether the cluster has a leader, and still serves no client of its store, application or gateways.
+    Outage(bool),
     /// For lack of space, the store has dropped this many more revisions younger than five minutes.
     HistoryDropped(u64),
     /// The replication status, in replicated mode.

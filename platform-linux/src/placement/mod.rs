@@ -38,6 +38,7 @@ mod local_monitor;
 mod member;
 mod network;
 mod node_service;
+mod outage;
 mod poller;
 mod profile;
 pub(crate) mod roster;

@@ -147,6 +147,11 @@ impl Metrics {
         self.publish();
     }
 
+    pub(super) fn set_outage(&mut self, is_down: bool) {
+        self.voter.get_or_insert_default().has_outage = is_down;
+        self.publish();
+    }
+
     /// Marks the last state as that of a planned stop, so that the file does not count as stale.
     pub(super) const fn mark_stopped(&mut self) {
         self.is_stopped = true;

@@ -83,6 +83,13 @@ impl Reporter {
 
     /// Reports an event, without waiting for the log or the metrics file.
     pub(crate) fn emit(&mut self, event: &HostEvent) {
+        if let HostEvent::Notice(Notice::Outage(is_down)) = *event {
+            // The log already has its cause.
+            if let Some(metrics) = &mut self.metrics {
+                metrics.set_outage(is_down);
+            }
+            return;
+        }
         if let HostEvent::Notice(Notice::StoreFill(fill)) = *event {
             // Store usage changes too often to log, so it only updates the metrics.
             if let Some(metrics) = &mut self.metrics {

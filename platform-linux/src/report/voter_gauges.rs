@@ -11,6 +11,7 @@ pub(super) struct VoterGauges {
     /// This host's self-check has found that it could not take over.
     is_unfit: bool,
     successors: usize,
+    pub(super) has_outage: bool,
     /// Revisions less than five minutes old that were compacted for lack of space.
     young_revisions_dropped: u64,
     /// `None` on a volume with one disk.
@@ -45,6 +46,11 @@ impl VoterGauges {
                 "unfit",
                 "Whether this standby's setup would keep it from taking over.",
                 (self.is_unfit && !leads).into(),
+            ),
+            (
+                "outage",
+                "Whether the leader's store or application, or every etcd gateway, serves no clients.",
+                (self.has_outage && connected).into(),
             ),
             (
                 "store_full",

@@ -4,10 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+use crate::gateway_support::Heartbeat;
 use crate::placement::roster::ClientAccess;
 
-/// The gateway's heartbeat, which may arrive in the middle of a report.
-const HEARTBEAT: u8 = 1;
 const REPORT_BYTES_MAX: usize = 64 << 10;
 
 /// Which clients a gateway admits. It sends this as a line of JSON after each change.
@@ -37,6 +36,7 @@ struct Shared {
     fault: Option<GatewayFault>,
     report: Option<Arc<GatewayReport>>,
     incomplete_line: Vec<u8>,
+    awaits_import: bool,
 }
 
 impl GatewayHealth {
@@ -50,8 +50,10 @@ impl GatewayHealth {
 
     /// Handles bytes from the gateway's socket.
     pub(crate) fn receive(&self, bytes: &[u8]) {
-        for &byte in bytes.iter().filter(|&&byte| byte != HEARTBEAT) {
-            if byte == b'\n' {
+        for &byte in bytes {
+            if byte == Heartbeat::Serves as u8 || byte == Heartbeat::AwaitsImport as u8 {
+                self.shared().awaits_import = byte == Heartbeat::AwaitsImport as u8;
+            } else if byte == b'\n' {
                 let line = std::mem::take(&mut self.shared().incomplete_line);
                 if let Ok(report) = serde_json::from_slice(&line) {
                     self.shared().report = Some(Arc::new(report));
@@ -60,6 +62,10 @@ impl GatewayHealth {
                 self.shared().incomplete_line.push(byte);
             }
         }
+    }
+
+    pub(super) fn awaits_import(&self) -> bool {
+        self.shared().awaits_import
     }
 
     pub(super) fn report(&self) -> Option<Arc<GatewayReport>> {

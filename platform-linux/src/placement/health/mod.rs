@@ -61,6 +61,7 @@ use self::ports::{PortProbes, ProbeListener};
 use self::space::{HistoryDrops, SpaceMonitor};
 use super::exchange::Exchange;
 use super::network::{Network, NetworkState, lost_link};
+use super::outage::OutageWatch;
 use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::self_check::{SelfCheck, truncate_reason};
 use super::successors::SuccessorWatch;
@@ -131,6 +132,7 @@ pub(crate) struct HealthMonitor {
     /// The self-check failures that were last reported.
     reasons: Vec<String>,
     successors: SuccessorWatch,
+    outage: OutageWatch,
 }
 
 impl HealthMonitor {
@@ -175,6 +177,7 @@ impl HealthMonitor {
             is_route_ignored: false,
             reasons: Vec::new(),
             successors: SuccessorWatch::default(),
+            outage: OutageWatch::default(),
             own,
         }
     }
@@ -594,6 +597,10 @@ impl HealthMonitor {
             (self.roster.is_some() || self.exchange.is_unsupported()) && snapshot.is_some() == has_service;
         if std::mem::take(&mut self.has_response) && is_complete {
             notices.extend(self.successors.poll(now, mount, self.roster.as_ref(), snapshot));
+            notices.extend(
+                self.outage
+                    .poll(self.roster.as_ref(), self.gateway.awaits_import()),
+            );
         }
         let bulletin = (has_service && member.is_none()).then(|| self.bulletin.send(now, mount));
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {

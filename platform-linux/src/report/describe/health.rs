@@ -41,6 +41,15 @@ pub(super) fn fill(fill: Option<Fill>) -> Description {
     new_description("store_fill", json!({ "fill": fill }), text)
 }
 
+pub(super) fn outage(is_down: bool) -> Description {
+    let text = if is_down {
+        "the cluster has a leader, but serves no clients"
+    } else {
+        "the cluster serves clients again"
+    };
+    new_description("outage", json!({ "is_down": is_down }), text)
+}
+
 pub(super) fn history_dropped(revisions: u64) -> Description {
     let text = format!(
         "the store has dropped history less than five minutes old for lack of space (revisions: \

@@ -140,7 +140,15 @@ fn has_thread(process: u32, name: &str) -> bool {
 #[tokio::test]
 async fn gateway_is_unavailable_while_an_import_is_unfinished() {
     let fixture = store("16M");
-    let gateway = Gateway::with_voter(&fixture, &["--io-delay-ms", "50"]);
+    let metrics = fixture.image().with_file_name("metrics");
+    let options = ["--io-delay-ms", "50", "--metrics-file", metrics.to_str().unwrap()];
+    let await_outage = |value: &str| {
+        let is_shown = |line: &str| line.starts_with("ostrakon_outage{") && line.ends_with(value);
+        until("the gauge", || {
+            fs::read_to_string(&metrics).unwrap().lines().any(is_shown)
+        });
+    };
+    let gateway = Gateway::with_voter(&fixture, &options);
     let client = gateway.client().await;
     let key = encoded("0");
     client.call("kv/range", json!({ "key": key })).await;
@@ -191,7 +199,10 @@ async fn gateway_is_unavailable_while_an_import_is_unfinished() {
         "{status}"
     );
 
+    await_outage(" 1");
+
     fixture.expect(0, &["kv", "accept-import", "IMAGE"]);
+    await_outage(" 0");
     assert_eq!(client.read("0").await["value"], encoded("v"));
     assert_eq!(client.get("health").await.0, 200);
     await_health(&client, true).await;
