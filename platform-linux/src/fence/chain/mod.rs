@@ -121,7 +121,7 @@ impl<'a> Chain<'a> {
             match call.fence(limit, attempt) {
                 Ok(()) => {
                     call.covers_address = is_client(&host)
-                        && !sections.of(&call.agent).has_line_for(&host)
+                        && !sections.of(&call.agent).has_line_for_a_node()
                         && call.agent.powers_off_machine();
                     return Some(call);
                 }

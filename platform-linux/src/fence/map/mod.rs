@@ -308,10 +308,9 @@ impl Section {
         (may_use_common && self.common.is_some()).then(|| self.common_params())
     }
 
-    /// Whether this node has its own line, which may name something smaller than its host.
-    pub(super) fn has_line_for(&self, node: &LogEntry) -> bool {
-        (self.lines.iter())
-            .any(|line| matches!(line.selector, HostSelector::Rid(named) if named == node.ballot.rid))
+    /// Whether any node has its own line, which may name something smaller than its host.
+    pub(super) fn has_line_for_a_node(&self) -> bool {
+        (self.lines.iter()).any(|line| matches!(line.selector, HostSelector::Rid(_)))
     }
 
     pub(super) fn params(&self, line: &Line) -> HostParams {

@@ -61,6 +61,8 @@ pub(super) struct ClientFences {
     reload_at: Instant,
     clients: BTreeMap<Rid, Progress>,
     running: Option<FencedClient>,
+    /// The table when that fence began. A later client may have started after the power returned.
+    table_before_fence: Vec<LogEntry>,
     /// Why the first few clients are not fenced yet.
     pub(super) obstacles: BTreeMap<String, String>,
 }
@@ -95,6 +97,7 @@ impl ClientFences {
             reload_at: Instant(0),
             clients: BTreeMap::new(),
             running: None,
+            table_before_fence: Vec::new(),
             obstacles: BTreeMap::new(),
         }
     }
@@ -152,7 +155,7 @@ impl ClientFences {
         }
         if let Some((report, client)) = self.fencer.next_report().zip(self.running) {
             self.running = None;
-            let table = server.fenced_clients().map(|other| client_as_victim(&other));
+            let table = self.table_before_fence.drain(..);
             self.powered_off
                 .add(now, &client_as_victim(&client), &report, table);
             notices.extend(self.record(now, &client, report));
@@ -164,6 +167,10 @@ impl ClientFences {
         }
         if self.running.is_none() {
             notices.extend(self.start_next(now, &quarantined));
+            if self.running.is_some() {
+                let table = server.fenced_clients().map(|other| client_as_victim(&other));
+                self.table_before_fence = table.collect();
+            }
         }
         // The agent is cancelled if the client has released itself, or this node no longer leads.
         self.fencer.supervise(|victim, _| match find(victim.rid) {
