@@ -173,7 +173,8 @@ fn unsupported_feature(certificate: &X509Certificate<'_>) -> Option<Error> {
     has_critical_policies(certificate).then(|| {
         refused(
             "the certificate or an intermediate one has a critical certificatePolicies extension, so the CA that \
-             has signed the client's certificate must itself be in --trusted-ca-file. If you trust that CA, add it",
+             has signed the client's certificate must itself be in --trusted-ca-file, and have no name constraints. \
+             Otherwise reissue the certificate without `critical`",
         )
     })
 }
