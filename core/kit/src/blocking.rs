@@ -294,6 +294,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         };
         let length = self
             .confirm_volume(clock, &request)
+            .inspect_err(|_| self.driver.note_leadership(None))
             .and_then(|()| self.execute_guarded(clock, &request));
         let error = length.err();
         let now = clock.now();

@@ -237,7 +237,10 @@ fn card_wear_rows() -> Vec<String> {
         )
     };
     [
-        (CardUse::OnlyStorage, "without its own zeros, as in the guide"),
+        (
+            CardUse::OnlyStorage,
+            "all but those that it has already zeroed, as in the guide",
+        ),
         (
             CardUse::WholeBlocks,
             "all, as behind a wrapper without `note_leadership`",

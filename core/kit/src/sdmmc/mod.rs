@@ -235,7 +235,8 @@ impl<D: BlockDevice> Sdmmc<D> {
 
         let last_used = sectors.iter().rposition(|sector| *sector != [0; Block::LEN]);
         let used = last_used.map_or(0, |index| index + 1);
-        let end = if tail.is_reusable {
+        let is_refresh_due = tail.is_reusable && tail.unread_from.is_some() && self.zeros.count_heartbeat();
+        let end = if tail.is_reusable && !is_refresh_due {
             known_used.max(used)
         } else {
             BLOCK_SECTORS

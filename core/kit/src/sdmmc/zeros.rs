@@ -12,11 +12,16 @@ const BLOCKS_MAX: usize = 128;
 /// After this time each block is written in full again, so that no zero sector ages unnoticed.
 const AGE_MAX: Duration = Duration::from_secs(3_600);
 
+/// One in this many heartbeats is written in full. No read shows this board a corrupt tail there, but a peer that
+/// reads all sectors would stop reporting. The number is odd, because heartbeats alternate between two blocks.
+const HEARTBEAT_PERIOD: u8 = 63;
+
 const WHOLE: u8 = BLOCK_SECTORS as u8;
 
 pub(super) struct KnownZeros {
     /// `None` unless this board leads.
     since: Option<Instant>,
+    heartbeats: u8,
     /// The first sector of each remembered block. A block has one possible place, and displaces the earlier one.
     firsts: [u32; BLOCKS_MAX],
     /// The sectors of that block that precede its zeros.
@@ -30,6 +35,7 @@ const fn place_of(first: u32) -> usize {
 impl KnownZeros {
     pub(super) const NONE: Self = Self {
         since: None,
+        heartbeats: 0,
         firsts: [0; _],
         used: [WHOLE; _],
     };
@@ -57,6 +63,12 @@ impl KnownZeros {
                 *used = WHOLE;
             }
         }
+    }
+
+    /// Returns whether this heartbeat must be written in full.
+    pub(super) const fn count_heartbeat(&mut self) -> bool {
+        self.heartbeats = (self.heartbeats + 1) % HEARTBEAT_PERIOD;
+        self.heartbeats == 0
     }
 
     /// How many leading sectors of this block may hold anything else than zeros.

@@ -122,6 +122,19 @@ fn zeros_are_forgotten_whenever_they_are_in_doubt() {
 }
 
 #[test]
+fn heartbeats_soon_repair_a_corrupt_tail() {
+    let (card, mut driver) = leading_driver();
+    let heartbeat = block(Kind::Doorbell, 88, 1);
+    commands_of(&card, &mut driver, &heartbeat);
+
+    spoil_tail(&card, AT);
+    for _ in 0..63 {
+        write(&mut driver, SECTOR, &heartbeat).unwrap();
+    }
+    assert!(stored(&card, AT) == heartbeat);
+}
+
+#[test]
 fn write_before_the_leadership_proves_nothing() {
     let (card, mut driver) = card(0, false);
     let short = block(Kind::StoreLog, 300, 1);
@@ -332,7 +345,7 @@ fn heartbeats_are_short_after_w_unless_an_old_wrapper_hides_the_leadership() {
     for is_async in [false, true] {
         let (card, driver) = card_of_dead_leader();
         let commands = commands_per_second(&card, driver, is_async);
-        assert!((8..=11).contains(&commands), "{commands}");
+        assert!((8..=18).contains(&commands), "{commands}");
 
         let (card, driver) = card_of_dead_leader();
         let commands = commands_per_second(&card, OldWrapper(driver), is_async);

@@ -65,7 +65,8 @@ pub struct ostrakon_pins {
     /// for an SD card.
     pub hold_max_us: u32,
     /// 1 if no write outlives the peer's reset, so that a failover need not wait for W. This holds for an
-    /// FRAM, but not for an SD card. It must be the same on both controllers.
+    /// FRAM. For an SD card, it needs a driver that waits until the card is not busy before each command. It must be
+    /// the same on both controllers.
     pub is_drained: u32,
     /// The pulse length that the peer's reset input needs. Values below 1000, such as 0, mean 25000.
     pub reset_pulse_us: u32,
