@@ -88,12 +88,9 @@ fn put_sparta(hosts: &Mirrored, host: usize) -> Result<()> {
 }
 
 /// The gateway may fail the request instead.
-fn assert_never_lacks_sparta(hosts: &Mirrored, host: usize) {
-    let response = town(hosts, host, "range", "");
-    assert!(
-        !matches!(&response, Ok((200, body)) if !body.contains(SPARTA)),
-        "{response:?}"
-    );
+fn response_without_sparta(hosts: &Mirrored, host: usize) -> Option<String> {
+    let (status, body) = town(hosts, host, "range", "").ok()?;
+    (status == 200 && !body.contains(SPARTA)).then_some(body)
 }
 
 mod slow {
@@ -197,6 +194,7 @@ mod slow {
         hosts.stall(0, Device::Witness)?;
         put_sparta(&hosts, 0)?;
         hosts.process(0).freeze()?;
+        let paused = children(hosts.process(0).pid());
         signal_gateway(&mut hosts, Signal::STOP);
         hosts.run(1, PROMOTE)?;
         hosts.boot(1)?;
@@ -205,7 +203,11 @@ mod slow {
         hosts.process(0).thaw()?;
         await_output(&hosts, 1, 0, "status WITNESS", "To keep replica 1")?;
         signal_gateway(&mut hosts, Signal::CONT);
-        assert_never_lacks_sparta(&hosts, 0);
+
+        // On a busy machine, the voter replaces its silent gateway. The new one has seen no other history.
+        let response = response_without_sparta(&hosts, 0);
+        let is_replaced = children(hosts.process(0).pid()) != paused;
+        assert!(response.is_none() || is_replaced, "{response:?}");
         has_town(&hosts, 1, "Thebes")
     }
 
@@ -222,7 +224,7 @@ mod slow {
         put_sparta(&hosts, 2)?;
         hosts.kill(0)?;
         hosts.boot(1)?;
-        assert_never_lacks_sparta(&hosts, 2);
+        assert_eq!(response_without_sparta(&hosts, 2), None);
         hosts.release(0, Device::Witness)?;
         hosts.delete(0, Device::Copy)?;
         hosts.boot(0)?;

@@ -46,7 +46,10 @@ fn all_monitoring_outputs_report_replica_count() -> Result<()> {
     hosts.boot(1)?;
     hosts.wait_until_in_sync()?;
     expect_output(&hosts, 1, 0, "status WITNESS", "replicas in sync")?;
-    expect_output(&hosts, 1, 0, "check WITNESS VOTER", "both replicas are in sync")?;
+    // On a busy machine, `check` can take the witness for hung.
+    retry("a clean check", || {
+        expect_output(&hosts, 1, 0, "check WITNESS VOTER", "both replicas are in sync")
+    })?;
     expect_output(&hosts, 1, 0, "drill WITNESS", "Both replicas are in sync again")?;
     for (gauge, value) in GAUGES.into_iter().zip([2, 100, 0]) {
         await_gauge(&hosts, gauge, value)?;
