@@ -4,7 +4,7 @@ use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::{BLOCK_BYTES, TERM_MAX};
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{
-    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, SuperBlock, TableBlock,
+    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, SuperBlock, TableBlock, Tail,
     encode_empty, encode_quorum, encode_table_block, identify, intact_header, is_whole, names_volume,
 };
 use ostrakon_core::platform::checksum::padded;
@@ -139,4 +139,13 @@ fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
     let named = intact_header(bytes, at, checksum).map(|(_, volume)| volume);
     assert_eq!(named == Some(volume), is_whole);
     assert!(names_volume(bytes, &volume) || !is_whole);
+
+    if let Some(unread_from) = bytes.first_chunk().and_then(|first| Tail::of(first)?.unread_from) {
+        assert!(unread_from <= BLOCK_BYTES);
+        let is_lossless = || bytes[unread_from..].iter().all(|&byte| byte == 0);
+        assert!(
+            accepted == 0 || is_lossless(),
+            "a short read changes a valid block"
+        );
+    }
 }
