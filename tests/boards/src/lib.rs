@@ -289,7 +289,10 @@ impl Controller {
             Firmware::Elector(kit, elector) => kit.poll_elector(elector).continue_value(),
             Firmware::Voter(node) => {
                 let sleep = node.poll().ok();
-                self.answer = node.result(|_| ()).or(self.answer);
+                let result = node
+                    .result(|_| ())
+                    .filter(|result| *result != Err(kv::Error::NoCall));
+                self.answer = result.or(self.answer);
                 sleep
             }
         };

@@ -263,14 +263,14 @@ fn card_of_dead_leader() -> (SpiCard, CardDriver) {
 
 #[test]
 fn no_call_succeeds_before_the_dead_leaders_write_has_landed() {
-    let calls: [fn(&mut CardDriver) -> Result<(), DiskError>; 2] = [
-        |driver| driver.read(0, &mut [0; 512], LIMIT),
-        |driver| write(driver, 0, &[0; 512]),
+    let calls: [fn(&mut CardDriver) -> bool; 2] = [
+        |driver| driver.read(0, &mut [0; 512], LIMIT).is_ok(),
+        |driver| write(driver, 0, &[0; 512]).is_ok(),
     ];
 
     for call in calls {
         let (card, mut successor) = card_of_dead_leader();
-        assert!((0..3).any(|_| call(&mut successor).is_ok()));
+        assert!((0..3).any(|_| call(&mut successor)));
         assert_eq!(stored(&card, AT)[0], 7);
     }
 }
@@ -326,7 +326,9 @@ fn commands_per_second(card: &SpiCard, driver: impl Driver, is_async: bool) -> u
         let now = card.0.time.now();
         if !leads {
             waited_until = now;
-            doorbells.iter().for_each(|&at| spoil_tail(card, at));
+            for at in doorbells {
+                spoil_tail(card, at);
+            }
         }
         if now.since(waited_until) < Duration::from_secs(9) {
             card.1.borrow_mut().commands.clear();

@@ -228,8 +228,10 @@ fn eviction_from_a_full_table_quarantines_one_recovery_time_later() {
     evict(&mut rig, 1, false);
     assert_eq!(rig.quarantined(), []);
 
-    rig.pass(RECOVERY.times(2));
-    assert_eq!(rig.quarantined().len(), 2);
+    for count in [1, 2] {
+        rig.pass(RECOVERY);
+        assert_eq!(rig.quarantined().len(), count);
+    }
 
     evict(&mut rig, 2, false);
     assert_eq!(rig.quarantined().len(), 3);
