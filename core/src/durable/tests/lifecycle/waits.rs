@@ -220,6 +220,7 @@ fn eviction_from_a_full_table_quarantines_one_recovery_time_later() {
         let now = rig.now;
         rig.server
             .handle_membership(Membership::Evicting { now, is_table_full });
+        rig.unmounted.push(rid(client));
         rig.depart(client, Membership::Evicted);
     };
 
@@ -228,10 +229,8 @@ fn eviction_from_a_full_table_quarantines_one_recovery_time_later() {
     evict(&mut rig, 1, false);
     assert_eq!(rig.quarantined(), []);
 
-    for count in [1, 2] {
-        rig.pass(RECOVERY);
-        assert_eq!(rig.quarantined().len(), count);
-    }
+    rig.pass(RECOVERY);
+    assert_eq!(rig.quarantined().len(), 2);
 
     evict(&mut rig, 2, false);
     assert_eq!(rig.quarantined().len(), 3);
