@@ -274,7 +274,7 @@ fn killed_on_nfs(mut lab: Lab, manual: &Manual) -> Result<()> {
     setups::share_by_nfs(&mut lab, manual)?;
     lab.run_ok(
         Node::A,
-        &format!("ostrakon format {IMAGE} --size 16M --store --no-fence"),
+        &format!("ostrakon format {IMAGE} --size 16M --quorum-count 1 --store --no-fence"),
     )?;
     lab.run_ok(Node::A, &start("first"))?;
     within(FAILOVER_LIMIT, "a put", || {
