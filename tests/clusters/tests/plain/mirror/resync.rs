@@ -116,13 +116,7 @@ mod timed {
         }
         hosts.boot(1)?;
         hosts.start(0)?;
-        await_output(
-            &hosts,
-            0,
-            0,
-            "status COPY",
-            "no host serves, because the replicas have diverged (split brain)",
-        )?;
+        await_output(&hosts, 0, 0, "status COPY", "split brain")?;
         (0..2).try_for_each(|host| hosts.kill(host))?;
         let mark = hosts.cluster.log().mark();
         hosts.start(0)?;
