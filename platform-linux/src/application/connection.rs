@@ -360,7 +360,7 @@ impl Drop for Connection {
         }
 
         if self.disks.is_empty() {
-            // The process may go on writing, so its lock stays.
+            // The process may continue to write, so its lock stays.
             std::mem::forget(self.lock.take());
         } else {
             let _ = self.release(UNMOUNT_TIMEOUT);

@@ -46,7 +46,8 @@ impl DataDisk {
         })?;
 
         let device = block_device(&file)?;
-        let surrounds_volume = device.is_some() && block_device(volume)?.map(|it| it.whole_disk()) == device;
+        let surrounds_volume =
+            device.is_some() && block_device(volume)?.map(|own| own.whole_disk()) == device;
         let is_volume = identity(&rustix::fs::fstat(&file)?) == identity(&rustix::fs::fstat(volume)?);
         if is_volume || surrounds_volume || superblock_of(&file).is_ok() {
             return Err(invalid(format!(

@@ -23,7 +23,7 @@ pub fn await_queued_writes(device: &Path) -> io::Result<()> {
     // A FUSE server need not implement this call.
     let may_queue = |path| {
         let filesystem = rustix::fs::statfs(path).ok();
-        filesystem.is_none_or(|it| QUEUEING_FILESYSTEMS.contains(&it.f_type))
+        filesystem.is_none_or(|found| QUEUEING_FILESYSTEMS.contains(&found.f_type))
     };
     if !device.metadata()?.is_file() || !may_queue(device) {
         return Ok(());
