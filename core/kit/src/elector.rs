@@ -174,6 +174,7 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, (
     }
 
     fn tell(&mut self, event: Event) {
+        self.kit.clock.trace(crate::Trace::Event(&event));
         self.kit.board.tell(&event);
     }
 

@@ -11,7 +11,7 @@ use ostrakon_core::{
     Remains, Rid, Unmounted,
 };
 
-use crate::{Board, Clock, Disk, Error};
+use crate::{Board, Clock, Disk, Error, Trace};
 
 /// Entropy for one start: 8 bytes for the rid, then a 32-byte seed.
 pub(crate) type StartEntropy = [[u8; 8]; 5];
@@ -306,10 +306,16 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         let is_sole_writer = is_sole_writer && !self.has_seats;
         self.disk.note_leadership(is_sole_writer.then_some(now));
 
+        if matches!(leadership, Leadership::Lead { .. }) {
+            self.clock.trace(Trace::Leads);
+        }
         let remains = self.board.follow(now, leadership);
         match (leadership, remains) {
             (Leadership::Lead { ballot, .. }, _) => self.leading_ballot = Some(ballot),
-            (Leadership::StepDown { .. }, Some(Remains::Nothing)) => self.leading_ballot = None,
+            (Leadership::StepDown { .. }, Some(Remains::Nothing)) => {
+                self.leading_ballot = None;
+                self.clock.trace(Trace::HasSteppedDown);
+            }
             _ => {}
         }
         remains

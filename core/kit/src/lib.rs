@@ -126,6 +126,8 @@ pub use rand_core;
 #[cfg(feature = "rand_core")]
 pub use rng::{RngFn, WithRng};
 pub use ticks::TickRate;
+#[doc(hidden)]
+pub use traits::Trace;
 pub use traits::{Board, Clock, Disk, LinkState, Order};
 
 // The types of core that the kit's signatures use, and those inside them.

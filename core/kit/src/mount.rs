@@ -365,6 +365,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
         if let Event::Unmounting = event {
             self.kit.is_unmounting = true;
         }
+        self.kit.clock.trace(crate::Trace::Event(&event));
         self.kit.board.tell(&event);
     }
 

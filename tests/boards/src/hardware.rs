@@ -10,9 +10,9 @@ use ostrakon_core::{
     DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal,
     Remains,
 };
-use ostrakon_fakes::Wire;
 use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_kit::{Board, Clock, Driver, Order, TickRate};
+use ostrakon_testkit::Wire;
 
 use crate::card::new_card;
 use crate::{Loss, Medium, Scheduler, Setup, Signal};

@@ -13,11 +13,9 @@ mod restore;
 pub mod sd_card;
 pub mod spi_chip;
 mod task;
-mod wire;
 
 pub use board::{MockBoard, fence_param};
 pub use clock::VirtualClock;
 pub use disk::{AsyncRamDisk, DISK_BLOCKS, DiskCall, RamDisk, format_volume};
 pub use restore::restore_state;
 pub use task::{WakeFlag, poll_once, until, yield_now};
-pub use wire::Wire;

@@ -9,13 +9,14 @@ use ostrakon_harness::processes::{run, succeed};
 use ostrakon_released::Trial;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CRATES: [&str; 6] = [
+const CRATES: [&str; 7] = [
     "ostrakon-core",
     "ostrakon-c",
     "ostrakon-kit",
     "ostrakon-linux",
     "ostrakon-linux-shim",
     "ostrakon-mirror",
+    "ostrakon-testkit",
 ];
 
 /// `install` gets an empty directory outside the checkout, and returns the program.
@@ -66,6 +67,9 @@ pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
     });
     let kit = dir.join(format!("ostrakon-kit-{VERSION}"));
     succeed(cargo_in(&kit, "check --all-features").arg(&core))?;
+    let kit_patch = format!("--config=patch.crates-io.ostrakon-kit.path='{}'", kit.display());
+    let testkit = dir.join(format!("ostrakon-testkit-{VERSION}"));
+    succeed(cargo_in(&testkit, "check").args([&core, &kit_patch]))?;
     let c_files = [
         "CMakeLists.txt",
         "cmake/firmware.toml",

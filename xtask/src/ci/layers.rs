@@ -9,7 +9,7 @@ struct Hierarchy {
     layers: &'static [&'static [&'static str]],
 }
 
-const HIERARCHIES: [Hierarchy; 5] = [
+const HIERARCHIES: [Hierarchy; 6] = [
     Hierarchy {
         sources: "platform-linux/shim/src/",
         within: &[],
@@ -74,6 +74,19 @@ const HIERARCHIES: [Hierarchy; 5] = [
             &["follower", "node", "shadow"],
             &["leader"],
             &["mirror"],
+            &["lib"],
+        ],
+    },
+    Hierarchy {
+        sources: "core/testkit/src/",
+        within: &[],
+        layers: &[
+            &["setup"],
+            &["world"],
+            &["boot"],
+            &["hardware"],
+            &["pair"],
+            &["power_cuts"],
             &["lib"],
         ],
     },

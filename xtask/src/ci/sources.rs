@@ -10,9 +10,10 @@ const LINES_MAX: usize = 600;
 
 /// The workspace denies `unsafe`. Only platforms may allow it again, and code that uses the C ABI or defines
 /// linker symbols.
-const WITH_UNSAFE: [&str; 5] = [
+const WITH_UNSAFE: [&str; 6] = [
     "platform-",
     "core/c/",
+    "core/testkit/src/boot/",
     "core/kit/src/virtio/device.rs",
     "tests/size/probe/",
     "tests/fuzz/src/bin/guided.rs",

@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Duration, FenceOutcome, Geometry, Instant, VolumeId};
-use ostrakon_fakes::Wire;
 use ostrakon_kit::Order;
 use ostrakon_kit::kv::{self, Change, PairState, Role, Slot};
+use ostrakon_testkit::Wire;
 
 use super::call::{Bytes, Call, CallId, End, Observation, Record};
 use super::cards::Declaration;

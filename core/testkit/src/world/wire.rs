@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ostrakon_core::{Duration, Instant};
+use ostrakon_kit::{Duration, Instant};
 
 /// One direction of the line.
 #[derive(Default)]
@@ -31,6 +31,17 @@ impl Wire {
     /// When the oldest unread burst arrives, or `Instant::NEVER`.
     pub fn next_arrival(&self) -> Instant {
         self.bursts.front().map_or(Instant::NEVER, |burst| burst.0)
+    }
+
+    /// When the first unread burst after `time` arrives, or `Instant::NEVER`.
+    pub(crate) fn first_arrival_after(&self, time: Instant) -> Instant {
+        let position = self.bursts.partition_point(|burst| burst.0 <= time);
+        self.bursts.get(position).map_or(Instant::NEVER, |burst| burst.0)
+    }
+
+    /// Loses the bursts that have not arrived yet.
+    pub(crate) fn cut(&mut self, now: Instant) {
+        self.bursts.retain(|burst| burst.0 <= now);
     }
 
     /// Reads from the oldest burst, if it has arrived. Returns the number of bytes.

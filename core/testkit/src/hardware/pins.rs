@@ -1,0 +1,102 @@
+//! The reset line, and the output that shows the leader's work.
+
+use std::convert::Infallible;
+
+use ostrakon_kit::Duration;
+use ostrakon_kit::embedded_hal::digital::{ErrorType, InputPin, OutputPin};
+use ostrakon_kit::pins::ResetPeer;
+
+use crate::boot::{self, with_world};
+
+/// The default of the kit's `ResetLine`.
+const PULSE: Duration = Duration::from_millis(25);
+
+/// The line to the other board's reset input. Use it as a `ResetPeer`, or as the active-low pin of a `ResetLine`.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Reset;
+
+fn drive_reset(holds: bool) {
+    with_world(|world, slot| world.hold_peer_in_reset(slot, holds));
+}
+
+impl ResetPeer for Reset {
+    fn reset_peer(&mut self) -> bool {
+        self.hold_peer_in_reset() && self.release_peer()
+    }
+
+    fn hold_peer_in_reset(&mut self) -> bool {
+        drive_reset(true);
+        boot::wait_until(with_world(|world, _| world.now + PULSE));
+        true
+    }
+
+    fn can_hold_peer(&self) -> bool {
+        true
+    }
+
+    fn release_peer(&mut self) -> bool {
+        drive_reset(false);
+        true
+    }
+
+    fn is_peer_in_reset(&self) -> bool {
+        with_world(|world, slot| world.board(slot).session.holds_peer)
+    }
+}
+
+impl ErrorType for Reset {
+    type Error = Infallible;
+}
+
+impl OutputPin for Reset {
+    fn set_low(&mut self) -> Result<(), Infallible> {
+        drive_reset(true);
+        Ok(())
+    }
+
+    fn set_high(&mut self) -> Result<(), Infallible> {
+        drive_reset(false);
+        Ok(())
+    }
+}
+
+impl InputPin for Reset {
+    fn is_high(&mut self) -> Result<bool, Infallible> {
+        Ok(!self.is_peer_in_reset())
+    }
+
+    fn is_low(&mut self) -> Result<bool, Infallible> {
+        Ok(self.is_peer_in_reset())
+    }
+}
+
+/// High while the board does the leader's work. A reset or a power cut clears it, and a hang does not.
+///
+/// The test fails if both boards set it, or if it is set while the kit does not allow the work.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Output;
+
+impl Output {
+    /// Sets the level.
+    pub fn set(self, is_working: bool) {
+        with_world(|world, slot| world.set_output(slot, is_working));
+    }
+}
+
+impl ErrorType for Output {
+    type Error = Infallible;
+}
+
+impl OutputPin for Output {
+    fn set_low(&mut self) -> Result<(), Infallible> {
+        self.set(false);
+        Ok(())
+    }
+
+    fn set_high(&mut self) -> Result<(), Infallible> {
+        self.set(true);
+        Ok(())
+    }
+}

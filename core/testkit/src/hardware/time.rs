@@ -1,0 +1,48 @@
+//! The clock and the delay.
+
+use ostrakon_kit::{Duration, Instant, Trace, embedded_hal, embedded_hal_async};
+
+use crate::boot::{self, with_world};
+
+/// The virtual time, which both boards and the test share. It does not restart at a boot.
+///
+/// A `Kit` with this clock also reports its events to the timeline.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Clock;
+
+impl ostrakon_kit::Clock for Clock {
+    fn now(&self) -> Instant {
+        boot::count_poll();
+        with_world(|world, _| world.now)
+    }
+
+    fn span(&self) -> Duration {
+        Duration(u64::MAX)
+    }
+
+    fn trace(&self, trace: Trace<'_>) {
+        with_world(|world, slot| world.trace(slot, trace));
+    }
+}
+
+/// The `DelayNs` of `embedded-hal` and `embedded-hal-async`. Use it also to simulate a long computation.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Delay;
+
+fn end_of_delay(time_ns: u32) -> Instant {
+    with_world(|world, _| world.now + Duration(time_ns.div_ceil(1000).max(1).into()))
+}
+
+impl embedded_hal::delay::DelayNs for Delay {
+    fn delay_ns(&mut self, time_ns: u32) {
+        boot::wait_until(end_of_delay(time_ns));
+    }
+}
+
+impl embedded_hal_async::delay::DelayNs for Delay {
+    async fn delay_ns(&mut self, time_ns: u32) {
+        boot::wait_until_async(end_of_delay(time_ns)).await;
+    }
+}
