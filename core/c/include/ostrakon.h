@@ -1260,6 +1260,14 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_RTOS = 234,
     // A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
     OSTRAKON_KV_ERROR_CANNOT_LISTEN = 235,
+    // The other controller could not do the work alone: it is absent, not ready, or leaving.
+    OSTRAKON_KV_ERROR_PEER_NOT_READY = 236,
+    // The active controller runs a release before 0.10, and cannot grant a departure.
+    OSTRAKON_KV_ERROR_PEER_TOO_OLD = 237,
+    // Only the active controller can switch over.
+    OSTRAKON_KV_ERROR_NOT_ACTIVE = 238,
+    // This controller has stopped its work, but the standby did not take over. It leads again.
+    OSTRAKON_KV_ERROR_SWITCHOVER_FAILED = 239,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1297,6 +1305,14 @@ enum ostrakon_kv_request_kind
     OSTRAKON_KV_REQUEST_KIND_FACTORY_RESET = 9,
     // Takes the peer's `fence_param` in `value`.
     OSTRAKON_KV_REQUEST_KIND_REFORMAT = 10,
+    // Takes the prefix in `key`, the first key in `value`, and the limit in `count`.
+    OSTRAKON_KV_REQUEST_KIND_LIST_FROM = 11,
+    // Takes no arguments. `visit` gets one entry, whose value is an aligned `ostrakon_kv_space`.
+    OSTRAKON_KV_REQUEST_KIND_USAGE = 12,
+    // Takes no arguments.
+    OSTRAKON_KV_REQUEST_KIND_SWITCH_OVER = 13,
+    // Takes no arguments. It ends the node, so also ask for the result after `ostrakon_kv_wait` has failed.
+    OSTRAKON_KV_REQUEST_KIND_LEAVE_FOR_UPDATE = 14,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1953,6 +1969,18 @@ typedef struct ostrakon_kv_entry {
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// How full the store is, from `ostrakon_kv_usage`.
+typedef struct ostrakon_kv_space {
+    // The 4 KiB pages in use, with history and fragmentation.
+    uint64_t used_bytes;
+    // The limit of `used_bytes`. A put that reaches it compacts the history, and otherwise returns FULL.
+    uint64_t capacity_bytes;
+    // The part of `used_bytes` that holds the history of changes, for watches and listings.
+    uint64_t history_bytes;
+} ostrakon_kv_space;
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Corruption found by a verification or repair. Fields that its kind does not use are 0.
 typedef struct ostrakon_kv_damage {
     // What is corrupt.
@@ -2009,7 +2037,7 @@ typedef struct ostrakon_kv_request {
     size_t length;
     // The steps of a transaction.
     const struct ostrakon_kv_step *steps;
-    // Their number.
+    // Their number, or the limit of a listing.
     size_t count;
 } ostrakon_kv_request;
 #endif
@@ -2893,6 +2921,26 @@ int32_t ostrakon_kv_list(struct ostrakon_kit *kit,
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Like `ostrakon_kv_list`, but skips the keys below `from`, and stops after `limit` keys. `from` is a full
+// key, including the prefix, and need not exist. The skipped keys cost no time.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_list_from(struct ostrakon_kit *kit,
+                              const char *prefix,
+                              const char *from,
+                              size_t limit,
+                              void (*visit)(void *context, const struct ostrakon_kv_entry *entry),
+                              void *context);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Asks the leader how full the store is. After an error, `*space` is all 0.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; `space` is null or valid.
+int32_t ostrakon_kv_usage(struct ostrakon_kit *kit, struct ostrakon_kv_space *space);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Starts watching the keys with this prefix, without blocking, and sets `*watch`. The watch reports the
 // existing keys, and then each change.
 //
@@ -2955,7 +3003,8 @@ int32_t ostrakon_kv_set_timeout(struct ostrakon_kit *kit, uint64_t timeout_us);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Begins a switchover to the other controller, if this one leads.
+// Stops leading, even if no standby can take over, and returns at once. For a planned switchover, use
+// `ostrakon_kv_switch_over`.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_resign(struct ostrakon_kit *kit);
@@ -3029,6 +3078,29 @@ int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit, const uint8_t *peer, size
 // `kit` is null or comes from `ostrakon_kv_start_...`; `pair` is null or valid.
 int32_t ostrakon_kv_pair_state(struct ostrakon_kit *kit,
                                struct ostrakon_kv_pair *pair);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.
+//
+// NOT_ACTIVE and PEER_NOT_READY change nothing, so the work has not stopped. If the standby fails during
+// its takeover, SWITCHOVER_FAILED follows. OUTCOME_UNKNOWN means that this controller has stopped its work,
+// and has found no leader within the timeout.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_switch_over(struct ostrakon_kit *kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Leaves cleanly, but only if the other controller stays and can do the work. If both ask at once, at most
+// one leaves. After 0 the node has ended, and the board may be updated or removed. On a shared kit, the
+// node's task gets STOPPED at the same time, and must not reset the board before this caller has acted.
+//
+// After PEER_NOT_READY, PEER_TOO_OLD and UNAVAILABLE, the node runs on unchanged. After STOPPED it has ended,
+// but the other controller has failed meanwhile or may fence this one: restart without the update.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_leave_for_update(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))

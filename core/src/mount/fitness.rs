@@ -43,6 +43,9 @@ pub(super) struct Fitness {
     lacks_backend: bool,
     /// The platform has a job for this leader that needs no backend.
     has_other_job: bool,
+    /// This standby has asked its leader whether it may leave.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(super) asks_to_leave: bool,
     #[cfg(feature = "store")]
     recheck_at: Instant,
     standbys: StandbyCount,
@@ -60,6 +63,8 @@ impl Fitness {
         is_backend_required: false,
         lacks_backend: false,
         has_other_job: false,
+        #[cfg(all(feature = "store", feature = "voter"))]
+        asks_to_leave: false,
         #[cfg(feature = "store")]
         recheck_at: Instant(0),
         standbys: StandbyCount::NEW,
@@ -74,6 +79,19 @@ impl Fitness {
 
     const fn is_backend_required(&self) -> bool {
         cfg!(feature = "store") && self.is_backend_required
+    }
+
+    /// Whether this node, as leader, hands over as soon as a standby is ready.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(super) fn seeks_successor(&self) -> bool {
+        self.is_backend_unfit || self.lacks_backend || self.cut_off_at != Instant::NEVER
+    }
+
+    const fn asks_to_leave(&self) -> bool {
+        #[cfg(all(feature = "store", feature = "voter"))]
+        return self.asks_to_leave;
+        #[cfg(not(all(feature = "store", feature = "voter")))]
+        false
     }
 }
 
@@ -183,6 +201,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             Readiness::Unfit
         } else if election.is_willing(now)
             && !self.client.is_leaving()
+            && !self.fitness.asks_to_leave()
             && !self.follows_twin()
             && !self.fitness.is_backend_unfit()
             && (!self.has_seats() || election.may_use_seat())

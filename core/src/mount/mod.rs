@@ -18,6 +18,8 @@ mod region_scan;
 mod run;
 #[cfg(all(feature = "store", feature = "voter"))]
 mod seat;
+#[cfg(all(feature = "store", feature = "voter"))]
+mod servicing;
 mod shared_disk;
 #[cfg(feature = "store")]
 mod streams;

@@ -162,10 +162,15 @@ impl Requests {
 
     /// The stored part of a response. Empty once the entry has been reused.
     pub(crate) fn response(&self, id: RequestId) -> &[u8] {
+        self.poll_response(id).unwrap_or_default()
+    }
+
+    /// Like [`response`](Self::response), but tells a missing response from an empty one.
+    pub(crate) fn poll_response(&self, id: RequestId) -> Option<&[u8]> {
         let kept = &self.entries[ring_index(id)];
         match kept.state {
-            State::Answered | State::Reported if kept.id == id => kept.body(),
-            _ => &[],
+            State::Answered | State::Reported if kept.id == id => Some(kept.body()),
+            _ => None,
         }
     }
 

@@ -1,4 +1,5 @@
-//! The store from C: the example `settings` on the Cortex-M4 and on TCP, and each call in `calls.c`.
+//! The store from C: the example `settings` on the Cortex-M4 and on TCP, and each call in `calls.c`
+//! and `servicing.c`.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -76,16 +77,18 @@ fn each_call_works_and_setting_survives_failover_over_tcp() {
         return;
     }
     let folder = build(&[]);
-    let [calls, archive, example] =
-        ["calls", "ostrakon/libostrakon_c.a", "settings"].map(|name| folder.path().join(name));
-    succeed(
-        compiler()
-            .arg(format!("{SOURCE}/tests/settings/calls.c"))
-            .arg(archive)
-            .args(["-Wl,--gc-sections", "-o"])
-            .arg(&calls),
-    );
-    succeed(&mut Command::new(calls));
+    let [archive, example] = ["ostrakon/libostrakon_c.a", "settings"].map(|name| folder.path().join(name));
+    for name in ["calls", "servicing"] {
+        let program = folder.path().join(name);
+        succeed(
+            compiler()
+                .arg(format!("{SOURCE}/tests/settings/{name}.c"))
+                .arg(&archive)
+                .args(["-Wl,--gc-sections", "-o"])
+                .arg(&program),
+        );
+        succeed(&mut Command::new(program));
+    }
     run_tasks(folder.path());
     let board = |slot: &str| {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();

@@ -72,6 +72,15 @@ pub enum Error {
     },
     /// [`Node::result`](super::Node::result) has no call to report on.
     NoCall,
+    /// The other controller could not do the work alone: it is absent, not ready, or leaving. Nothing has
+    /// changed.
+    PeerNotReady,
+    /// The active controller runs a release before 0.10, and cannot grant a departure. Nothing has changed.
+    PeerTooOld,
+    /// Only the active controller can switch over. Nothing has changed.
+    NotActive,
+    /// This controller has stopped its work, but the standby did not take over. It leads again.
+    SwitchoverFailed,
 }
 
 impl From<crate::Error> for Error {
@@ -110,6 +119,14 @@ impl fmt::Display for Error {
                     "the transaction has {found} bytes, expected at most {max}: raise value_bytes before you \
                      format"
                 );
+            }
+            Self::PeerNotReady => "the other controller is absent, not ready or leaving: try again later",
+            Self::PeerTooOld => {
+                "the active controller cannot grant a departure: it needs ostrakon 0.10 or later"
+            }
+            Self::NotActive => "this controller is not active: switch over on the active one",
+            Self::SwitchoverFailed => {
+                "the standby did not take over, so this controller leads again: check the standby"
             }
             Self::NoCall => "no call is in progress: begin one",
             Self::Stopped(_) => "the node has stopped: reset the board to restart it",

@@ -14,11 +14,12 @@ use ostrakon_core::store::Maintenance;
 use ostrakon_core::{Duration, FenceParam, Unmounted};
 
 use super::engine::Engine;
+use super::engine::servicing::Procedure;
 use super::job::Progress;
 use super::jobs::{CALL, Call, LANES};
-use super::results::{ValueBuffer, copy_change, damage_visitor, entry_visitor};
+use super::results::{ValueBuffer, copy_change, damage_visitor, entry_visitor, usage_visitor};
 use super::update::{PutIfChanged, Transaction};
-use super::{Change, Damage, Error, Node, PairState, Step};
+use super::{Change, Damage, Error, Node, PairState, Step, Usage};
 use crate::asynch::{AsyncDisk, AsyncDriver, AsyncPort, OnDrop};
 use crate::link::Link;
 use crate::{Board, Clock, Kit};
@@ -232,6 +233,27 @@ impl Handle {
             .map(drop)
     }
 
+    /// See [`Node::list_from`].
+    pub async fn list_from(
+        self,
+        prefix: &[u8],
+        from: &[u8],
+        limit: usize,
+        visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), Error> {
+        self.0
+            .call(Call::ListFrom(prefix, from, limit), &mut entry_visitor(visit))
+            .await
+            .map(drop)
+    }
+
+    /// See [`Node::usage`].
+    pub async fn usage(self) -> Result<Usage, Error> {
+        let mut usage = Usage::default();
+        self.0.call(Call::Usage, &mut usage_visitor(&mut usage)).await?;
+        Ok(usage)
+    }
+
     /// See [`Node::watch`]. The watch ends when it is dropped.
     pub async fn watch(self, prefix: &[u8]) -> Result<AsyncWatch, Error> {
         let lane = yield_on_error(self.0.with_and_wake(|engine| engine.watch(prefix))).await?;
@@ -270,6 +292,23 @@ impl Handle {
     pub async fn pair_state(self) -> PairState {
         yield_now().await;
         self.0.with(Engine::pair_state)
+    }
+
+    /// See [`Node::switch_over`]. Dropping the future does not stop a handover that has begun.
+    pub async fn switch_over(self) -> Result<(), Error> {
+        self.0
+            .write(Call::Service(Procedure::SWITCH_OVER))
+            .await
+            .map(drop)
+    }
+
+    /// See [`Node::leave_for_update`]. [`Runner::run`] returns at the same time, so its task must not reset the
+    /// board before this caller has acted. Dropping the future does not stop an unmount that has begun.
+    pub async fn leave_for_update(self) -> Result<(), Error> {
+        self.0
+            .write(Call::Service(Procedure::LEAVE_FOR_UPDATE))
+            .await
+            .map(drop)
     }
 
     /// See [`Node::resign`].

@@ -9,6 +9,7 @@ use ostrakon_core::store::{
 };
 use ostrakon_core::{Duration, FenceParam, Instant};
 
+use super::engine::servicing::Procedure;
 use super::job::{Job, Operation};
 use super::update::Update;
 use super::{Error, KEY_BYTES_MAX, WATCHES_MAX};
@@ -24,6 +25,8 @@ pub(super) const LANES: usize = 1 + WATCHES_MAX;
 pub enum Call<'a> {
     Get(&'a [u8]),
     List(&'a [u8]),
+    ListFrom(&'a [u8], &'a [u8], usize),
+    Usage,
     Put(&'a [u8], &'a [u8]),
     Delete(&'a [u8]),
     DeletePrefix(&'a [u8]),
@@ -31,6 +34,7 @@ pub enum Call<'a> {
     Update(&'a dyn Update),
     Maintain(Maintenance),
     Reformat(&'a FenceParam),
+    Service(Procedure),
 }
 
 /// The call and the watches of a node.
@@ -54,9 +58,10 @@ impl Jobs {
     pub(super) fn check(&self, call: &Call<'_>) -> Result<(), Error> {
         let length = |value: Option<&[u8]>| value.map_or(0, <[u8]>::len);
         let (key, key_bytes_min, value_length) = match *call {
-            Call::Maintain(_) | Call::Reformat(_) => return Ok(()),
+            Call::Usage | Call::Maintain(_) | Call::Reformat(_) | Call::Service(_) => return Ok(()),
             Call::Update(update) => return update.check(self),
             Call::List(prefix) | Call::DeletePrefix(prefix) => (prefix, 0, 0),
+            Call::ListFrom(prefix, from, _) => (if from.len() > prefix.len() { from } else { prefix }, 0, 0),
             Call::Get(key) | Call::Delete(key) => (key, 1, 0),
             Call::Put(key, value) => (key, 1, value.len()),
             Call::CompareAndSwap(key, old, new) => (key, 1, length(old).max(length(new))),
@@ -82,6 +87,9 @@ impl Jobs {
             Call::Update(update) => return update.begin(self),
             Call::Get(key) => return job.start_with(Operation::Get, key),
             Call::List(prefix) => return job.start_with(Operation::List, prefix),
+            Call::ListFrom(prefix, from, limit) => return job.start_listing(prefix, from, limit),
+            Call::Usage => return job.start_with(Operation::Usage, &[]),
+            Call::Service(_) => return job.start_with(Operation::Service, &[]),
             Call::Maintain(work @ Maintenance::Verify) => {
                 return job.start_with(Operation::Verify, &work.to_bytes());
             }

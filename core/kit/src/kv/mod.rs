@@ -64,6 +64,7 @@ pub use update::{STEPS_MAX, Step};
 pub mod raw {
     pub use super::callers::{CallerHooks, call_in_order};
     pub use super::engine::Engine;
+    pub use super::engine::servicing::Procedure;
     pub use super::job::Progress;
     pub use super::jobs::{CALL, Call, Jobs};
     pub use super::memory::{Fixed, Parts, Sizes};
@@ -104,6 +105,20 @@ pub enum Change<'a> {
     Synced,
     /// The changes since the last `Synced` or `Committed` are one whole write, such as a put or a transaction.
     Committed,
+}
+
+/// How full the store is, from [`Node::usage`].
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The 4 KiB pages in use, with history and fragmentation.
+    pub used_bytes: u64,
+    /// The limit of `used_bytes`. A put that reaches it compacts the history, and otherwise fails with
+    /// [`Error::Full`].
+    pub capacity_bytes: u64,
+    /// The part of `used_bytes` that holds the history of changes, for watches and listings.
+    pub history_bytes: u64,
 }
 
 /// Corruption found by [`Node::verify`] or [`Node::repair`].

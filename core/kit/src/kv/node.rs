@@ -7,13 +7,14 @@ use ostrakon_core::store::{Block, LOG_BLOCKS_MIN, Maintenance, SeatSlot};
 use ostrakon_core::{Config, Duration, FenceParam, Unmounted};
 
 use super::engine::Engine;
+use super::engine::servicing::Procedure;
 use super::job::Progress;
 use super::jobs::{CALL, Call, Jobs};
 use super::memory::Parts;
 use super::pool::Pool;
-use super::results::{ValueBuffer, damage_visitor, entry_visitor};
+use super::results::{ValueBuffer, damage_visitor, entry_visitor, usage_visitor};
 use super::update::{PutIfChanged, Transaction};
-use super::{Change, Damage, Error, Options, PairState, Step};
+use super::{Change, Damage, Error, Options, PairState, Step, Usage};
 use crate::{Board, Clock, Disk, Kit, Network};
 
 /// One controller of a pair: a voter that serves the store while it leads, and a client of the store.
@@ -144,6 +145,27 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
             .map(drop)
     }
 
+    /// Like [`list`](Self::list), but skips the keys below `from`, and stops after `limit` keys. `from` is a
+    /// full key, including the prefix, and need not exist. The skipped keys cost no time.
+    #[doc(alias("range", "page"))]
+    pub fn list_from(
+        &mut self,
+        prefix: &[u8],
+        from: &[u8],
+        limit: usize,
+        visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), Error> {
+        self.call(&Call::ListFrom(prefix, from, limit), &mut entry_visitor(visit))
+            .map(drop)
+    }
+
+    /// Asks the leader how full the store is.
+    pub fn usage(&mut self) -> Result<Usage, Error> {
+        let mut usage = Usage::default();
+        self.call(&Call::Usage, &mut usage_visitor(&mut usage))?;
+        Ok(usage)
+    }
+
     /// Starts watching the keys with this prefix, without blocking. The watch reports the existing keys,
     /// and then each [`Change`].
     pub fn watch(&mut self, prefix: &[u8]) -> Result<Watch, Error> {
@@ -242,7 +264,31 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.engine.pair_state()
     }
 
-    /// Begins a switchover to the other controller, if this one leads.
+    /// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.
+    ///
+    /// # Errors
+    /// [`Error::NotActive`] and [`Error::PeerNotReady`] change nothing, so the work has not stopped. If the
+    /// standby fails during its takeover, [`Error::SwitchoverFailed`] follows. [`Error::OutcomeUnknown`]
+    /// means that this controller has stopped its work, and has found no leader within the timeout.
+    #[doc(alias("switchover", "handover"))]
+    pub fn switch_over(&mut self) -> Result<(), Error> {
+        self.write(&Call::Service(Procedure::SWITCH_OVER)).map(drop)
+    }
+
+    /// Like [`unmount`](Self::unmount), but only if the other controller stays and can do the work. If both
+    /// ask at once, at most one leaves. After `Ok` the node has ended, and the board may be updated or removed.
+    ///
+    /// # Errors
+    /// After [`Error::PeerNotReady`], [`Error::PeerTooOld`] and [`Error::Unavailable`], the node runs on
+    /// unchanged. After [`Error::Stopped`] it has ended, but the other controller has failed meanwhile or may
+    /// fence this one: restart without the update.
+    #[doc(alias("drain", "upgrade"))]
+    pub fn leave_for_update(&mut self) -> Result<(), Error> {
+        self.write(&Call::Service(Procedure::LEAVE_FOR_UPDATE)).map(drop)
+    }
+
+    /// Stops leading, even if no standby can take over, and returns at once. For a planned switchover, use
+    /// [`switch_over`](Self::switch_over).
     pub fn resign(&mut self) {
         self.engine.resign();
     }

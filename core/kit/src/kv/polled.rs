@@ -3,10 +3,11 @@
 use ostrakon_core::FenceParam;
 use ostrakon_core::store::Maintenance;
 
+use super::engine::servicing::Procedure;
 use super::job::Progress;
 use super::jobs::Call;
 use super::update::{PutIfChanged, Transaction};
-use super::{Change, Damage, Error, Node, Step};
+use super::{Change, Damage, Error, Node, Step, Usage};
 
 /// A call for [`Node::begin`]. Each variant takes the arguments of the method with the same name. Use a
 /// transaction for a compare-and-swap, or to delete a prefix.
@@ -24,6 +25,10 @@ pub enum Request<'a> {
     Repair,
     FactoryReset,
     Reformat(&'a FenceParam),
+    ListFrom(&'a [u8], &'a [u8], usize),
+    Usage,
+    SwitchOver,
+    LeaveForUpdate,
 }
 
 /// What [`Node::result`] passes to its callback.
@@ -34,12 +39,15 @@ pub enum Found<'a> {
     Entry(&'a [u8], &'a [u8]),
     /// A finding of a verification or repair.
     Damage(Damage<'a>),
+    /// The result of [`Request::Usage`].
+    Usage(Usage),
 }
 
 impl<C, D, B, N> Node<C, D, B, N> {
     /// Starts a call without blocking, and copies its arguments. [`poll`](Self::poll) and
     /// [`wait`](Self::wait) run it. Other calls fail with [`Error::Busy`] until [`result`](Self::result)
-    /// has returned its outcome.
+    /// has returned its outcome. Ask for that also after `poll` or `wait` has failed: a successful
+    /// [`Request::LeaveForUpdate`] ends the node.
     pub fn begin(&mut self, request: Request<'_>) -> Result<(), Error> {
         self.engine.begin(&match request {
             Request::Get(key) => Call::Get(key),
@@ -58,6 +66,10 @@ impl<C, D, B, N> Node<C, D, B, N> {
             Request::Repair => Call::Maintain(Maintenance::Repair),
             Request::FactoryReset => Call::Maintain(Maintenance::FactoryReset),
             Request::Reformat(peer) => Call::Reformat(peer),
+            Request::ListFrom(prefix, from, limit) => Call::ListFrom(prefix, from, limit),
+            Request::Usage => Call::Usage,
+            Request::SwitchOver => Call::Service(Procedure::SWITCH_OVER),
+            Request::LeaveForUpdate => Call::Service(Procedure::LEAVE_FOR_UPDATE),
         })
     }
 
@@ -74,6 +86,7 @@ impl<C, D, B, N> Node<C, D, B, N> {
         self.engine.finish(&mut |progress| match progress {
             Progress::Next(Change::Put { key, value }) => visit(Found::Entry(key, value)),
             Progress::Found(damage) => visit(Found::Damage(damage)),
+            Progress::Usage(usage) => visit(Found::Usage(usage)),
             _ => {}
         })
     }

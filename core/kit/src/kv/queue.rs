@@ -4,7 +4,7 @@
 //! Records are stored back to back as: header, key, NUL, value, NUL.
 
 use super::job::Progress;
-use super::{Change, Damage};
+use super::{Change, Damage, Usage};
 
 /// The header: kind (1 byte), key length (2) and value length (4).
 const HEADER_BYTES: usize = 7;
@@ -27,10 +27,12 @@ pub(super) enum RecordKind {
     Oversized,
     /// The end of a watched transaction.
     Committed,
+    /// The value has the fields of a [`Usage`].
+    Usage,
 }
 
 impl RecordKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Put,
         Self::Delete,
         Self::DamagedBlock,
@@ -39,6 +41,7 @@ impl RecordKind {
         Self::LostTail,
         Self::Oversized,
         Self::Committed,
+        Self::Usage,
     ];
 }
 
@@ -147,6 +150,14 @@ impl ResultQueue {
             RecordKind::Oversized => Progress::Pending,
             RecordKind::Delete => Progress::Next(Change::Delete { key }),
             RecordKind::Committed => Progress::Next(Change::Committed),
+            RecordKind::Usage => {
+                let (numbers, _) = value.as_chunks();
+                Progress::Usage(Usage {
+                    used_bytes: u64::from_le_bytes(numbers[0]),
+                    capacity_bytes: u64::from_le_bytes(numbers[1]),
+                    history_bytes: u64::from_le_bytes(numbers[2]),
+                })
+            }
             RecordKind::DamagedBlock => {
                 Progress::Found(Damage::Block(value.try_into().map_or(0, u64::from_le_bytes)))
             }

@@ -2,7 +2,7 @@
 //! the blocking `Node` and the async `Handle`.
 
 use super::job::Progress;
-use super::{Change, Damage, Error};
+use super::{Change, Damage, Error, Usage};
 
 pub(super) fn entry_visitor(mut visit: impl FnMut(&[u8], &[u8])) -> impl FnMut(Progress<'_>) {
     move |progress| {
@@ -16,6 +16,14 @@ pub(super) fn damage_visitor(mut visit: impl FnMut(Damage<'_>)) -> impl FnMut(Pr
     move |progress| {
         if let Progress::Found(damage) = progress {
             visit(damage);
+        }
+    }
+}
+
+pub(super) fn usage_visitor(usage: &mut Usage) -> impl FnMut(Progress<'_>) {
+    move |progress| {
+        if let Progress::Usage(found) = progress {
+            *usage = found;
         }
     }
 }

@@ -8,11 +8,12 @@ use ostrakon_core::{FenceParam, Unmounted};
 
 use super::callers::{CallerHooks, call_in_order};
 use super::engine::Engine;
+use super::engine::servicing::Procedure;
 use super::job::Progress;
 use super::jobs::{CALL, Call};
-use super::results::{ValueBuffer, copy_change, damage_visitor, entry_visitor};
+use super::results::{ValueBuffer, copy_change, damage_visitor, entry_visitor, usage_visitor};
 use super::update::{PutIfChanged, Transaction};
-use super::{Change, Damage, Error, Node, PairState, Step, Watch};
+use super::{Change, Damage, Error, Node, PairState, Step, Usage, Watch};
 use crate::{Board, Clock, Disk, Kit, Network};
 
 /// Two mutexes and two binary semaphores of your RTOS, for one node.
@@ -188,6 +189,25 @@ impl<R: Rtos> Client<'_, R> {
             .map(drop)
     }
 
+    /// See [`Node::list_from`].
+    pub fn list_from(
+        self,
+        prefix: &[u8],
+        from: &[u8],
+        limit: usize,
+        visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), Error> {
+        self.call(&Call::ListFrom(prefix, from, limit), &mut entry_visitor(visit))
+            .map(drop)
+    }
+
+    /// See [`Node::usage`].
+    pub fn usage(self) -> Result<Usage, Error> {
+        let mut usage = Usage::default();
+        self.call(&Call::Usage, &mut usage_visitor(&mut usage))?;
+        Ok(usage)
+    }
+
     /// See [`Node::watch`].
     pub fn watch(self, prefix: &[u8]) -> Result<Watch, Error> {
         self.with_and_wake(|engine| engine.watch(prefix)).map(Watch)
@@ -228,6 +248,17 @@ impl<R: Rtos> Client<'_, R> {
     /// See [`Node::pair_state`]. This does not wait for other tasks' calls.
     pub fn pair_state(self) -> PairState {
         with_engine(self.0, Engine::pair_state)
+    }
+
+    /// See [`Node::switch_over`].
+    pub fn switch_over(self) -> Result<(), Error> {
+        self.write(&Call::Service(Procedure::SWITCH_OVER)).map(drop)
+    }
+
+    /// See [`Node::leave_for_update`]. [`NodeTask::run`] returns at the same time, so its task must not reset the
+    /// board before this caller has acted.
+    pub fn leave_for_update(self) -> Result<(), Error> {
+        self.write(&Call::Service(Procedure::LEAVE_FOR_UPDATE)).map(drop)
     }
 
     /// See [`Node::resign`].

@@ -280,6 +280,20 @@ impl<M: crate::server::Memory, S: Service> crate::server::Server<M, S> {
         self.run.as_ref().is_some_and(|run| run.farewells.waiting)
     }
 
+    /// Counts a voter that is about to say farewell as unfit, until its next ping.
+    #[cfg(feature = "voter")]
+    pub(crate) fn discount_standby(&mut self, rid: crate::format::ids::Rid) {
+        let Some(parts) = self.parts() else { return };
+        let conn = parts
+            .find(rid)
+            .map_or(NONE, |client| parts.clients[client as usize].conn);
+
+        if let Some(conn) = parts.slots.get_mut(conn as usize) {
+            conn.readiness = crate::format::wire::Readiness::Unfit;
+            parts.run.has_lost_standby = true;
+        }
+    }
+
     /// Passes each mounted client to `visit`, and whether it is connected and has said farewell.
     pub(crate) fn visit_members(&mut self, mut visit: impl FnMut(&crate::format::ClientRecord, bool)) {
         let Some(parts) = self.parts() else { return };

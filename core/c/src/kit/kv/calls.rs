@@ -5,7 +5,7 @@ use core::ffi::{c_char, c_void};
 use core::ops::ControlFlow;
 
 use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
-use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX};
+use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX, Usage};
 use ostrakon_core::Duration;
 
 use super::tasks::sharing;
@@ -42,6 +42,28 @@ impl ostrakon_kv_entry {
             key_length: key.len(),
             value: value.as_ptr().cast(),
             value_length: value.len(),
+        }
+    }
+}
+
+/// How full the store is, from `ostrakon_kv_usage`.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_kv_space {
+    /// The 4 KiB pages in use, with history and fragmentation.
+    pub used_bytes: u64,
+    /// The limit of `used_bytes`. A put that reaches it compacts the history, and otherwise returns FULL.
+    pub capacity_bytes: u64,
+    /// The part of `used_bytes` that holds the history of changes, for watches and listings.
+    pub history_bytes: u64,
+}
+
+impl From<Usage> for ostrakon_kv_space {
+    fn from(usage: Usage) -> Self {
+        Self {
+            used_bytes: usage.used_bytes,
+            capacity_bytes: usage.capacity_bytes,
+            history_bytes: usage.history_bytes,
         }
     }
 }
@@ -225,14 +247,67 @@ pub unsafe extern "C" fn ostrakon_kv_list(
     context: *mut c_void,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe { run_listing(kit, &Call::List(read_key(prefix)?), visit, context) };
+    code(call())
+}
+
+/// Like `ostrakon_kv_list`, but skips the keys below `from`, and stops after `limit` keys. `from` is a full
+/// key, including the prefix, and need not exist. The skipped keys cost no time.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_list_from(
+    kit: *mut ostrakon_kit,
+    prefix: *const c_char,
+    from: *const c_char,
+    limit: usize,
+    visit: Option<unsafe extern "C" fn(context: *mut c_void, entry: *const ostrakon_kv_entry)>,
+    context: *mut c_void,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        let visit = visit.ok_or(ostrakon_error::NullPointer)?;
-        run_call(kit, &Call::List(read_key(prefix)?), &mut |progress| {
+        let listing = Call::ListFrom(read_key(prefix)?, read_key(from)?, limit);
+        run_listing(kit, &listing, visit, context)
+    };
+    code(call())
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_list`].
+unsafe fn run_listing(
+    kit: *mut ostrakon_kit,
+    listing: &Call<'_>,
+    visit: Option<unsafe extern "C" fn(context: *mut c_void, entry: *const ostrakon_kv_entry)>,
+    context: *mut c_void,
+) -> KitOutcome {
+    let visit = visit.ok_or(ostrakon_error::NullPointer)?;
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        run_call(kit, listing, &mut |progress| {
             if let Progress::Next(Change::Put { key, value }) = progress {
                 visit(context, &ostrakon_kv_entry::new(key, value));
             }
-        })?;
-        Ok(())
+        })
+        .map(drop)
+    }
+}
+
+/// Asks the leader how full the store is. After an error, `*space` is all 0.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; `space` is null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_usage(kit: *mut ostrakon_kit, space: *mut ostrakon_kv_space) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        write_out(space, Usage::default().into())?;
+        run_call(kit, &Call::Usage, &mut |progress| {
+            if let Progress::Usage(usage) = progress {
+                space.write(usage.into());
+            }
+        })
+        .map(drop)
     };
     code(call())
 }
@@ -409,7 +484,8 @@ pub unsafe extern "C" fn ostrakon_kv_set_timeout(kit: *mut ostrakon_kit, timeout
     })
 }
 
-/// Begins a switchover to the other controller, if this one leads.
+/// Stops leading, even if no standby can take over, and returns at once. For a planned switchover, use
+/// `ostrakon_kv_switch_over`.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.

@@ -87,6 +87,14 @@ pub enum ostrakon_kv_error {
     Rtos = 234,
     /// A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
     CannotListen = 235,
+    /// The other controller could not do the work alone: it is absent, not ready, or leaving.
+    PeerNotReady = 236,
+    /// The active controller runs a release before 0.10, and cannot grant a departure.
+    PeerTooOld = 237,
+    /// Only the active controller can switch over.
+    NotActive = 238,
+    /// This controller has stopped its work, but the standby did not take over. It leads again.
+    SwitchoverFailed = 239,
 }
 
 impl ostrakon_kv_error {
@@ -131,6 +139,10 @@ impl ostrakon_kv_error {
             233 => c"this task may not make this call: see ostrakon_kv_share_ordered",
             234 => c"ostrakon_kv_share_ordered needs sleep, all hooks, four distinct objects and an unshared kit",
             235 => c"cannot listen for the peer: check server_addr, the free sockets and address reuse",
+            236 => c"the other controller is absent, not ready or leaving: try again later",
+            237 => c"the active controller cannot grant a departure: it needs ostrakon 0.10 or later",
+            238 => c"this controller is not active: switch over on the active one",
+            239 => c"the standby did not take over, so this controller leads again: check the standby",
             _ => return None,
         })
     }
@@ -172,6 +184,10 @@ impl From<Error> for ErrorCode {
             Error::Volume(OpenError::FenceFailed) => Kv::FenceFailed,
             Error::StoreFormat(_) => Kv::StoreFormat,
             Error::PeerParam => Kv::PeerParam,
+            Error::PeerNotReady => Kv::PeerNotReady,
+            Error::PeerTooOld => Kv::PeerTooOld,
+            Error::NotActive => Kv::NotActive,
+            Error::SwitchoverFailed => Kv::SwitchoverFailed,
             _ => return ostrakon_kit_error::Other.into(),
         })
     }

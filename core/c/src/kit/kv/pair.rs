@@ -1,8 +1,9 @@
-//! The C entry point for the state of the controller pair.
+//! The C entry points for the state of the controller pair, and for servicing it.
 
 use ::ostrakon_kit::kv::Role;
+use ::ostrakon_kit::kv::raw::{Call, Procedure};
 
-use super::engine;
+use super::{engine, run_call};
 use crate::convert::write_out;
 use crate::kit::enter;
 use crate::kit::error::code;
@@ -58,4 +59,33 @@ pub unsafe extern "C" fn ostrakon_kv_pair_state(kit: *mut ostrakon_kit, pair: *m
         Ok(())
     };
     code(call())
+}
+
+/// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.
+///
+/// NOT_ACTIVE and PEER_NOT_READY change nothing, so the work has not stopped. If the standby fails during
+/// its takeover, SWITCHOVER_FAILED follows. OUTCOME_UNKNOWN means that this controller has stopped its work,
+/// and has found no leader within the timeout.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_switch_over(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointer.
+    code(unsafe { run_call(kit, &Call::Service(Procedure::SWITCH_OVER), &mut |_| ()) }.map(drop))
+}
+
+/// Leaves cleanly, but only if the other controller stays and can do the work. If both ask at once, at most
+/// one leaves. After 0 the node has ended, and the board may be updated or removed. On a shared kit, the
+/// node's task gets STOPPED at the same time, and must not reset the board before this caller has acted.
+///
+/// After PEER_NOT_READY, PEER_TOO_OLD and UNAVAILABLE, the node runs on unchanged. After STOPPED it has ended,
+/// but the other controller has failed meanwhile or may fence this one: restart without the update.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_leave_for_update(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointer.
+    code(unsafe { run_call(kit, &Call::Service(Procedure::LEAVE_FOR_UPDATE), &mut |_| ()) }.map(drop))
 }

@@ -3,7 +3,7 @@
 use core::ffi::{c_char, c_void};
 
 use ::ostrakon_kit::kv::Change;
-use ::ostrakon_kit::kv::raw::{Call, Progress, PutIfChanged};
+use ::ostrakon_kit::kv::raw::{Call, Procedure, Progress, PutIfChanged};
 use ostrakon_core::store::Maintenance;
 
 use super::calls::{read_key, require};
@@ -17,7 +17,7 @@ use crate::kit::formatting::read_peer;
 use crate::kit::{KitBody, enter};
 use crate::{
     ostrakon_error, ostrakon_kit, ostrakon_kit_error, ostrakon_kv_entry, ostrakon_kv_error,
-    ostrakon_kv_report, ostrakon_kv_step,
+    ostrakon_kv_report, ostrakon_kv_space, ostrakon_kv_step,
 };
 
 /// The `kind` of an `ostrakon_kv_request`: the blocking call of the same name.
@@ -45,6 +45,14 @@ pub enum ostrakon_kv_request_kind {
     FactoryReset = 9,
     /// Takes the peer's `fence_param` in `value`.
     Reformat = 10,
+    /// Takes the prefix in `key`, the first key in `value`, and the limit in `count`.
+    ListFrom = 11,
+    /// Takes no arguments. `visit` gets one entry, whose value is an aligned `ostrakon_kv_space`.
+    Usage = 12,
+    /// Takes no arguments.
+    SwitchOver = 13,
+    /// Takes no arguments. It ends the node, so also ask for the result after `ostrakon_kv_wait` has failed.
+    LeaveForUpdate = 14,
 }
 
 /// A call for `ostrakon_kv_begin`. Fields that its kind does not take are ignored.
@@ -61,7 +69,7 @@ pub struct ostrakon_kv_request {
     pub length: usize,
     /// The steps of a transaction.
     pub steps: *const ostrakon_kv_step,
-    /// Their number.
+    /// Their number, or the limit of a listing.
     pub count: usize,
 }
 
@@ -132,6 +140,14 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
             begin(Call::Maintain(Maintenance::FactoryReset), None)
         } else if kind == Kind::Reformat as u32 {
             begin(Call::Reformat(&read_peer(value.cast(), length)?), None)
+        } else if kind == Kind::ListFrom as u32 {
+            begin(Call::ListFrom(read_key(key)?, read_value()?, count), None)
+        } else if kind == Kind::Usage as u32 {
+            begin(Call::Usage, None)
+        } else if kind == Kind::SwitchOver as u32 {
+            begin(Call::Service(Procedure::SWITCH_OVER), None)
+        } else if kind == Kind::LeaveForUpdate as u32 {
+            begin(Call::Service(Procedure::LEAVE_FOR_UPDATE), None)
         } else {
             Err(ostrakon_error::UnknownValue.into())
         }
@@ -160,6 +176,15 @@ pub unsafe extern "C" fn ostrakon_kv_result(
                 .finish(&mut |progress| match (progress, visit, report) {
                     (Progress::Next(Change::Put { key, value }), Some(visit), _) => {
                         visit(context, &ostrakon_kv_entry::new(key, value));
+                    }
+                    (Progress::Usage(usage), Some(visit), _) => {
+                        let space = ostrakon_kv_space::from(usage);
+                        let entry = ostrakon_kv_entry {
+                            value: (&raw const space).cast(),
+                            value_length: size_of_val(&space),
+                            ..ostrakon_kv_entry::new(c"".to_bytes(), &[])
+                        };
+                        visit(context, &entry);
                     }
                     (Progress::Found(damage), _, Some(report)) => report(context, &damage_for_c(damage)),
                     _ => {}

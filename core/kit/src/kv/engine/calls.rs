@@ -1,6 +1,7 @@
 //! Starts calls and watches, and returns their results.
 
 use super::Engine;
+use super::servicing::Servicing;
 use crate::kit::is_empty;
 use crate::kv::Error;
 use crate::kv::job::{Job, Progress};
@@ -13,8 +14,10 @@ impl Engine {
         if self.has_call() {
             return Err(Error::Busy);
         }
-        if let Call::Reformat(peer) = call {
-            self.reformat_peer = Some(**peer);
+        match *call {
+            Call::Reformat(peer) => self.reformat_peer = Some(*peer),
+            Call::Service(procedure) => self.servicing = Servicing::new(procedure),
+            _ => {}
         }
         self.jobs().begin(call);
         Ok(())
@@ -61,6 +64,7 @@ impl Engine {
     pub fn free(&mut self, lane: usize) {
         if lane == CALL {
             self.reformat_peer = None;
+            self.servicing = Servicing::default();
         }
         self.jobs().lanes[lane].free();
     }

@@ -7,6 +7,7 @@
 mod calls;
 mod pacing;
 pub(super) mod pair;
+pub(super) mod servicing;
 mod volume;
 
 use core::mem::{MaybeUninit, forget, take};
@@ -16,11 +17,12 @@ use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::server::stream::{Backend, BadFrame, Caller, FrameBuffer};
 use ostrakon_core::store::{Client, Maintained, Notice, Parallel, Store};
 use ostrakon_core::{
-    Ballot, Config, Duration, FenceOutcome, FenceParam, FixedMemory, Instant, Mount, NoService, Rid,
-    SEED_BYTES, Service, Unmounted,
+    Ballot, Config, Duration, FenceOutcome, FenceParam, FixedMemory, Instant, Mount, Rid, SEED_BYTES,
+    Service, Unmounted,
 };
 
 use self::pacing::Pacer;
+use self::servicing::{LeavePermits, Servicing};
 use super::callers::CallerQueue;
 use super::jobs::{self, CALL, Jobs, LANES};
 use super::memory::{CLIENTS, Sizes};
@@ -58,6 +60,7 @@ pub(super) struct StoreService {
     is_refused: bool,
     /// A store has responded to this mount.
     has_answered: bool,
+    permits: LeavePermits,
     client: Client<Jobs, LANES>,
     server: Maintained<Pool>,
 }
@@ -93,8 +96,9 @@ impl Caller for StoreService {
         self.has_answered = true;
         self.client.take(frame)?;
 
+        // The store client has sent no write in this case.
         if self.client.has_reused_rid() {
-            self.client.application.lanes[CALL].refuse(crate::Error::Entropy.into());
+            self.client.application.lanes[CALL].finish(Err(crate::Error::Entropy.into()));
         }
         Ok(())
     }
@@ -115,7 +119,7 @@ impl Service for StoreService {
     fn stopped(&mut self) {}
 
     fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
-        NoService.handle(request, answer)
+        self.permits.handle(request, answer)
     }
 
     fn client_gone(&mut self, _: Rid) {}
@@ -160,6 +164,7 @@ pub struct Engine {
     pub(super) callers: CallerQueue,
     /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
     reformat_peer: Option<FenceParam>,
+    servicing: Servicing,
     volume: VolumeState,
     options: Options,
     sizes: Sizes,
@@ -192,6 +197,7 @@ impl Engine {
             listens_at: Instant(0),
             callers: CallerQueue::default(),
             reformat_peer: None,
+            servicing: Servicing::default(),
             volume: VolumeState::default(),
             options,
             sizes,
@@ -216,6 +222,7 @@ impl Engine {
                 is_stream_held: false,
                 is_refused: false,
                 has_answered: false,
+                permits: LeavePermits::default(),
                 client: Client::new(jobs).renewing_sessions(),
                 server: Maintained::new(Store::new(areas, Parallel::ONE), self.sizes.layout),
             };
@@ -324,12 +331,13 @@ impl Engine {
             self.jobs().lanes[CALL].wait_for_volume();
         }
         self.fail_unservable_jobs();
+        let has_acted = self.drive_servicing();
         let mount = expect_mount(self.mount);
         let leader = mount.connected_to();
         let service = mount.service();
         let is_released = leader.is_some_and(|(leader, _)| service.check_leader(leader));
         let due = jobs::drive(&mut service.client, now, self.options.timeout, leader.is_some());
-        if is_released { now } else { due }
+        if is_released || has_acted { now } else { due }
     }
 
     /// Runs one turn of the mount, and passes store problems to the board. Returns the time to sleep.
@@ -338,6 +346,7 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<Duration, crate::Error> {
         self.leave_for_reformat(kit);
+        let has_store = self.has_store();
         let mount = expect_mount(self.mount);
         // The leader serves its own application, so it stays even if its peer cannot connect.
         mount.set_useful_alone(true);
@@ -361,7 +370,14 @@ impl Engine {
         {
             mount.mark_twin(leader);
         }
+
+        let can_work_alone = has_store && mount.keeps_leading(self.polled_at);
+        mount.service().permits.grantor = can_work_alone.then_some(self.config.rid);
         let polled = kit.poll_mount(mount);
+        if let Some(standby) = mount.service().permits.granted_to.take() {
+            mount.discount_standby(standby);
+        }
+
         let store: &mut Store<Pool> = mount.service().server.as_mut();
         while let Some(notice) = &store.poll_notice() {
             kit.board.warn(match notice {
@@ -380,7 +396,10 @@ impl Engine {
             ControlFlow::Break(Ok(Unmounted::Evicted | Unmounted::Superseded)) if !kit.is_unmounting => {
                 self.remount(kit)?;
             }
-            ControlFlow::Break(outcome) => self.end(outcome),
+            ControlFlow::Break(outcome) => {
+                self.confirm_departure(outcome);
+                self.end(outcome);
+            }
         }
         Ok(Duration::ZERO)
     }

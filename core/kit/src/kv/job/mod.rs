@@ -14,7 +14,7 @@ use ostrakon_core::store::{
 use ostrakon_core::{Duration, Instant};
 
 use super::queue::ResultQueue;
-use super::{Change, Damage, Error, KEY_BYTES_MAX};
+use super::{Change, Damage, Error, KEY_BYTES_MAX, Usage};
 
 /// Page size of a listing. Entries that overflow the queue are requested again.
 const PAGE_ENTRIES: u64 = 16;
@@ -40,6 +40,7 @@ pub(super) enum Operation {
     WriteAgain,
     Get,
     List,
+    Usage,
     /// A watch first lists the existing keys, and then streams the changes after that revision.
     WatchLoad,
     WatchStream,
@@ -50,6 +51,13 @@ pub(super) enum Operation {
     Reformat,
     /// A reformat that may already have erased the disk.
     ReformatErased,
+    /// A switchover or a departure that has changed nothing yet. The engine does the work, and the job sends
+    /// no request.
+    Service,
+    /// This leader has resigned, and waits for its successor.
+    Handover,
+    /// The node unmounts, and the call ends with it.
+    Departure,
 }
 
 /// How far the current `Operation` has progressed.
@@ -75,6 +83,8 @@ pub enum Progress<'a> {
     Next(Change<'a>),
     /// Corruption found by a verification or repair.
     Found(Damage<'a>),
+    /// The result of a usage call.
+    Usage(Usage),
     /// The call has finished. The flag is whether its condition, such as a compare, succeeded.
     Done(bool),
 }
@@ -91,6 +101,11 @@ struct JobState {
     /// and maintenance it is the encoded request itself.
     subject_end: usize,
     request_end: usize,
+    /// A listing that starts within its prefix has the first key as its subject. This many bytes of it follow
+    /// the prefix.
+    suffix_bytes: usize,
+    /// How many more entries a listing with a limit may queue.
+    entries_left: Option<usize>,
     queue: ResultQueue,
     /// A listing's snapshot revision, the revision where a watch resumes, or the target of a compaction.
     /// 0 before the first response.
@@ -164,7 +179,7 @@ impl Job {
         matches!(self.state.operation, Operation::Verify | Operation::Rebuild)
     }
 
-    const fn is_active(&self) -> bool {
+    pub(super) const fn is_active(&self) -> bool {
         !matches!(self.state.operation, Operation::None) && !matches!(self.state.stage, Stage::Ended(_))
     }
 
@@ -184,6 +199,19 @@ impl Job {
     pub(super) fn start_with(&mut self, operation: Operation, subject: &[u8]) {
         self.buffer[..subject.len()].copy_from_slice(subject);
         self.start(operation, subject.len());
+    }
+
+    /// Starts to list at most `limit` keys with this prefix, from the key `from` on.
+    pub(super) fn start_listing(&mut self, prefix: &[u8], from: &[u8], limit: usize) {
+        let first = from.max(prefix);
+        self.start_with(Operation::List, first);
+        self.state.entries_left = Some(limit);
+
+        match first.strip_prefix(prefix) {
+            Some(suffix) if limit > 0 => self.state.suffix_bytes = suffix.len(),
+            // No key can match, and the store would take a limit of 0 for none.
+            _ => self.finish(Ok(true)),
+        }
     }
 
     pub(super) fn start_write(&mut self, request: &Request<'_>) {
@@ -209,8 +237,13 @@ impl Job {
 
     /// Reads from the first key again.
     fn start_over(&mut self) {
-        let operation = self.state.operation;
-        let deadline = self.state.deadline;
+        let JobState {
+            operation,
+            deadline,
+            suffix_bytes,
+            entries_left,
+            ..
+        } = self.state;
         self.start(
             if self.is_watch() {
                 Operation::WatchLoad
@@ -220,6 +253,8 @@ impl Job {
             self.state.subject_end,
         );
         self.state.deadline = deadline;
+        self.state.suffix_bytes = suffix_bytes;
+        self.state.entries_left = entries_left;
     }
 
     /// Fails the job with `error`, or with `OutcomeUnknown` if it may already have modified the store.
@@ -230,15 +265,16 @@ impl Job {
                     error,
                     Error::Volume(_) | Error::VolumeMismatch | Error::StoreFormat(_) | Error::Damaged
                 ),
+                Operation::Handover => matches!(error, Error::Unavailable),
                 _ => self.is_write() && self.is_sent(),
             };
             self.state.stage = Stage::Ended(Err(if is_in_doubt { Error::OutcomeUnknown } else { error }));
         }
     }
 
-    /// Fails a write of which the store client knows that it was never sent.
-    pub(super) const fn refuse(&mut self, error: Error) {
-        self.state.stage = Stage::Ended(Err(error));
+    /// Ends the job with a result that is certain, unlike [`abort`](Self::abort).
+    pub(super) const fn finish(&mut self, result: Result<bool, Error>) {
+        self.state.stage = Stage::Ended(result);
     }
 
     /// Handles a remount, a stopped store or an unavailable revision. Requests and revisions from before
@@ -250,10 +286,12 @@ impl Job {
         match self.state.operation {
             Operation::Write | Operation::WriteAgain | Operation::Verify | Operation::Rebuild
                 if !self.is_sent() => {}
+            Operation::Service | Operation::Handover | Operation::Departure => {}
             Operation::FindRevision | Operation::Compact => self.advance_to(Operation::Write),
             Operation::Compare => self.advance_to(Operation::Compare),
             Operation::List if self.state.revision == 0 => self.start_over(),
             Operation::Get
+            | Operation::Usage
             | Operation::Reformat
             | Operation::ReformatErased
             | Operation::WatchLoad
@@ -262,7 +300,7 @@ impl Job {
         }
     }
 
-    const fn advance_to(&mut self, operation: Operation) {
+    pub(super) const fn advance_to(&mut self, operation: Operation) {
         self.state.operation = operation;
         self.state.stage = Stage::Due;
     }
@@ -295,7 +333,7 @@ impl Job {
         if self.is_maintenance() && is_connected {
             self.state.deadline = None;
         }
-        let deadline = if self.is_watch() {
+        let deadline = if self.is_watch() || self.state.operation == Operation::Departure {
             Instant::NEVER
         } else {
             *self.state.deadline.get_or_insert(now + timeout)
@@ -329,16 +367,24 @@ impl Job {
             from = &cursor[..key.len()];
         }
         let (subject, rest) = self.buffer.split_at_mut(state.subject_end);
+        let prefix = &subject[..subject.len() - state.suffix_bytes];
+        let first = if from.is_empty() { &*subject } else { from };
         let keys = if state.operation == Operation::Get {
             Keys::One(subject)
-        } else if from.is_empty() {
-            Keys::Prefix(subject)
+        } else if first == prefix {
+            Keys::Prefix(prefix)
         } else {
-            prefix_end(subject, &mut end).map_or(Keys::From(from), |end| Keys::Between(from, end))
+            prefix_end(prefix, &mut end).map_or(Keys::From(first), |end| Keys::Between(first, end))
         };
+        // A page starts with the previous page's last key, which still exists because both read the same
+        // revision.
+        let repeated = u32::from(!from.is_empty());
+        let entries = state.entries_left.map_or(PAGE_ENTRIES, |left| {
+            PAGE_ENTRIES.min((left as u64).saturating_add(repeated.into()))
+        });
         let page = [Op::Range(Range {
             revision: state.revision,
-            limit: PAGE_ENTRIES,
+            limit: entries,
             ..Range::of(keys)
         })];
         let barrier: [Compare<'_>; 1] = [Compare {
@@ -359,14 +405,16 @@ impl Job {
                     state.stage = Stage::Sent;
                     return true;
                 }
+                Operation::Service | Operation::Handover | Operation::Departure => return false,
                 Operation::None
                 | Operation::Write
                 | Operation::WriteAgain
                 | Operation::Verify
                 | Operation::Rebuild => None,
-                Operation::FindRevision | Operation::Reformat | Operation::ReformatErased => {
-                    Some(Request::Control(Control::Usage))
-                }
+                Operation::Usage
+                | Operation::FindRevision
+                | Operation::Reformat
+                | Operation::ReformatErased => Some(Request::Control(Control::Usage)),
                 Operation::Compact => Some(Request::Control(Control::Compact(state.revision))),
                 Operation::Get | Operation::List | Operation::WatchLoad => Some(Request::of(&page)),
                 Operation::WatchStream => Some(Request::Watch(Watch {
@@ -377,9 +425,8 @@ impl Job {
             }
         };
         state.request_end = state.subject_end + request.as_ref().map_or(0, |request| encode(request, rest));
-        // Skip what was already delivered. A page starts with the previous page's last key, which still
-        // exists because both read the same revision.
-        state.skip = state.queued + u32::from(!from.is_empty());
+        // Skip what was already delivered.
+        state.skip = state.queued + repeated;
         state.queue = ResultQueue::default();
         state.stage = Stage::Sent;
         true

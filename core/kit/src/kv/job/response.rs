@@ -48,14 +48,24 @@ impl Job {
                 state.revision = revision;
                 state.reset_pending = operation == Operation::WatchLoad;
             }
+            (Piece::Usage(usage), Operation::Usage) => self.handle_usage(usage),
             (Piece::Item(item), _) => self.handle_item(item),
             (Piece::Value(bytes), _) if state.queue.awaits_value() => self.handle_value(bytes),
             (&Piece::Through(revision), _) if revision >= state.revision => {
                 state.advance_watch(revision.saturating_add(1));
             }
-            (Piece::Done { more: true, .. }, _) => state.stage = Stage::Due,
+            (Piece::Done { more: true, .. }, _) if state.entries_left != Some(0) => state.stage = Stage::Due,
             _ => {}
         }
+    }
+
+    fn handle_usage(&mut self, usage: &store::Usage) {
+        let numbers = [usage.used_bytes, usage.used_bytes_max, usage.history_bytes].map(u64::to_le_bytes);
+        let records = &mut self.buffer[self.state.request_end..];
+        self.state
+            .queue
+            .push(records, RecordKind::Usage, &[], numbers.as_flattened());
+        self.finish(Ok(true));
     }
 
     /// Queues corruption found by a verification or repair. What cannot be queued is reported as `Unlisted`.
@@ -105,6 +115,9 @@ impl Job {
         let length = item.value_bytes.to_le_bytes();
         if state.skip > 0 {
             state.skip -= 1;
+        } else if state.entries_left == Some(0) {
+            // The leader has sent more than the request's limit.
+            self.finish(Ok(true));
         } else if item.key.len() > store::KEY_BYTES_MAX {
             self.abort(Error::VolumeMismatch);
         } else if let Some(()) = state.queue.begin(records, kind, item.key, item.value_bytes) {
@@ -123,6 +136,10 @@ impl Job {
         if state.queue.extend(&mut self.buffer[state.request_end..], bytes) {
             state.queued += u32::from(state.operation == Operation::WatchStream);
             state.deadline = None;
+
+            if let Some(left) = &mut state.entries_left {
+                *left -= 1;
+            }
         }
     }
 

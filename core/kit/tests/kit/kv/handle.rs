@@ -122,6 +122,14 @@ fn async_handle_supports_every_operation() {
         let visit = |key: &[u8], _: &[u8]| keys.push((key.to_vec(), other.take().is_some()));
         store.list(b"", visit).await.unwrap();
         assert_eq!(keys, [(b"cfg/b".to_vec(), true)]);
+        let mut count = 0;
+        store
+            .list_from(b"cfg/", b"cfg/b", 1, |_, _| count += 1)
+            .await
+            .unwrap();
+        assert_eq!(count, 1);
+        assert!(store.usage().await.unwrap().used_bytes > 0);
+        assert_eq!(store.switch_over().await, Err(Error::NotActive));
         assert!(
             store.watch(b"").await.is_ok(),
             "the callback has dropped its watch"
@@ -194,4 +202,25 @@ fn successor_does_not_repeat_a_factory_reset() {
         assert_eq!(store.get(b"new", &mut [0]).await, Ok(Some(&b"1"[..])));
         assert_eq!(result, Err(Error::OutcomeUnknown));
     });
+}
+
+#[test]
+fn departure_ends_the_runner_and_succeeds() {
+    let (mut executor, store) = Executor::start();
+    let chassis = executor.chassis.clone();
+    while !chassis.node(0).pair_state().is_standby_ready {
+        executor.block_on(async {});
+    }
+    let mut departure = pin!(store.leave_for_update());
+
+    let how = loop {
+        assert!(poll_once(departure.as_mut()).is_pending());
+        if let Poll::Ready(how) = poll_once(executor.runner.as_mut()) {
+            break how;
+        }
+        executor.chassis.step(STEP);
+    };
+
+    assert_eq!(how, Ok(Unmounted::Farewell));
+    assert_eq!(poll_once(departure), Poll::Ready(Ok(())));
 }

@@ -2,7 +2,9 @@
 
 mod calls;
 mod handle;
+mod listings;
 mod priorities;
+mod servicing;
 mod tasks;
 mod updates;
 mod volume;

@@ -136,6 +136,12 @@ fn application(store: Client<'_, Threads>) {
     {
         assert_eq!(store.delete(b"none"), Ok(false));
     }
+    let mut count = 0;
+    store.list_from(b"net/", b"net/b", 5, |_, _| count += 1).unwrap();
+    assert_eq!(count, 1);
+    assert!(store.usage().unwrap().used_bytes > 0);
+    assert_eq!(store.switch_over(), Err(Error::PeerNotReady));
+    assert_eq!(store.leave_for_update(), Err(Error::PeerNotReady));
     store.factory_reset().unwrap();
     assert_eq!(store.get(b"net/a", &mut [0]), Ok(None));
 }

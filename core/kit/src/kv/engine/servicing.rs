@@ -1,0 +1,203 @@
+//! A switchover and a departure that fail unless the other controller can do the work.
+//!
+//! The leader decides both, so two controllers never leave on each other's word:
+//!
+//! - The leader goes only if its standby is ready, and responds to a new ping.
+//! - A standby asks the leader, which refuses once it has begun to step down. If it agrees, it stops
+//!   counting on that standby, whose pings say "not ready" from the request on.
+//!
+//! The departure itself is an ordinary unmount.
+
+use ostrakon_core::server::service::{Reply, Request};
+use ostrakon_core::server::{Command, RequestId, Status};
+use ostrakon_core::{Ballot, Instant, Rid, Unmounted};
+
+use super::pair::Role;
+use super::{Engine, expect_mount};
+use crate::kv::Error;
+use crate::kv::job::Operation;
+use crate::kv::jobs::CALL;
+
+/// A standby's request for permission to leave. A leader that does not know it responds with an empty body.
+const MAY_LEAVE: Command = Command(0xf200);
+const GRANTED: u8 = 1;
+const REFUSED: u8 = 0;
+
+/// A call that the engine carries out, without the store. It is a function pointer, so that the linker drops
+/// the code unless the firmware makes the call. The function returns whether a turn is due at once.
+#[derive(Clone, Copy)]
+pub struct Procedure(fn(&mut Engine) -> Result<bool, Error>);
+
+impl Procedure {
+    /// See [`Node::switch_over`](crate::kv::Node::switch_over).
+    pub const SWITCH_OVER: Self = Self(Engine::drive_switchover);
+    /// See [`Node::leave_for_update`](crate::kv::Node::leave_for_update).
+    pub const LEAVE_FOR_UPDATE: Self = Self(Engine::drive_departure);
+}
+
+#[derive(Clone, Copy, Default)]
+enum Stage {
+    #[default]
+    Start,
+    /// The leader waits for a response to the ping that it sent at this time.
+    Pinging(Instant),
+    /// The standby waits for the response to this request, which it made under this node ID.
+    Asking(Rid, RequestId),
+    /// The leader of this ballot has resigned.
+    HandingOver(Ballot),
+    Leaving,
+}
+
+/// The progress of the current call, if it is a [`Procedure`].
+#[derive(Default)]
+pub(super) struct Servicing {
+    procedure: Option<Procedure>,
+    stage: Stage,
+}
+
+impl Servicing {
+    pub(super) const fn new(procedure: Procedure) -> Self {
+        Self {
+            procedure: Some(procedure),
+            stage: Stage::Start,
+        }
+    }
+}
+
+/// The leader's side of [`MAY_LEAVE`]. A service cannot see its mount, so the engine sets the answer before
+/// each turn, and collects the result after it.
+#[derive(Default)]
+pub(super) struct LeavePermits {
+    /// This node, while it can do the work alone.
+    pub(super) grantor: Option<Rid>,
+    pub(super) granted_to: Option<Rid>,
+}
+
+impl LeavePermits {
+    pub(super) fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
+        if request.command != MAY_LEAVE {
+            return Reply::Unknown;
+        }
+
+        // After a failover, a standby's request is resent to its own server.
+        let is_granted = self.grantor.is_some_and(|own| own != request.client);
+        if is_granted {
+            self.granted_to = Some(request.client);
+        }
+        answer[0] = if is_granted { GRANTED } else { REFUSED };
+        Reply::Now(Status::Ok, 1)
+    }
+}
+
+impl Engine {
+    /// Advances the current procedure, if any. Returns whether a turn is due at once.
+    pub(super) fn drive_servicing(&mut self) -> bool {
+        let mut is_turn_due = false;
+        if let Some(Procedure(drive)) = self.servicing.procedure
+            && self.jobs().lanes[CALL].is_active()
+        {
+            match drive(self) {
+                Ok(has_acted) => is_turn_due = has_acted,
+                Err(error) => self.jobs().lanes[CALL].finish(Err(error)),
+            }
+        }
+
+        // A call that has failed or was dropped ignores a late permission, so the standby stays.
+        let is_asking =
+            matches!(self.servicing.stage, Stage::Asking(..)) && self.jobs().lanes[CALL].is_active();
+        expect_mount(self.mount).set_asks_to_leave(is_asking);
+        is_turn_due
+    }
+
+    fn drive_switchover(&mut self) -> Result<bool, Error> {
+        let leader = expect_mount(self.mount).connected_to();
+        if let Stage::HandingOver(resigned) = self.servicing.stage {
+            match leader.filter(|&(ballot, _)| ballot != resigned) {
+                // Only another node's server has an address.
+                Some((_, Some(_))) => self.jobs().lanes[CALL].finish(Ok(true)),
+                Some((_, None)) => return Err(Error::SwitchoverFailed),
+                None => {}
+            }
+            return Ok(false);
+        }
+
+        let (Role::Active, Some((ballot, _))) = (self.pair_state().role, leader) else {
+            return Err(Error::NotActive);
+        };
+        let Stage::Pinging(since) = self.servicing.stage else {
+            return Ok(self.ping_standby());
+        };
+        if !self.has_standby_responded(since)? {
+            return Ok(false);
+        }
+
+        self.servicing.stage = Stage::HandingOver(ballot);
+        self.jobs().lanes[CALL].advance_to(Operation::Handover);
+        self.resign();
+        Ok(true)
+    }
+
+    fn drive_departure(&mut self) -> Result<bool, Error> {
+        let role = self.pair_state().role;
+        let mount = expect_mount(self.mount);
+        let may_leave = match (self.servicing.stage, role) {
+            (Stage::Leaving, _) => false,
+            // A remount has dropped the request of an earlier node ID.
+            (Stage::Asking(rid, id), _) if rid == mount.rid() => match mount.poll_answer(id) {
+                None => false,
+                Some([GRANTED]) => true,
+                Some([REFUSED]) => return Err(Error::PeerNotReady),
+                Some(_) => return Err(Error::PeerTooOld),
+            },
+            (Stage::Pinging(since), Role::Active) => self.has_standby_responded(since)?,
+            (_, Role::Active) => return Ok(self.ping_standby()),
+            (_, Role::Standby) => return Ok(self.ask_leader()),
+            (_, Role::Disconnected) => false,
+        };
+
+        if may_leave {
+            self.servicing.stage = Stage::Leaving;
+            self.jobs().lanes[CALL].advance_to(Operation::Departure);
+            self.unmount();
+        }
+        Ok(may_leave)
+    }
+
+    /// Completes a departure whose mount has ended. If this node's own server has released the last voters, the
+    /// other controller has not stayed after all.
+    pub(super) fn confirm_departure(&mut self, outcome: Result<Unmounted, crate::Error>) {
+        if let (Stage::Leaving, Ok(Unmounted::Farewell)) = (self.servicing.stage, outcome)
+            && !expect_mount(self.mount).has_released_all()
+        {
+            self.jobs().lanes[CALL].finish(Ok(true));
+        }
+    }
+
+    /// A standby that has just lost its power still counts as ready for some seconds.
+    fn ping_standby(&mut self) -> bool {
+        expect_mount(self.mount).ping_standbys();
+        self.servicing.stage = Stage::Pinging(self.polled_at);
+        true
+    }
+
+    /// Fails if the standby is not ready, or has ignored the ping for as long as a leader may be silent.
+    fn has_standby_responded(&mut self, since: Instant) -> Result<bool, Error> {
+        let is_ready = self.pair_state().is_standby_ready;
+        let has_responded = expect_mount(self.mount).has_standby_since(since);
+
+        if !is_ready || (!has_responded && self.polled_at.since(since) >= self.config.silence_max) {
+            return Err(Error::PeerNotReady);
+        }
+        Ok(has_responded)
+    }
+
+    /// Returns `false` if the mount takes no request now, because it is leaving or has too many.
+    fn ask_leader(&mut self) -> bool {
+        let mount = expect_mount(self.mount);
+        let Some(id) = mount.submit(MAY_LEAVE, &[]) else {
+            return false;
+        };
+        self.servicing.stage = Stage::Asking(mount.rid(), id);
+        true
+    }
+}
