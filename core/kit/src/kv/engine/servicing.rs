@@ -10,7 +10,7 @@
 
 use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::server::{Command, RequestId, Status};
-use ostrakon_core::{Ballot, Instant, Rid, Unmounted};
+use ostrakon_core::{Ballot, Duration, Instant, Rid, Unmounted};
 
 use super::pair::Role;
 use super::{Engine, expect_mount};
@@ -22,6 +22,10 @@ use crate::kv::jobs::CALL;
 const MAY_LEAVE: Command = Command(0xf200);
 const GRANTED: u8 = 1;
 const REFUSED: u8 = 0;
+
+/// A refusal is reported this late. A standby that asked in a tight loop would never be ready, and so would keep
+/// a faulty leader from handing over.
+const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 
 /// A call that the engine carries out, without the store. It is a function pointer, so that the linker drops
 /// the code unless the firmware makes the call. The function returns whether a turn is due at once.
@@ -43,9 +47,12 @@ enum Stage {
     Pinging(Instant),
     /// The standby waits for the response to this request, which it made under this node ID.
     Asking(Rid, RequestId),
+    /// The leader has refused at this time.
+    Refused(Instant),
     /// The leader of this ballot has resigned.
     HandingOver(Ballot),
-    Leaving,
+    /// The node unmounts, with the consent of this leader.
+    Leaving(Option<Ballot>),
 }
 
 /// The progress of the current call, if it is a [`Procedure`].
@@ -125,7 +132,7 @@ impl Engine {
             return Err(Error::NotActive);
         };
         let Stage::Pinging(since) = self.servicing.stage else {
-            return Ok(self.ping_standby());
+            return self.ping_standby();
         };
         if !self.has_standby_responded(since)? {
             return Ok(false);
@@ -141,54 +148,75 @@ impl Engine {
         let role = self.pair_state().role;
         let mount = expect_mount(self.mount);
         let may_leave = match (self.servicing.stage, role) {
-            (Stage::Leaving, _) => false,
+            (Stage::Leaving(_), _) => false,
+            (Stage::Refused(at), _) if self.polled_at < at + REFUSAL_DELAY => false,
+            (Stage::Refused(_), _) => return Err(Error::PeerNotReady),
             // A remount has dropped the request of an earlier node ID.
             (Stage::Asking(rid, id), _) if rid == mount.rid() => match mount.poll_answer(id) {
                 None => false,
                 Some([GRANTED]) => true,
-                Some([REFUSED]) => return Err(Error::PeerNotReady),
+                Some([REFUSED]) => {
+                    self.servicing.stage = Stage::Refused(self.polled_at);
+                    false
+                }
                 Some(_) => return Err(Error::PeerTooOld),
             },
             (Stage::Pinging(since), Role::Active) => self.has_standby_responded(since)?,
-            (_, Role::Active) => return Ok(self.ping_standby()),
+            (_, Role::Active) => return self.ping_standby(),
             (_, Role::Standby) => return Ok(self.ask_leader()),
             (_, Role::Disconnected) => false,
         };
 
         if may_leave {
-            self.servicing.stage = Stage::Leaving;
+            self.servicing.stage = Stage::Leaving(self.newest_leader());
             self.jobs().lanes[CALL].advance_to(Operation::Departure);
             self.unmount();
         }
         Ok(may_leave)
     }
 
-    /// Completes a departure whose mount has ended. If this node's own server has released the last voters, the
-    /// other controller has not stayed after all.
+    /// Completes a departure whose mount has ended. The other controller has not stayed after all if there was a
+    /// failover meanwhile, or if this node's own server has released the last voters.
     pub(super) fn confirm_departure(&mut self, outcome: Result<Unmounted, crate::Error>) {
-        if let (Stage::Leaving, Ok(Unmounted::Farewell)) = (self.servicing.stage, outcome)
+        if let (Stage::Leaving(leader), Ok(Unmounted::Farewell)) = (self.servicing.stage, outcome)
+            && self.newest_leader() == leader
             && !expect_mount(self.mount).has_released_all()
         {
             self.jobs().lanes[CALL].finish(Ok(true));
         }
     }
 
-    /// A standby that has just lost its power still counts as ready for some seconds.
-    fn ping_standby(&mut self) -> bool {
-        expect_mount(self.mount).ping_standbys();
-        self.servicing.stage = Stage::Pinging(self.polled_at);
-        true
+    fn newest_leader(&mut self) -> Option<Ballot> {
+        expect_mount(self.mount).super_view()?.state.server
     }
 
-    /// Fails if the standby is not ready, or has ignored the ping for as long as a leader may be silent.
+    /// A standby that has just lost its power still counts as ready for some seconds. One that is not ready gets
+    /// no ping, because a caller's retries would flood the link.
+    fn ping_standby(&mut self) -> Result<bool, Error> {
+        self.require_standby()?;
+        expect_mount(self.mount).ping_standbys();
+        self.servicing.stage = Stage::Pinging(self.polled_at);
+        Ok(true)
+    }
+
+    /// Fails if the standby is no longer ready, or has ignored the ping for as long as a leader may be silent.
     fn has_standby_responded(&mut self, since: Instant) -> Result<bool, Error> {
-        let is_ready = self.pair_state().is_standby_ready;
+        self.require_standby()?;
         let has_responded = expect_mount(self.mount).has_standby_since(since);
 
-        if !is_ready || (!has_responded && self.polled_at.since(since) >= self.config.silence_max) {
+        if !has_responded && self.polled_at >= since + self.config.silence_max {
             return Err(Error::PeerNotReady);
         }
         Ok(has_responded)
+    }
+
+    /// The standby must be ready both in the debounced count, and by its last message.
+    fn require_standby(&mut self) -> Result<(), Error> {
+        if self.pair_state().is_standby_ready && expect_mount(self.mount).has_standby_since(Instant(0)) {
+            Ok(())
+        } else {
+            Err(Error::PeerNotReady)
+        }
     }
 
     /// Returns `false` if the mount takes no request now, because it is leaving or has too many.

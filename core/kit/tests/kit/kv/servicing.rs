@@ -166,6 +166,26 @@ fn standby_stays_if_its_leader_cannot_work() {
 }
 
 #[test]
+fn retries_do_not_flood_the_link() {
+    let (chassis, active, standby) = ready_pair();
+    for slot in [standby, active] {
+        chassis.node(slot).board().orders.push(Order::Reachable(false));
+        chassis.run(active, 3);
+    }
+
+    for caller in [active, standby] {
+        let frames = || chassis.node(caller).network().counters().good_frames;
+        let frames_before = frames();
+        let end = chassis.medium.time.now() + Duration::from_secs(1);
+        while chassis.medium.time.now() < end {
+            assert_eq!(chassis.node(caller).leave_for_update(), Err(Error::PeerNotReady));
+            chassis.step(STEP);
+        }
+        assert!(frames() - frames_before < 20, "{}", frames() - frames_before);
+    }
+}
+
+#[test]
 fn permission_after_the_timeout_is_ignored() {
     let (chassis, active, standby) = Chassis::pair();
     chassis.node(standby).unmount().unwrap();
