@@ -78,11 +78,15 @@ fn each_call_works_and_setting_survives_failover_over_tcp() {
     }
     let folder = build(&[]);
     let [archive, example] = ["ostrakon/libostrakon_c.a", "settings"].map(|name| folder.path().join(name));
+    let updating = c_blocks(include_str!("../../../../docs/firmware/updating.md"));
+    std::fs::write(folder.path().join("updating_guide.h"), updating).unwrap();
     for name in ["calls", "servicing"] {
         let program = folder.path().join(name);
         succeed(
             compiler()
                 .arg(format!("{SOURCE}/tests/settings/{name}.c"))
+                .arg("-I")
+                .arg(folder.path())
                 .arg(&archive)
                 .args(["-Wl,--gc-sections", "-o"])
                 .arg(&program),
@@ -105,11 +109,7 @@ fn run_tasks(folder: &Path) {
         include_str!("../../../../docs/firmware/tasks.md"),
         include_str!("../../../../docs/firmware/fitting-in.md")
     );
-    let code: String = guides
-        .split("```")
-        .filter_map(|block| block.strip_prefix("c\n"))
-        .collect();
-    std::fs::write(folder.join("tasks_guide.h"), code).unwrap();
+    std::fs::write(folder.join("tasks_guide.h"), c_blocks(guides)).unwrap();
     // Lazy binding would use the small stacks.
     succeed(
         compiler()
@@ -186,10 +186,15 @@ fn header_of_another_version_does_not_link() {
     );
 }
 
+fn c_blocks(page: &str) -> String {
+    page.split("```")
+        .filter_map(|block| block.strip_prefix("c\n"))
+        .collect()
+}
+
 /// All C blocks of the guide.
 fn guide_code() -> String {
-    let blocks = include_str!("../../../../docs/firmware/store.md").split("```");
-    blocks.filter_map(|block| block.strip_prefix("c\n")).collect()
+    c_blocks(include_str!("../../../../docs/firmware/store.md"))
 }
 
 #[test]

@@ -1,5 +1,5 @@
-/* Two controllers in virtual time: listings, usage, switchovers and departures. While
- * a call of one controller sleeps, the other runs. */
+/* Two controllers in virtual time: listings, usage, switchovers, and departures with the code of
+ * docs/firmware/updating.md. While a call of one controller sleeps, the other runs. */
 
 #include <assert.h>
 #include <stdio.h>
@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "ostrakon.h"
+#include "updating_guide.h"
 
 #define OK(call) expect(call, 0, __LINE__)
 #define FAILS(call, name) expect(call, OSTRAKON_##name, __LINE__)
@@ -173,6 +174,8 @@ static void the_roles_are_swapped_and_swapped_back(void) {
     wait_until_ready();
 }
 
+static int always(void) { return 1; }
+
 static void one_controller_leaves_at_a_time(void) {
     const int stops = active->stops;
     OK(ostrakon_kv_begin(standby->kit, REQUEST(LEAVE_FOR_UPDATE, .key = NULL)));
@@ -182,8 +185,7 @@ static void one_controller_leaves_at_a_time(void) {
     assert(active->stops == stops);
 
     boot(standby);
-    wait_until_ready();
-    OK(ostrakon_kv_leave_for_update(active->kit));
+    OK(serve_until_update(active->kit, always));
     FAILS(ostrakon_kv_wait(active->kit, 0), KV_ERROR_STOPPED);
     OK(ostrakon_kv_delete(standby->kit, "a1"));
     assert(standby->is_active);
