@@ -195,6 +195,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     pub(crate) fn apply_defaults(&self, config: &mut Config) {
         config.transfer_blocks = self.disk.transfer_blocks();
         config.checksum = checksum::compact;
+        self.clock.replace_checksums(config);
     }
 
     /// Validates `config` against the clock, disk and board, and resets the disk for a new run.

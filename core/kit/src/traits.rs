@@ -158,6 +158,11 @@ pub trait Clock {
     #[doc(hidden)]
     #[inline(always)]
     fn trace(&self, _trace: Trace<'_>) {}
+
+    /// For `ostrakon-testkit`, whose checksum routines are also fast in an unoptimized build.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn replace_checksums(&self, _config: &mut Config) {}
 }
 
 /// What passes between the kit and the firmware's board. This type may change in any release.

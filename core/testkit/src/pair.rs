@@ -6,12 +6,14 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_kit::bounds::BLOCK_BYTES;
 use ostrakon_kit::volume::Slot;
-use ostrakon_kit::{Duration, Instant};
+use ostrakon_kit::{Duration, Instant, checksum};
 
 use crate::boot::{Boot, wakeups};
 use crate::world::{Power, SLOTS, Seconds, World, index};
-use crate::{Hardware, Setup, Traffic};
+use crate::{Hardware, Latency, Setup, Traffic};
 
 thread_local! {
     /// The pairs of this thread print no report, because a failed run will be repeated.
@@ -30,7 +32,7 @@ struct Invariant {
     holds: Box<dyn Fn(&Pair) -> bool>,
 }
 
-/// Two boards in one chassis. Time passes only in [`run`](Self::run) and the `run_until` methods.
+/// Two boards in one chassis. Time passes only in the methods whose names begin with `run`.
 ///
 /// Those methods panic if both boards work at once, an invariant is violated, or the firmware panics. After any
 /// panic, also one of the test's own assertions, the pair prints its seed and its timeline.
@@ -102,39 +104,42 @@ impl Pair {
     /// # Panics
     /// After [`Setup::timeout`].
     #[track_caller]
-    pub fn run_until(&mut self, mut condition: impl FnMut(&Self) -> bool) {
+    pub fn run_until(&mut self, condition: impl FnMut(&Self) -> bool) {
         let timeout = self.world.borrow().setup.timeout;
-        let end = self.now() + timeout;
+        if !self.run_for(timeout, condition) {
+            self.fail(&format!(
+                "the condition of `run_until` still does not hold after {}. If that is too short, raise \
+                 `Setup::timeout`.",
+                Seconds(timeout.0)
+            ));
+        }
+    }
 
+    /// Like [`run_until`](Self::run_until), for at most this long. Returns whether the condition holds.
+    #[track_caller]
+    pub fn run_for(&mut self, time_max: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
+        let end = self.now() + time_max;
         while !condition(self) {
-            if !self.step(end) && !condition(self) {
-                self.fail(&format!(
-                    "the condition of `run_until` still does not hold after {}. If that is too short, raise \
-                     `Setup::timeout`.",
-                    Seconds(timeout.0)
-                ));
+            if !self.step(end) {
+                return condition(self);
             }
         }
+        true
     }
 
     /// Runs until a board works, and returns its slot. A hung board does not count.
     #[track_caller]
     pub fn run_until_working(&mut self) -> Slot {
         let timeout = self.world.borrow().setup.timeout;
-        let end = self.now() + timeout;
+        self.run_for(timeout, |pair| pair.working().is_some());
 
-        loop {
-            if let Some(slot) = self.working() {
-                return slot;
-            }
-            if !self.step(end) {
-                self.fail(&format!(
-                    "no board works after {}. The firmware must set `Hardware::output` while it does the \
-                     leader's work.",
-                    Seconds(timeout.0)
-                ));
-            }
-        }
+        let Some(slot) = self.working() else {
+            self.fail(&format!(
+                "no board works after {}. The firmware must set `Hardware::output` while it does the leader's work.",
+                Seconds(timeout.0)
+            ));
+        };
+        slot
     }
 
     /// Runs the next board until it waits again. If none is due by `end`, moves the time there, and returns `false`.
@@ -282,6 +287,16 @@ impl Pair {
         });
     }
 
+    /// Changes the time that the card's further requests take.
+    pub fn set_card_latency(&mut self, read: Latency, write: Latency) {
+        let world = &mut *self.world.borrow_mut();
+        world
+            .timeline
+            .push(world.now, None, "CARD LATENCY CHANGED".to_owned());
+        world.setup.card_read = read;
+        world.setup.card_write = write;
+    }
+
     /// Disconnects the serial cable. The bytes on it are lost.
     pub fn pull_cable(&mut self) {
         let world = &mut *self.world.borrow_mut();
@@ -355,7 +370,36 @@ impl Pair {
         std::fs::write(path, &self.world.borrow().card.bytes)
     }
 
-    /// Reads or changes the card's content, for example to load an image or to corrupt a block.
+    /// A copy of the card's content.
+    pub fn card(&self) -> Vec<u8> {
+        self.world.borrow().card.bytes.clone()
+    }
+
+    /// Overwrites the start of the card with an image, such as the [`card`](Self::card) of another pair. Call it
+    /// before the boards run.
+    ///
+    /// # Panics
+    /// If the image is larger than the card.
+    #[track_caller]
+    pub fn load_card(&mut self, image: &[u8]) {
+        let world = &mut *self.world.borrow_mut();
+        let card = &mut world.card.bytes;
+        assert!(
+            image.len() <= card.len(),
+            "the image has {} bytes, but the card only {}. Raise `Setup::card_bytes`",
+            image.len(),
+            card.len()
+        );
+        card[..image.len()].copy_from_slice(image);
+
+        // The image may come from a pair with this seed, and a node refuses to reuse the ID of an earlier boot.
+        // Each leader changes the superblock.
+        let start = SUPER_COPIES[0].0 as usize * BLOCK_BYTES;
+        let superblock = image.get(start..start + BLOCK_BYTES / 2).unwrap_or_default();
+        world.reseed_boards(checksum::portable(superblock).into());
+    }
+
+    /// Reads or changes the card's content, for example to corrupt a block.
     pub fn with_card<T>(&mut self, access: impl FnOnce(&mut [u8]) -> T) -> T {
         access(&mut self.world.borrow_mut().card.bytes)
     }

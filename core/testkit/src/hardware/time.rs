@@ -1,6 +1,8 @@
 //! The clock and the delay.
 
-use ostrakon_kit::{Duration, Instant, Trace, embedded_hal, embedded_hal_async};
+use ostrakon_kit::bounds::BLOCK_BYTES;
+use ostrakon_kit::checksum::{Checksum, Zeros};
+use ostrakon_kit::{Config, Duration, Instant, Trace, embedded_hal, embedded_hal_async};
 
 use crate::boot::{self, with_world};
 
@@ -24,6 +26,20 @@ impl ostrakon_kit::Clock for Clock {
     fn trace(&self, trace: Trace<'_>) {
         with_world(|world, slot| world.trace(slot, trace));
     }
+
+    fn replace_checksums(&self, config: &mut Config) {
+        config.checksum = crc32c::crc32c;
+        config.padded = padded_checksum;
+    }
+}
+
+/// The same result as core's routine, whose loop would take half of an unoptimized test's time. A comparison of
+/// slices runs in the C library instead.
+fn padded_checksum(bytes: &[u8], zeros: Zeros, checksum: Checksum) -> Option<u32> {
+    static ZEROS: [u8; BLOCK_BYTES] = [0; _];
+
+    let content = bytes.strip_suffix(ZEROS.get(..zeros.bytes())?)?;
+    Some(zeros.behind(checksum(content)))
 }
 
 /// The `DelayNs` of `embedded-hal` and `embedded-hal-async`. Use it also to simulate a long computation.

@@ -94,6 +94,13 @@ impl World {
         &mut self.boards[index(slot)]
     }
 
+    /// Gives the boards other random bytes than those of another pair with the same seed.
+    pub(crate) fn reseed_boards(&mut self, salt: u64) {
+        for board in &mut self.boards {
+            board.random = Xoshiro256PlusPlus::seed_from_u64(board.random.next_u64() ^ salt);
+        }
+    }
+
     pub(crate) fn note(&mut self, slot: Slot, text: impl Display) {
         self.timeline.push(self.now, Some(slot), text.to_string());
     }
@@ -143,7 +150,8 @@ impl World {
         self.board(slot).power = if self.board(peer(slot)).session.holds_peer {
             Power::InReset
         } else {
-            Power::BootsAt(self.now + self.setup.boot_time + jitter)
+            // Time must pass, or a firmware that returns at once would stop the clock.
+            Power::BootsAt(self.now + (self.setup.boot_time + jitter).max(Duration(1)))
         };
     }
 
