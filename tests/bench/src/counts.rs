@@ -71,7 +71,11 @@ const TASKS: [Task; 8] = [
         measured(&mut || encode_table_block(5, records.clone(), AT, VOLUME, portable, black_box(&mut block)));
     }),
     ("takeover of an elector, 32 KiB buffer", |measured| {
-        let mut pair = Pair::settled(Setup::new(Role::Electors, None, 32), 0);
+        let setup = Setup {
+            has_portable_checksums: true,
+            ..Setup::new(Role::Electors, None, 32)
+        };
+        let mut pair = Pair::settled(setup, 0);
         measured(&mut || _ = black_box(pair.fail_over()));
     }),
 ];

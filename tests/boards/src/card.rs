@@ -1,4 +1,4 @@
-//! A board's disk driver: a model with the timing of its [`Medium`], or the kit's `Sdmmc` on a model of a card.
+//! A board's disk driver: the test kit's card, or the kit's `Sdmmc` on a model of a card.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,13 +7,15 @@ use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{DiskError, Duration, Instant};
 use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_fakes::{RamDisk, VirtualClock};
+use ostrakon_kit::embedded_hal::delay::DelayNs;
 use ostrakon_kit::sdmmc::{self, Sdmmc, SpiSpeed};
 use ostrakon_kit::{Clock, Driver};
 
-use crate::hardware::Hardware;
+use crate::hardware::Controller;
 use crate::{CardUse, Medium};
 
 const WRITE_COMMAND: u8 = 24;
+const SECTORS_PER_BLOCK: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
 /// A byte's time at 400 kHz and at 20 MHz.
 const SLOW_BYTE_NS: u64 = 20_000;
@@ -38,61 +40,62 @@ fn set_speed(card: &mut SpiCard, speed: SpiSpeed) {
     card.1.borrow_mut().byte_ns = Some(if is_slow { SLOW_BYTE_NS } else { FAST_BYTE_NS });
 }
 
-impl Hardware {
-    /// Holds the bus for one driver call, as `Arbiter` does.
-    fn with_bus<T>(&self, call: impl FnOnce(&SpiCard) -> T) -> T {
+impl Controller<'_> {
+    /// Holds the bus for one driver call, as `Arbiter` does. The call takes effect at once, and the board then
+    /// waits for the time that the model has counted.
+    fn with_bus<T>(&mut self, call: impl FnOnce(&SpiCard) -> T) -> T {
         let card = self.chassis.card();
-        card.0.time.advance(self.now().since(card.0.time.now()));
+        let now = self.hardware.clock.now();
+        card.0.time.advance(now.since(card.0.time.now()));
         let result = call(card);
-        self.own().now.set(card.0.time.now());
 
         let commands = std::mem::take(&mut card.1.borrow_mut().commands);
         let writes = commands.iter().filter(|&&index| index == WRITE_COMMAND).count();
         self.chassis.sector_writes.update(|sum| sum + writes as u64);
+
+        let time = card.0.time.now().since(now);
+        self.hardware
+            .delay
+            .delay_us(time.0.try_into().expect("a call of less than an hour"));
         result
     }
 
-    /// Runs a transfer during which the board may lose its power.
-    fn transfer_on_card(&self, call: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
-        if !self.own().is_on.get() {
-            return Err(DiskError::Failed);
-        }
+    /// Runs a transfer during which the board may be reset. `Pair::run` does that before this call returns.
+    fn transfer_on_card(&mut self, call: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
+        let chassis = self.chassis;
+        let bytes_left = &self.own().card_bytes_left;
 
         self.with_bus(|card| {
-            self.chassis.land_late_write(card.0.time.now());
-            card.1.borrow_mut().bytes_left = self.own().card_bytes_left.get();
+            chassis.land_late_write(card.0.time.now());
+            card.1.borrow_mut().bytes_left = bytes_left.get();
             let result = call();
-
-            let bytes_left = card.1.borrow_mut().bytes_left.take();
-            self.own().card_bytes_left.set(bytes_left);
-            if bytes_left == Some(0) {
-                self.own().reset(card.0.time.now());
-            }
+            bytes_left.set(card.1.borrow_mut().bytes_left.take());
             result
         })
     }
 }
 
-pub(crate) struct Storage {
-    hardware: Hardware,
+/// Without `Sdmmc`, the disk has sectors of 4,096 bytes.
+pub(crate) struct Storage<'a> {
+    board: Controller<'a>,
     card: Option<Box<(CardDriver, CardUse)>>,
 }
 
-impl Storage {
+impl<'a> Storage<'a> {
     /// `None` if the card does not start.
-    pub(crate) fn open(hardware: Hardware) -> Option<Self> {
-        let Medium::Sdmmc(usage) = hardware.setup.medium else {
-            return Some(Self { hardware, card: None });
+    pub(crate) fn open(mut board: Controller<'a>) -> Option<Self> {
+        let Medium::Sdmmc(usage) = board.setup.medium else {
+            return Some(Self { board, card: None });
         };
 
         let set_speed: fn(&mut SpiCard, SpiSpeed) = set_speed;
-        let opened = hardware.with_bus(|card| Sdmmc::on_spi(card.clone(), card.clone(), set_speed));
+        let opened = board.with_bus(|card| Sdmmc::on_spi(card.clone(), card.clone(), set_speed));
         let mut driver = opened.ok()?;
         if usage == CardUse::OnlyStorage {
             driver = driver.as_only_shared_storage();
         }
         Some(Self {
-            hardware,
+            board,
             card: Some(Box::new((driver, usage))),
         })
     }
@@ -108,17 +111,19 @@ impl CardUse {
     }
 }
 
-impl Driver for Storage {
+impl Driver for Storage<'_> {
     fn sector_bytes(&self) -> u32 {
         self.card
             .as_ref()
-            .map_or(self.hardware.sector_bytes(), |card| card.0.sector_bytes())
+            .map_or(BLOCK_BYTES as u32, |card| card.0.sector_bytes())
     }
 
     fn sectors(&self) -> u64 {
         self.card
             .as_ref()
-            .map_or(self.hardware.sectors(), |card| card.0.sectors())
+            .map_or(self.board.setup.volume.bytes() / BLOCK_BYTES as u64, |card| {
+                card.0.sectors()
+            })
     }
 
     fn blocks_max(&self) -> u32 {
@@ -127,31 +132,41 @@ impl Driver for Storage {
 
     fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
         let Some((driver, usage)) = self.card.as_deref_mut() else {
-            return self.hardware.read(sector, bytes, limit);
+            return self
+                .board
+                .hardware
+                .card
+                .read(sector * SECTORS_PER_BLOCK, bytes, limit);
         };
 
         let mut parts = bytes.chunks_mut(usage.call_bytes()).zip(sector..);
-        self.hardware
+        self.board
             .transfer_on_card(|| parts.try_for_each(|(part, at)| driver.read(at, part, limit)))
     }
 
     /// Panics if an acknowledged write has left other bytes on the card.
     fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
         let Some((driver, usage)) = self.card.as_deref_mut() else {
-            return self.hardware.write(sector, bytes, limit);
+            return self
+                .board
+                .hardware
+                .card
+                .write(sector * SECTORS_PER_BLOCK, bytes, limit);
         };
 
         let mut parts = bytes.chunks(usage.call_bytes()).zip(sector..);
         let write = |(part, at)| driver.write_before(at, part, || Ok(limit));
-        self.hardware.transfer_on_card(|| parts.try_for_each(write))?;
+        let chassis = self.board.chassis;
+        self.board.transfer_on_card(|| {
+            parts.try_for_each(write)?;
 
-        let chassis = &self.hardware.chassis;
-        let stored = &chassis.disk.borrow()[sector as usize * SECTOR_BYTES..][..bytes.len()];
-        assert!(
-            stored == bytes || chassis.has_rotten_tail(sector, stored, bytes),
-            "sector {sector} begins a corrupt block"
-        );
-        Ok(())
+            let stored = &chassis.disk.borrow()[sector as usize * SECTOR_BYTES..][..bytes.len()];
+            assert!(
+                stored == bytes || chassis.has_rotten_tail(sector, stored, bytes),
+                "sector {sector} begins a corrupt block"
+            );
+            Ok(())
+        })
     }
 
     /// Neither disk has a write cache.

@@ -9,10 +9,11 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{Duration, SuperBlock};
-use ostrakon_kit::Clock;
-use ostrakon_kit::kv::Request;
+use ostrakon_kit::kv::Slot;
 
-use crate::{CardUse, Firmware, Loss, Medium, Pair, Role, Setup};
+use crate::hardware::Call;
+use crate::pair::SLOTS;
+use crate::{CardUse, Loss, Medium, Pair, Role, Setup};
 
 const EPISODES: usize = 6;
 const STEP: Duration = Duration::from_millis(50);
@@ -48,30 +49,30 @@ impl Search {
         }
     }
 
-    fn put(&mut self, slot: usize) {
-        let board = &mut self.pair.boards[slot];
-        let (Firmware::Voter(node), true) = (&mut board.firmware, board.hardware.own().is_on.get()) else {
-            self.open[slot] = None;
+    fn put(&mut self, slot: Slot) {
+        let open = &mut self.open[slot as usize];
+        if self.pair.role == Role::Electors || !self.pair.boards.is_running(slot) {
+            *open = None;
             return;
-        };
+        }
 
+        let board = self.pair.chassis.board(slot);
         if let Some(result) = board.answer.take() {
-            let put = self.open[slot].take();
-            self.acknowledged.extend(put.filter(|_| result.is_ok()));
+            self.acknowledged.extend(open.take().filter(|_| result.is_ok()));
         }
         // Long keys and values make blocks of several lengths.
         let key = format!("{:0width$}", self.dice.u64(..), width = self.dice.usize(20..100));
         let value = vec![self.dice.u8(1..); self.dice.choice([16, 256]).unwrap()];
-        if self.dice.u8(..16) == 0 && node.begin(Request::Put(key.as_bytes(), &value)).is_ok() {
-            self.open[slot] = Some((key.into(), value));
-            board.wake_at = self.pair.now;
+        if self.dice.u8(..16) == 0 && !board.is_calling.get() {
+            *open = Some((key.clone().into(), value.clone()));
+            self.pair.begin(slot, Call::PolledPut(key.into(), value));
         }
     }
 
     fn work(&mut self, time: Duration) {
         for _ in 0..time.0 / STEP.0 {
-            self.put(0);
-            self.put(1);
+            self.put(Slot::First);
+            self.put(Slot::Second);
             self.pair.run(STEP);
         }
     }
@@ -99,27 +100,33 @@ impl Search {
 
     fn fault(&mut self) {
         let chassis = self.pair.chassis.clone();
-        for board in &mut self.pair.boards {
-            board.hardware.own().loss.set(Some(Loss::Reset));
+        for board in &chassis.boards {
+            board.loss.set(Some(Loss::Reset));
             // As in a rolling update.
             let usages = [CardUse::OneOfSeveral, CardUse::WholeBlocks, CardUse::OnlyStorage];
             let usage = usages[self.dice.usize(..3 - usize::from(self.has_late_writes))];
-            board.hardware.setup.medium = Medium::Sdmmc(usage);
+            board.setup.update(|setup| Setup {
+                medium: Medium::Sdmmc(usage),
+                ..setup
+            });
         }
 
-        let leader = &chassis.boards[self.pair.run_until_active()];
+        let leader = self.pair.run_until_active();
         match self.dice.u8(..5) {
             0 => chassis.card().1.borrow_mut().zero_reads = self.dice.usize(1..40),
             1 => {
                 let board = &chassis.boards[self.dice.usize(..2)];
                 board.card_bytes_left.set(Some(self.dice.usize(1..30_000)));
             }
-            2 => leader.card_bytes_left.set(Some(self.dice.usize(1..30_000))),
+            2 => chassis
+                .board(leader)
+                .card_bytes_left
+                .set(Some(self.dice.usize(1..30_000))),
             _ => {
-                leader.reset(self.pair.now);
+                self.pair.boards.reset(leader);
                 if self.has_late_writes {
                     let offset = (self.draw_doorbell() as usize + 1) * BLOCK_BYTES - 1;
-                    let at = self.pair.now + Duration(self.dice.u64(..12_000_000));
+                    let at = self.pair.now() + Duration(self.dice.u64(..12_000_000));
                     chassis.late_write.set(Some((at, offset)));
                 }
             }
@@ -130,25 +137,29 @@ impl Search {
             board.card_bytes_left.set(None);
         }
         self.pair.run(SETTLING_TIME);
-        for board in &chassis.boards {
-            assert!(board.is_on.get());
-            board.loss.set(None);
+        for slot in SLOTS {
+            assert!(self.pair.boards.is_running(slot));
+            chassis.board(slot).loss.set(None);
         }
     }
 
     fn check_puts(&mut self) {
-        for board in &mut self.pair.boards {
-            board.hardware.setup.medium = Medium::Sdmmc(CardUse::WholeBlocks);
-            board.hardware.own().loss.set(Some(Loss::Reset));
-            board.hardware.own().reset(board.hardware.now());
+        for slot in SLOTS {
+            let board = self.pair.chassis.board(slot);
+            board.setup.update(|setup| Setup {
+                medium: Medium::Sdmmc(CardUse::WholeBlocks),
+                ..setup
+            });
+            board.loss.set(Some(Loss::Reset));
+            self.pair.boards.reset(slot);
         }
         self.pair.run(SETTLING_TIME);
 
         let slot = self.pair.run_until_active();
-        if let Firmware::Voter(node) = &mut self.pair.boards[slot].firmware {
+        if self.pair.role == Role::Voters {
             assert!(self.acknowledged.len() > 10);
             for (key, value) in &self.acknowledged {
-                assert_eq!(node.get(key, &mut [0; 256]), Ok(Some(&value[..])));
+                self.pair.call(slot, Call::Expect(key.clone(), value.clone()));
             }
         }
     }

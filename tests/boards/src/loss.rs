@@ -2,9 +2,10 @@
 
 use ostrakon_core::Duration;
 use ostrakon_kit::Order;
-use ostrakon_kit::kv::Request;
+use ostrakon_kit::kv::Slot;
 
-use crate::{Firmware, Pair};
+use crate::hardware::Call;
+use crate::{Pair, Role};
 
 /// What happens to the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,40 +26,32 @@ impl Pair {
     /// The time until the other elector leads, or until the put that the other voter begins at once is
     /// acknowledged.
     pub fn lose_leader(&mut self, loss: Loss) -> Duration {
-        let began = self.now;
-        let [leader, standby] = &mut self.boards;
-        let state = leader.hardware.own();
-        assert!(state.leads.get(), "the leader has changed");
-        state.loss.set(Some(loss));
+        let [leader, standby] = [Slot::First, Slot::Second];
+        assert_eq!(self.boards.working(), Some(leader), "the leader has changed");
+        let began = self.now();
+
+        self.chassis.board(leader).loss.set(Some(loss));
         match loss {
-            Loss::Power => leader.power_off(),
-            Loss::Reset => state.reset(began),
+            Loss::Power => self.cut_power(leader),
+            Loss::Reset => self.boards.reset(leader),
+            Loss::Disk => self.boards.fail_disk(leader),
             Loss::Link => {
-                self.chassis.is_cable_dead.set(true);
-                state.order.set(Some(Order::Reachable(false)));
-                leader.wake_at = began;
+                self.boards.pull_cable();
+                self.chassis
+                    .board(leader)
+                    .order
+                    .set(Some(Order::Reachable(false)));
+                self.boards.interrupt(leader);
             }
-            Loss::Disk | Loss::Hang => {}
+            Loss::Hang => self.boards.hang(leader),
         }
-        standby.wake_at = began;
-        if let Firmware::Voter(node) = &mut standby.firmware {
-            node.begin(Request::Put(b"key", b"value")).expect("no other call");
+
+        self.boards.interrupt(standby);
+        if self.role == Role::Electors {
+            self.boards.run_until(|boards| boards.working() == Some(standby));
+        } else {
+            self.call(standby, Call::PolledPut(b"key".into(), b"value".into()));
         }
-        loop {
-            self.run(Duration(100));
-            let standby = &mut self.boards[1];
-            let serves = match &mut standby.firmware {
-                Firmware::Elector(..) => standby.hardware.own().leads.get(),
-                Firmware::Voter(_) => standby.answer.transpose().expect("an acknowledged put").is_some(),
-            };
-            let time = standby.hardware.own().now.get().since(began);
-            if serves {
-                return time;
-            }
-            assert!(
-                self.now.since(began) < Duration::from_secs(60),
-                "no leader within a minute"
-            );
-        }
+        self.now().since(began)
     }
 }

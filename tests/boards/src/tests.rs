@@ -3,8 +3,10 @@
 
 use ostrakon_core::platform::event::GaveUp;
 use ostrakon_core::{Duration, Event};
+use ostrakon_kit::kv::Slot;
 
 use crate::hardware::FenceState;
+use crate::pair::BOOT_TIME;
 use crate::{Medium, Pair, Role, Setup, Volume};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -20,8 +22,9 @@ fn pair_on(role: Role, medium: Medium) -> Pair {
     )
 }
 
-fn count_events(pair: &Pair, slot: usize, matches: fn(&Event) -> bool) -> usize {
-    pair.chassis.boards[slot]
+fn count_events(pair: &Pair, slot: Slot, matches: fn(&Event) -> bool) -> usize {
+    pair.chassis
+        .board(slot)
         .events
         .borrow()
         .iter()
@@ -29,16 +32,16 @@ fn count_events(pair: &Pair, slot: usize, matches: fn(&Event) -> bool) -> usize 
         .count()
 }
 
-fn time_until_active(pair: &mut Pair, slot: usize) -> Duration {
-    let began = pair.now;
+fn time_until_active(pair: &mut Pair, slot: Slot) -> Duration {
+    let began = pair.now();
     assert_eq!(pair.run_until_active(), slot);
-    pair.now.since(began)
+    pair.now().since(began)
 }
 
 fn blocked_pair(role: Role, fence: FenceState) -> Pair {
     let mut pair = pair_on(role, Medium::Ideal);
     pair.chassis.fence.set(fence);
-    pair.boards[0].power_off();
+    pair.cut_power(Slot::First);
     pair.run(SECOND.times(60));
     pair
 }
@@ -51,7 +54,7 @@ fn last_leader_leads_again_if_both_boards_boot_within_4_s() {
             for delays_ms in [[0, 0], [300, 0], [0, 2_000], [2_000, 0], [0, 4_000], [4_000, 0]] {
                 println!("{role:?}, {medium:?}, {delays_ms:?}");
                 pair.power_cycle(delays_ms.map(Duration::from_millis));
-                assert!(pair.boards[0].is_active());
+                assert_eq!(pair.active(), Some(Slot::First));
             }
         }
     }
@@ -62,9 +65,11 @@ fn standby_waits_briefly_for_last_leader_only_after_boot() {
     for role in ROLES {
         assert!(pair_on(role, Medium::Ideal).fail_over().time < SECOND.times(3));
         let mut pair = pair_on(role, Medium::Ideal);
-        pair.boards[0].power_off();
-        pair.boards[1].reboot(pair.now);
-        let time = time_until_active(&mut pair, 1);
+        pair.cut_power(Slot::First);
+        pair.chassis.board(Slot::Second).forget();
+        pair.boards.reset(Slot::Second);
+        pair.run(BOOT_TIME);
+        let time = time_until_active(&mut pair, Slot::Second);
         assert!(
             SECOND.times(5) < time && time < SECOND.times(8),
             "{role:?}: {time:?}"
@@ -89,23 +94,23 @@ fn swap_guard_does_not_delay_a_failover_on_a_shared_card() {
 #[test]
 fn after_boot_with_dead_cable_one_board_stays_active_and_both_warn() {
     let mut pair = pair_on(Role::Voters, Medium::Ideal);
-    pair.chassis.is_cable_dead.set(true);
+    pair.boards.pull_cable();
     pair.power_cycle([Duration::ZERO; 2]);
     pair.run(SECOND.times(90));
-    for (slot, leaderships) in [(0, 1), (1, 0)] {
+    for (slot, leaderships) in [(Slot::First, 1), (Slot::Second, 0)] {
         assert_eq!(
             count_events(&pair, slot, |event| matches!(event, Event::Serving { .. })),
             leaderships
         );
         assert_eq!(
-            pair.chassis.boards[slot].warning.get(),
+            pair.chassis.board(slot).warning.get(),
             Some(ostrakon_kit::Error::LinkDown)
         );
     }
     assert_eq!(
         count_events(
             &pair,
-            0,
+            Slot::First,
             |event| matches!(event, Event::Spares(spares) if !spares.suffice())
         ),
         1
@@ -128,9 +133,9 @@ fn failing_fence_retries_and_writes_once_per_second() {
                 }
             )
         };
-        assert_eq!(count_events(&pair, 1, is_timeout), 1);
+        assert_eq!(count_events(&pair, Slot::Second, is_timeout), 1);
         pair.chassis.fence.set(FenceState::Works);
-        assert!(time_until_active(&mut pair, 1) < SECOND.times(2));
+        assert!(time_until_active(&mut pair, Slot::Second) < SECOND.times(2));
     }
 }
 
@@ -145,11 +150,12 @@ fn hung_fence_writes_at_most_one_block_per_second() {
 fn blocked_candidate_yields_to_rebooted_leader() {
     for role in ROLES {
         let mut pair = blocked_pair(role, FenceState::Fails);
-        pair.boards[0].reboot(pair.now);
-        assert!(time_until_active(&mut pair, 0) < SECOND.times(15));
+        pair.boards.power_on(Slot::First);
+        pair.run(BOOT_TIME);
+        assert!(time_until_active(&mut pair, Slot::First) < SECOND.times(15));
         // Its own earlier boot is the only victim.
         assert_eq!(
-            count_events(&pair, 0, |event| matches!(event, Event::Fencing { .. })),
+            count_events(&pair, Slot::First, |event| matches!(event, Event::Fencing { .. })),
             1
         );
     }
@@ -168,7 +174,8 @@ fn idle_voters_write_nothing_to_slow_disk_until_it_becomes_faster() {
         );
         pair.quiesce();
         assert_eq!(pair.blocks_written_in(SECOND.times(500)), 0);
-        pair.chassis.medium.set(Medium::Ideal);
+        let (read, write) = Medium::Ideal.latencies();
+        pair.boards.set_card_latency(read, write);
         assert_eq!(pair.blocks_written_in(SECOND.times(130)), refresh_blocks);
     }
 }
@@ -206,9 +213,7 @@ fn deferred_checkpoint_adds_little_failover_io() {
         pair.quiesce();
         pair.put_many(puts, Duration::ZERO);
         pair.run(SECOND.times(idle_s));
-        pair.chassis.writes.borrow_mut().fill(0);
-        pair.fail_over();
-        pair.chassis.writes.borrow().iter().sum()
+        pair.fail_over().blocks_written
     };
     // Recovery writes two copies of each log block. A long log gets its checkpoint within 5 s.
     let [idle, short_log, long_log] = [
