@@ -36,6 +36,7 @@ mod printing;
 mod priority;
 mod run;
 mod secrets;
+mod simulated_card;
 mod store;
 mod store_blocks;
 mod truth;
