@@ -105,6 +105,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::Allocation(_)
         | StoreError::Unrecoverable(_)
         | StoreError::NeedsRepair(_)
+        | StoreError::Unresponsive
         | StoreError::Unreported => Exit::Failed,
         StoreError::Change(_)
         | StoreError::ForeignData(_)
@@ -117,6 +118,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         | StoreError::NotForFirmware
         | StoreError::UnfinishedReset
         | StoreError::GrownTooLittle(_)
+        | StoreError::ChangeTooLarge
         | StoreError::MayBePaused
         | StoreError::ExceedsQuota { .. }
         | StoreError::NoFreePages => Exit::Refused,

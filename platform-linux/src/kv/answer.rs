@@ -144,6 +144,11 @@ impl Wake for Unpark {
     }
 }
 
+/// A waker that unparks this thread.
+pub(super) fn thread_waker() -> Waker {
+    Waker::from(Arc::new(Unpark(std::thread::current())))
+}
+
 impl Iterator for Answer {
     type Item = Result<Part, Error>;
 
@@ -152,7 +157,7 @@ impl Iterator for Answer {
         if let Poll::Ready(part) = self.poll_part(&mut Context::from_waker(Waker::noop())) {
             return part;
         }
-        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        let waker = thread_waker();
         loop {
             match self.poll_part(&mut Context::from_waker(&waker)) {
                 Poll::Ready(part) => return part,

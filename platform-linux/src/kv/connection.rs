@@ -74,6 +74,10 @@ impl SharedState {
         self.orders.give(Order::Unmount);
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.get().is_some()
+    }
+
     pub(super) fn end_reason(&self) -> Error {
         let unexpected = || Error::system("the node stopped unexpectedly: check the device");
         self.ended.get().cloned().unwrap_or_else(unexpected)
@@ -153,14 +157,18 @@ impl Connection {
         };
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
-        let connection = Self {
-            rid: options.config.rid,
+        let connection = Self::new(options.config.rid, calls, shared);
+        let host = Host::start(options, caller()).map_err(Error::system)?;
+        Ok((connection, PolledMount::new(host.into_embedded(), dispatcher)))
+    }
+
+    pub(super) const fn new(rid: Rid, calls: Sender<Call>, shared: Arc<SharedState>) -> Self {
+        Self {
+            rid,
             calls,
             shared,
             thread: Mutex::new(None),
-        };
-        let host = Host::start(options, caller()).map_err(Error::system)?;
-        Ok((connection, PolledMount::new(host.into_embedded(), dispatcher)))
+        }
     }
 
     /// Sends a request without blocking. Concurrent requests may be applied in any order.
@@ -224,6 +232,7 @@ impl Connection {
     /// [`PolledMount`] leaves in its next turns.
     pub fn close(&self) {
         self.shared.end(Error::Closed);
+        self.shared.wake_loop();
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         // If the thread panicked, that has already been printed.
         let _ = thread.take().map(JoinHandle::join);

@@ -139,6 +139,11 @@ impl Calls {
     fn on(&mut self, lane: Lane) -> &mut Option<Call> {
         &mut self.0[usize::from(lane.0)]
     }
+
+    /// Whether any call waits for the leader, rather than for its reader.
+    pub(super) fn await_leader(&self) -> bool {
+        self.0.iter().flatten().any(|call| !call.is_paused)
+    }
 }
 
 impl Application for Calls {
@@ -216,12 +221,6 @@ impl Dispatcher {
         }
     }
 
-    /// Starts queued calls on free lanes. Returns whether it started any.
-    fn begin_calls(&mut self, client: &mut Client<Calls, LANES_MAX>) -> bool {
-        let calls = (self.waiting.try_iter()).filter(|call| !call.mailbox.is_cancelled());
-        begin_in_order(client, calls, &mut self.next_lane)
-    }
-
     /// Updates each call's idle time, and returns the earliest among those that are not watches.
     fn oldest_idle_since(now: Instant, calls: &mut Calls) -> Option<Instant> {
         let waiting = calls.0.iter_mut().flatten().filter_map(|call| {
@@ -267,6 +266,16 @@ impl Dispatcher {
     }
 }
 
+/// Starts queued calls on free lanes. Returns whether it started any.
+pub(super) fn begin_queued(
+    client: &mut Client<Calls, LANES_MAX>,
+    waiting: &Receiver<Call>,
+    next_lane: &mut Lane,
+) -> bool {
+    let calls = waiting.try_iter().filter(|call| !call.mailbox.is_cancelled());
+    begin_in_order(client, calls, next_lane)
+}
+
 /// Starts calls on the lowest free lanes. Returns whether it started any.
 ///
 /// The client sends its lanes round-robin, so the calls get them in that order, from `next_lane` on. Nothing
@@ -289,6 +298,15 @@ fn begin_in_order(
         *next_lane = Lane(lane.0 + 1);
     }
     !lanes.is_empty()
+}
+
+/// Like [`deliver_to_reader`], for all lanes.
+pub(super) fn deliver_to_readers(client: &mut Client<Calls, LANES_MAX>) -> bool {
+    let mut has_changed = false;
+    for lane in (0..LANES_MAX as u8).map(Lane) {
+        has_changed |= deliver_to_reader(client, lane);
+    }
+    has_changed
 }
 
 /// Delivers a call's new parts, and cancels, pauses or resumes it to match its reader. Returns whether it
@@ -329,11 +347,9 @@ impl LoopExtension<Caller> for Dispatcher {
         self.shared.begin_turn(leader);
         self.leaderless_since = leader.is_none().then(|| self.leaderless_since.unwrap_or(now));
         let client = &mut mount.service().caller;
-        let mut is_due = false;
-        for lane in (0..LANES_MAX as u8).map(Lane) {
-            is_due |= deliver_to_reader(client, lane);
-        }
-        is_due |= self.shared.orders.standing() == Order::Stay && self.begin_calls(client);
+        let mut is_due = deliver_to_readers(client);
+        is_due |= self.shared.orders.standing() == Order::Stay
+            && begin_queued(client, &self.waiting, &mut self.next_lane);
         let mut idle_since = None;
         let mut probe_at = None;
         if self.timeout_scope == TimeoutScope::Responses && self.shared.orders.standing() == Order::Stay {

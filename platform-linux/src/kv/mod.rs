@@ -41,6 +41,7 @@ mod answer;
 mod connection;
 mod dispatcher;
 mod error;
+mod local;
 mod lock;
 mod mailbox;
 mod polled;

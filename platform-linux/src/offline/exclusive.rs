@@ -71,7 +71,7 @@ pub(super) fn await_crashed_voters(
     unclean: ChangeError,
 ) -> Result<(), ChangeError> {
     let listens = |addr: SocketAddr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok();
-    if volume.state().server_addr.is_some_and(listens) {
+    if !volume.has_serial_leader() && volume.state().server_addr.is_some_and(listens) {
         return Err(unclean);
     }
     let logged = volume.log_position().logged;

@@ -12,6 +12,7 @@
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
 //! - `mirror`: manages the replicas and the witness of a replicated volume.
 //! - `seats`: assigns the two hosts that may lead a volume without fencing.
+//! - `serial_pair`: recognizes a leader that has no network.
 //! - `state`: reads, exports and imports a durable application's state.
 //! - `store`: verifies, repairs, upgrades and grows the store.
 //! - `Region`, `Table`: the voters' election blocks, and the table of admitted nodes.
@@ -38,6 +39,7 @@ pub(crate) mod mirror;
 mod region;
 pub(crate) mod reserved;
 pub(crate) mod seats;
+mod serial_pair;
 pub(crate) mod state;
 pub(crate) mod store;
 mod table;

@@ -35,6 +35,8 @@ pub(super) enum Setup {
     /// The election log gets leaders that died before they served.
     FullLog,
     StateExport,
+    /// Keys for `kv import`, which fill several pages.
+    KeyFile,
     /// An undo file that the replica's label does not name.
     UndoFile,
     /// A resync has overwritten the replica's first blocks, which its undo file has.
@@ -58,6 +60,10 @@ impl Setup {
             Self::StateExport => {
                 let stored = Stored::new(Spec::new("ids", 7, 2, 0).label(), b"\x02\0\0\0ab".to_vec());
                 fs::write("export", state::file::encode(&stored.unwrap())).unwrap();
+            }
+            Self::KeyFile => {
+                let line = |number| format!("{{\"key\":\"new/{number:03}\",\"value\":\"{number:0100}\"}}\n");
+                fs::write("keys", (0..100).map(line).collect::<String>()).unwrap();
             }
             Self::UndoFile => save_blocks(&open(REPLICA)),
             Self::UnfinishedResync => begin_resync(),

@@ -1,7 +1,7 @@
 //! The commands that write a volume, and the reasons why the others need no interruption.
 
 use super::setup::Setup::{
-    self, CorruptValue, FullLog, Killed, Run, StateExport, Stored, UndoFile, UnfinishedResync,
+    self, CorruptValue, FullLog, KeyFile, Killed, Run, StateExport, Stored, UndoFile, UnfinishedResync,
 };
 use super::setup::{REPLICA, VOLUME};
 
@@ -137,6 +137,12 @@ pub(super) const ROWS: &[Row] = &[
         keeps_keys: false,
         ..Row::new("kv repair ./volume", &[FORMAT_1, &[CorruptValue]])
     },
+    Row::new(
+        "kv import ./volume ./keys --offline --voters-are-stopped --force",
+        &[&[Killed("0.4.0"), KeyFile]],
+    )
+    .replacing()
+    .varying(&["counters"]),
     Row::new("set-quorum-count ./volume 3", &[NO_STORE]),
     Row::new("clear-log ./volume", &[NO_STORE, &[FullLog]]),
     Row::new(
@@ -159,7 +165,6 @@ pub(super) const EXCEPTIONS: &[(&str, &[&str])] = &[
             "kv del",
             "kv txn",
             "kv compact",
-            "kv import",
             "kv accept-import",
             "kv disable-auth",
             "kv lease grant",

@@ -7,6 +7,7 @@ use std::io::{self, BufWriter};
 use std::path::PathBuf;
 
 use super::destination::Destination;
+use super::offline::Reading;
 use super::progress;
 use super::session::{CommandError, Volume};
 use super::users::Users;
@@ -39,6 +40,8 @@ pub(in crate::cli) struct Export {
     /// Write to this file. An existing file is replaced only by a complete export
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    reading: Reading,
 }
 
 type Out = Writer<BufWriter<Destination>>;
@@ -49,19 +52,23 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
         CommandError::failed(&format!("cannot write to {}", name.display()), &error)
     })?;
     let mut writer = Writer::new(BufWriter::new(destination));
-    let mut doubt: Option<&str> = None;
     let salvaged = if args.salvage && args.revision.is_none() {
         let volume = args.volume.open()?;
         // Before the scan, because a resync may end meanwhile.
-        doubt = volume.currency(advice::witness().as_deref()).doubt();
-        salvage(&volume, &mut writer)?
+        let doubt = volume.currency(advice::witness().as_deref()).doubt();
+        salvage(&volume, &mut writer)?.map(|gaps| (gaps, doubt))
     } else {
         None
     };
-    let doubt = salvaged.and(doubt);
+    let (gaps, doubt) = match salvaged {
+        Some(salvaged) => salvaged,
+        None => {
+            (args.reading).with_store(&args.volume, |store| export_from_leader(args, store, &mut writer))?
+        }
+    };
     let gaps = Gaps {
         may_be_out_of_date: doubt.is_some(),
-        ..salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?
+        ..gaps
     };
     let written = writer.finish(gaps).and_then(|out| Ok(out.into_inner()?));
     written.and_then(Destination::commit).map_err(failed)?;
@@ -89,14 +96,13 @@ impl Export {
 }
 
 /// Exports with one range request.
-fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandError> {
+fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Result<Gaps, CommandError> {
     let range = Range {
         revision: args.revision.unwrap_or(0),
         salvage: args.salvage,
         ..Range::of(Keys::Prefix(b""))
     };
-    let session = args.volume.join_for_recovery()?;
-    let has_unfinished_import = match session.import_mark() {
+    let has_unfinished_import = match store.import_mark() {
         Err(error) if args.tolerates(&error) => false,
         mark => !mark?.is_empty(),
     };
@@ -106,7 +112,7 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandEr
     }
 
     let mut lost = BTreeSet::new();
-    let users = match Users::read(&session) {
+    let users = match Users::read(store) {
         Err(error @ Error::Store(Failure::Damaged(block) | Failure::Stuck { block, .. }))
             if args.tolerates(&error) =>
         {
@@ -119,14 +125,14 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<Gaps, CommandEr
         read => read?,
     };
     let past_lease = match args.revision {
-        Some(_) => first_lease(&session, range)?,
+        Some(_) => first_lease(store, range)?,
         None => None,
     };
-    for part in session.send(&Request::of(&[Op::Range(range)])) {
+    for part in store.send(&Request::of(&[Op::Range(range)])) {
         match part? {
             // The revision is fixed now, so a lease that the list lacks has ended since.
             Part::Outcome { revision, .. } => {
-                let mut leases = leases(args, &session)?;
+                let mut leases = leases(args, store)?;
                 if let Some(lease) = past_lease {
                     leases.entry(lease).or_insert(ENDED_LEASE_MS);
                 }

@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::hyphens::value_from_input;
 use super::lease::parse_lease;
+use super::offline::Reading;
 use super::print::{Output, Style};
 use super::session::{CommandError, Target};
 use crate::cli::Exit;
@@ -56,6 +57,8 @@ pub(in crate::cli) struct Get {
     /// Print only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     count: bool,
+    #[command(flatten)]
+    reading: Reading,
 }
 
 pub(super) fn get(args: &Get) -> Result<Exit, CommandError> {
@@ -76,7 +79,9 @@ pub(super) fn get(args: &Get) -> Result<Exit, CommandError> {
         detail,
         ..Range::of(keys)
     };
-    let summary = args.target.execute(&Request::of(&[Op::Range(range)]), style)?;
+    let summary = args
+        .reading
+        .execute(&args.target, &Request::of(&[Op::Range(range)]), style)?;
     Ok(if summary.count > 0 || args.count {
         Exit::Done
     } else {

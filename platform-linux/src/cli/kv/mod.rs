@@ -3,6 +3,7 @@
 //! - `keys`, `txn`, `lease`: ordinary requests. `lock` and `holder` run a program under a lock.
 //! - `session`, `print`, `progress`, `hyphens`, `limits`: the connection, output and argument checks.
 //! - `export`, `import`: backups, built on `offline::archive`, `destination`, `sorted`, `users` and `window`.
+//! - `offline`: runs some of these commands without a leader.
 //! - `verify`: finds and repairs corruption.
 
 pub(super) mod destination;
@@ -13,6 +14,7 @@ mod keys;
 mod lease;
 mod limits;
 pub(super) mod lock;
+mod offline;
 mod print;
 mod progress;
 mod session;
@@ -42,9 +44,9 @@ Exit codes:
 
 /// Read and change the key-value store of a volume.
 ///
-/// The volume must be formatted with --store. `verify`, `repair` and `export --salvage` use the device directly.
-/// The other commands need a leader, and join the cluster as a plain client. Their request is applied exactly once,
-/// even across a failover.
+/// The volume must be formatted with --store. `verify`, `repair` and `export --salvage` use the device directly,
+/// as do `get`, `usage`, `export` and `import` with --offline. The other commands need a leader, and join the cluster
+/// as a plain client. Their request is applied exactly once, even across a failover.
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
     Get(keys::Get),
@@ -62,7 +64,12 @@ pub(super) enum Command {
         revision: u64,
     },
     /// Show the latest revision, space usage and limits.
-    Usage(Target),
+    Usage {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        reading: offline::Reading,
+    },
     #[command(subcommand)]
     Lease(lease::Command),
     Export(export::Export),
@@ -96,7 +103,9 @@ pub(super) fn run(command: &Command) -> Exit {
         Command::Txn(args) => txn::run(args),
         Command::Watch(args) => keys::watch(args),
         Command::Compact { target, revision } => control(target, Control::Compact(*revision)),
-        Command::Usage(target) => control(target, Control::Usage),
+        Command::Usage { target, reading } => reading
+            .execute(target, &Request::Control(Control::Usage), print::Style::Usage)
+            .map(|_| Exit::Done),
         Command::Lease(command) => lease::run(command),
         Command::Export(args) => export::export(args),
         Command::Import(args) => import::run(args),
@@ -122,7 +131,6 @@ fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
 fn control(target: &Target, control: Control) -> Result<Exit, CommandError> {
     let style = match control {
         Control::Grant(_) => print::Style::LeaseId,
-        Control::Usage => print::Style::Usage,
         _ => print::Style::Nothing,
     };
     target

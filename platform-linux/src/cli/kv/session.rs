@@ -50,17 +50,43 @@ impl Target {
     /// Sends one request, and prints the response.
     pub(super) fn execute(&self, request: &Request<'_>, style: Style) -> Result<Summary, CommandError> {
         self.volume.check(request)?;
-        let session = if is_recovery(request) {
-            self.volume.join_for_recovery()?
-        } else {
-            self.volume.join()?
-        };
+        let session = self.volume.join_for_recovery()?;
+        refuse_unfinished_import(&session, request)?;
+        self.print_response(&session, request, style)
+    }
 
+    pub(super) fn print_response(
+        &self,
+        store: &Connection,
+        request: &Request<'_>,
+        style: Style,
+    ) -> Result<Summary, CommandError> {
         let mut output = Output::new(self.json, style);
-        for part in session.send(request) {
+        for part in store.send(request) {
             output.print(&part?)?;
         }
         output.finish()
+    }
+}
+
+/// Fails if an import is unfinished, unless the request may serve to recover from that.
+pub(super) fn refuse_unfinished_import(
+    store: &Connection,
+    request: &Request<'_>,
+) -> Result<(), CommandError> {
+    if is_recovery(request) {
+        return Ok(());
+    }
+    require_finished_import(store)
+}
+
+fn require_finished_import(store: &Connection) -> Result<(), CommandError> {
+    match store.import_mark() {
+        Ok(mark) if mark.is_empty() => Ok(()),
+        Ok(_) => Err(CommandError::Because(Exit::Refused, UNFINISHED_IMPORT.to_owned())),
+        // A corrupt page of private values must not make the intact keys unreadable.
+        Err(Error::Store(Failure::Damaged(_) | Failure::Stuck { .. })) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -141,14 +167,8 @@ impl Volume {
         intercept: impl Fn(i32) -> bool + Send + 'static,
     ) -> Result<Session, CommandError> {
         let session = self.connect(intercept)?;
-
-        match session.import_mark() {
-            Ok(mark) if mark.is_empty() => Ok(session),
-            Ok(_) => Err(CommandError::Because(Exit::Refused, UNFINISHED_IMPORT.to_owned())),
-            // A corrupt page of private values must not make the intact keys unreadable.
-            Err(Error::Store(Failure::Damaged(_) | Failure::Stuck { .. })) => Ok(session),
-            Err(error) => Err(error.into()),
-        }
+        require_finished_import(&session)?;
+        Ok(session)
     }
 
     /// Like [`join`](Self::join), but also accepts a store with an unfinished import.
@@ -278,6 +298,9 @@ impl CommandError {
                  which `ostrakon state export` backs up. If the volume \
                  holds no application's data, you can add a store: stop all nodes, and run \
                  `ostrakon grow --store`"
+            )),
+            Self::Request(error @ Error::NoServer(_)) => Exit::NoServer.because(format_args!(
+                "{error}. With --offline, `kv get`, `kv usage`, `kv export` and `kv import` need no leader"
             )),
             Self::Request(error) => exit_of(&error).because(error),
             Self::BrokenPipe(exit) => exit,

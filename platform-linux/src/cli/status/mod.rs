@@ -126,6 +126,9 @@ fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: boo
         Err("the leader was not queried (--offline)".to_owned())
     } else if is_live && status["clients_max"] == 0 {
         Err("firmware electors have no network, and cannot be queried".to_owned())
+    } else if is_live && volume.has_serial_leader() {
+        Err("a firmware pair with a serial link cannot be queried. To read its keys, use `kv get` with --offline"
+            .to_owned())
     } else {
         Health::check(&name, &file, volume, &AdminClient::of(device).with_prompt_reply())
             .map_err(|why| format!("the leader cannot be queried: {}", printable(why)))

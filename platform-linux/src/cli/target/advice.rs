@@ -149,7 +149,9 @@ impl VolumeNames {
             *size = format!("{mib}M");
         }
         // For `grow`, this option selects the offline mode, so its messages decide.
-        let is_offline = line.option("voters-are-stopped").is_some() && line.command != "grow";
+        let is_offline = line.option("voters-are-stopped").is_some()
+            && line.command != "grow"
+            && (line.command != "kv import" || line.has("offline"));
         let has_seats = || -> bool {
             self.open()
                 .is_some_and(|volume| volume.state().geometry.has_seats())

@@ -69,6 +69,7 @@ impl<'a> Line<'a> {
     pub(super) fn operand(&self) -> Operand {
         match &*self.command {
             "kv export" if self.has("salvage") && !self.has("revision") => Operand::Data,
+            "kv get" | "kv usage" | "kv export" | "kv import" if self.has("offline") => Operand::Data,
             "status" if self.has("offline") => Operand::Device,
             _ => self.operand,
         }

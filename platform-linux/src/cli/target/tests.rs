@@ -30,6 +30,7 @@ fn config_name_expands_to_missing_options() {
         ("kv put -- @ --copy b", "kv put -- /no/w --copy b"),
         ("kv export --output @ @", "kv export --output @ /no/w"),
         ("kv export @ --salvage", "kv export /no/r --salvage"),
+        ("kv get @ a --offline", "kv get /no/r a --offline"),
         ("status @ --offline", "status /no/w --offline"),
         ("mirror witness @", "mirror witness --copy=/no/r /no/w"),
         ("mirror witness --copy x @", "mirror witness --copy x /no/w"),

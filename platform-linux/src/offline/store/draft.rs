@@ -137,12 +137,26 @@ impl Draft {
             // An upgrade or growth was interrupted. It had applied the log before it locked out leaders.
             return Ok(Self::from_survey(survey));
         }
+        let (losses, lacked_pages) = Self::replay_in_overlay(source, survey)?;
+        Ok(Self {
+            losses,
+            lacked_pages,
+            ..Self::from_overlay(source, survey)?
+        })
+    }
+
+    /// Returns the lost long keys, and whether a leader would have run out of pages.
+    pub(super) fn replay_in_overlay(source: &mut Source<'_>, survey: &Survey) -> Result<(Vec<Loss>, bool)> {
         let losses = if survey.flaws.is_empty() {
             Vec::new()
         } else {
             mask_flaws(source, survey, &Target::Memory)?
         };
-        let lacked_pages = replay(source, &mut Target::Memory)?;
+        Ok((losses, replay(source, &mut Target::Memory)?))
+    }
+
+    /// The overlay's newest tree. Its changed leaves are copied, so it outlives the overlay.
+    pub(super) fn from_overlay(source: &Source<'_>, survey: &Survey) -> Result<Self> {
         let mut draft = Self::from_survey(&rescan(source, Scope::WithoutLeaves, survey)?);
         for (_, leaf) in &mut draft.leaves {
             if matches!(leaf, DraftPage::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
@@ -150,11 +164,7 @@ impl Draft {
                 *leaf = DraftPage::New(Box::new(leaf.read(source)?));
             }
         }
-        Ok(Self {
-            losses,
-            lacked_pages,
-            ..draft
-        })
+        Ok(draft)
     }
 
     /// The surveyed tree, without applying the log.
@@ -175,7 +185,7 @@ impl Draft {
 
     /// Skips the revisions and log indices that lost log records may have used, and makes the rows
     /// consistent after a loss. Then makes the draft the next checkpoint, with an empty log.
-    fn repaired(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
+    pub(super) fn repaired(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
         let checkpoint = survey.checkpoint;
         let counters = &mut self.checkpoint.counters;
         if survey

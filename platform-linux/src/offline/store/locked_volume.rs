@@ -62,6 +62,16 @@ pub(super) struct LockedVolume {
 
 impl LockedVolume {
     pub(super) fn open(path: &Path, voters: Voters) -> Result<Self> {
+        Self::open_with(path, voters, awaits_conversion)
+    }
+
+    /// Like [`open`](Self::open), but the operator's confirmation replaces a clean stop on any volume. A card
+    /// that was pulled from its appliance has no voter that could recover it.
+    pub(super) fn open_after_any_stop(path: &Path, voters: Voters) -> Result<Self> {
+        Self::open_with(path, voters, |_| true)
+    }
+
+    fn open_with(path: &Path, voters: Voters, accepts_crash: fn(&Volume) -> bool) -> Result<Self> {
         let volume = Volume::on(change::open_locked(path)?)?;
         voters.check(&volume)?;
         let region = Region::read(&volume);
@@ -70,7 +80,7 @@ impl LockedVolume {
             (Err(unclean), Voters::StoppedOrCrashed(write_time)) if volume.state().geometry.has_seats() => {
                 await_crashed_voters(&volume, &region, write_time, unclean)?;
             }
-            (Err(unclean), _) if awaits_conversion(&volume) => match voters {
+            (Err(unclean), _) if accepts_crash(&volume) => match voters {
                 Voters::StoppedOrCrashed(write_time) => {
                     await_crashed_voters(&volume, &region, write_time, unclean)?;
                 }
@@ -184,7 +194,7 @@ impl LockedVolume {
 
     /// Writes the draft as a new [generation](ostrakon_core::store). A crash before the checkpoint record
     /// leaves the old checkpoint and its log in force, because the new pages go only to free blocks.
-    fn commit(
+    pub(super) fn commit(
         &self,
         source: &Source<'_>,
         survey: &Survey,

@@ -14,6 +14,7 @@
 //! - `inspection`: a full survey with its draft.
 //! - `unfinished`: tells an unfinished write from corruption.
 //! - `online`: verifies a store while its leader keeps writing.
+//! - `local_leader`: runs a leader's store on the overlay.
 //! - `replay`, `row_repair`: the two steps that build a draft.
 //! - `packing`: frees pages if a replay runs out of them.
 //! - `disk_replay`: applies the log on disk, if a draft is too large for the free pages.
@@ -22,6 +23,7 @@
 //! - `quota`: checks that the keys fit after an upgrade.
 //! - `locked_volume`: commits a draft to an idle volume.
 //! - `rewrite`: the commands that write a draft.
+//! - `served`: executes a client's requests, and commits their changes.
 //! - `salvage`: exports a draft.
 //! - `revisions`: a revision from the wall clock.
 
@@ -35,6 +37,7 @@ mod head;
 mod inspection;
 mod label;
 pub(crate) mod limit;
+mod local_leader;
 mod locked_volume;
 mod logs;
 mod long_keys;
@@ -49,6 +52,7 @@ mod row_repair;
 mod salvage;
 #[cfg(test)]
 mod search;
+pub(crate) mod served;
 mod source;
 mod survey;
 #[cfg(test)]
@@ -62,6 +66,7 @@ pub(crate) use draft::{Draft, Loss};
 pub(crate) use flaw::{Flaw, FlawKind};
 pub use head::StoreHead;
 pub(crate) use inspection::Inspection;
+pub(crate) use local_leader::LocalLeader;
 use ostrakon_core::format::ids::BlockNo;
 pub(crate) use salvage::Salvage;
 pub(crate) use source::Source;
@@ -109,6 +114,10 @@ pub(crate) enum StoreError {
         quota: u64,
     },
     NoFreePages,
+    /// The free pages cannot hold all that an offline import has changed.
+    ChangeTooLarge,
+    /// The store has left a request of an offline command without a response.
+    Unresponsive,
     /// This error interrupted a layout change, and the rollback failed too.
     LeftClosed(Box<Self>),
     /// The volume has no fence, and the operator has not confirmed that its voters are stopped.
@@ -159,6 +168,11 @@ impl fmt::Display for StoreError {
                 --allow-full and grow the store afterwards", usage.div_ceil(1024), quota >> 10),
             Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten in place: \
                 run `ostrakon kv export --salvage`, and import the output into a new volume"),
+            Self::ChangeTooLarge => f.write_str("an offline import needs free pages for all that it changes, \
+                and the store has too few, so no key has changed. Import into a newly formatted volume, or \
+                start a voter and omit --offline"),
+            Self::Unresponsive => f.write_str("the store cannot complete this request, and no key has changed. \
+                Run `ostrakon kv verify`"),
             Self::LeftClosed(cause) => write!(f, "{cause}. No keys are lost, but the nodes may be unable \
                 to open the store until you run this command again"),
         }

@@ -10,8 +10,8 @@ use std::collections::{HashMap, HashSet};
 use ostrakon_core::store::rules::{Generation, RootName, Rules};
 use ostrakon_core::store::tools::{Codec, Counters, GUARD_SLOT, Link, Root, Row, Sheet, revision_of_row};
 
+use super::local_leader::TOOLS_TERM;
 use super::logs::{LogTail, Logs};
-use super::replay::TOOLS_TERM;
 use super::{Result, Source};
 
 /// A map is rejected once its missing pages outnumber its valid ones by more than this.

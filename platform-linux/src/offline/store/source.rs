@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::rules::{RootName, TURNS};
@@ -28,6 +29,12 @@ const PAUSES: [Duration; 3] = [
 
 /// The pause between the rounds of [`Source::retry_unreadable`].
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The limit on the blocks of one disk request.
+const BATCH_BLOCKS: u64 = 256;
+
+/// A disk request spans gaps of up to this many blocks, which cost less than another request.
+const GAP_BLOCKS_MAX: u64 = 8;
 
 /// A store on disk, as seen through the overlay.
 pub(crate) struct Source<'a> {
@@ -130,6 +137,35 @@ impl<'a> Source<'a> {
         self.overlay
             .get(&at)
             .map_or_else(|| self.device.read(at), |block| Ok(block.to_vec()))
+    }
+
+    /// Like [`read`](Self::read) for each block, but with few disk requests.
+    pub(super) fn read_all(&self, addresses: impl IntoIterator<Item = u64>) -> Result<Vec<Vec<u8>>> {
+        let addresses: Vec<u64> = addresses.into_iter().collect();
+        let mut blocks = vec![Vec::new(); addresses.len()];
+        self.read_each(&addresses, |index, bytes| blocks[index] = bytes.to_vec())?;
+        Ok(blocks)
+    }
+
+    /// Passes each block to `visit`, with its index in `addresses`, in any order. Neighbouring blocks share a
+    /// disk request. An unreadable block is empty.
+    pub(super) fn read_each(&self, addresses: &[u64], mut visit: impl FnMut(usize, &[u8])) -> Result<()> {
+        let mut on_disk = Vec::new();
+        for (index, &at) in addresses.iter().enumerate() {
+            match self.overlay.get(&at) {
+                Some(block) => visit(index, &block[..]),
+                None => on_disk.push((at, index)),
+            }
+        }
+        on_disk.sort_unstable();
+
+        let mut rest = &on_disk[..];
+        while !rest.is_empty() {
+            let batch;
+            (batch, rest) = rest.split_at(self.device.batch_length(rest));
+            self.device.read_batch(batch, &mut visit)?;
+        }
+        Ok(())
     }
 
     /// The first block that was given up after read errors. Unlike a corrupt one, it may be intact.
@@ -237,6 +273,7 @@ pub(super) struct Device<'a> {
     pub(super) volume: &'a Volume,
     /// Known bad blocks. They are not retried, because each attempt may take seconds.
     unreadable: Rc<RefCell<HashSet<u64>>>,
+    buffer: Rc<RefCell<AlignedBuffer>>,
 }
 
 impl<'a> Device<'a> {
@@ -244,7 +281,42 @@ impl<'a> Device<'a> {
         Self {
             volume,
             unreadable: Rc::default(),
+            buffer: Rc::new(RefCell::new(AlignedBuffer::blocks(BATCH_BLOCKS as usize))),
         }
+    }
+
+    /// How many of these sorted blocks one request reads. It stops before a known bad block.
+    fn batch_length(&self, wanted: &[(u64, usize)]) -> usize {
+        let unreadable = self.unreadable.borrow();
+        let first = wanted[0].0;
+        let continues = |pair: &&[(u64, usize)]| {
+            let (previous, next) = (pair[0].0, pair[1].0);
+            next - previous <= GAP_BLOCKS_MAX + 1
+                && next - first < BATCH_BLOCKS
+                && (unreadable.is_empty() || (previous..=next).all(|at| !unreadable.contains(&at)))
+        };
+        1 + wanted.windows(2).take_while(continues).count()
+    }
+
+    /// Reads sorted blocks with one request. If that fails, it reads each alone, which shows the bad ones.
+    fn read_batch(&self, wanted: &[(u64, usize)], visit: &mut impl FnMut(usize, &[u8])) -> Result<()> {
+        if let [(first, _), .., (last, _)] = *wanted {
+            let mut buffer = self.buffer.borrow_mut();
+            let bytes = &mut buffer.bytes_mut()[..(last - first + 1) as usize * BLOCK_BYTES];
+            let number = BlockNo(self.volume.state().geometry.reserved.0 + first);
+            if self.volume.device().read_at(number, bytes).is_ok() {
+                let blocks: &[Block] = bytes.as_chunks().0;
+                for &(at, index) in wanted {
+                    visit(index, &blocks[(at - first) as usize]);
+                }
+                return Ok(());
+            }
+        }
+
+        for &(at, index) in wanted {
+            visit(index, &self.read(at)?);
+        }
+        Ok(())
     }
 
     /// Returns no bytes only if every attempt fails while the superblock stays readable. So neither a
@@ -252,19 +324,20 @@ impl<'a> Device<'a> {
     pub(super) fn read(&self, at: u64) -> Result<Vec<u8>> {
         let device = self.volume.device();
         let number = self.volume.state().geometry.reserved.0 + at;
-        let mut buffer = AlignedBuffer::blocks(1);
+        let mut buffer = self.buffer.borrow_mut();
+        let block = &mut buffer.bytes_mut()[..BLOCK_BYTES];
         if self.unreadable.borrow().contains(&at) {
             return Ok(Vec::new());
         }
         for pause in PAUSES {
-            let Err(error) = device.read_at(BlockNo(number), buffer.bytes_mut()) else {
-                return Ok(buffer.bytes().to_vec());
+            let Err(error) = device.read_at(BlockNo(number), block) else {
+                return Ok(block.to_vec());
             };
             // Skip the pauses if the previous block was bad too.
             if !self.unreadable.borrow().contains(&at.wrapping_sub(1)) {
                 std::thread::sleep(pause);
             }
-            let is_readable = |copy| device.read_at(copy, buffer.bytes_mut()).is_ok();
+            let is_readable = |copy| device.read_at(copy, block).is_ok();
             if !SUPER_COPIES.into_iter().any(is_readable) {
                 return Err(change::io_error(device, number, error).into());
             }

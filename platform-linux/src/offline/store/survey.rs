@@ -9,8 +9,8 @@ use std::collections::{HashMap, HashSet};
 use ostrakon_core::store::rules::{LogName, Rules};
 use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Sheet, is_valid_row};
 
+use super::local_leader::TOOLS_TERM;
 use super::logs::Logs;
-use super::replay::TOOLS_TERM;
 use super::rescue::{Candidate, Evidence, Rescue};
 use super::{Flaw, FlawKind, Result, Source, StoreError, StoreHead, unfinished};
 use crate::offline::change::ChangeError;

@@ -126,7 +126,7 @@ pub(super) fn is_checkpoint_write(
     }
     Ok(match inherited_seq.map(|seq| name.seq.saturating_sub(seq)) {
         // A leader alternates between two slots, so it has overwritten a record, and changed only one sector.
-        Some(3..) if name.generation.term != super::replay::TOOLS_TERM.0 => {
+        Some(3..) if name.generation.term != super::local_leader::TOOLS_TERM.0 => {
             codec.read_root(found, at).is_some()
         }
         // It logs nothing of its own before its first checkpoint is durable (S2).

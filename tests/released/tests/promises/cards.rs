@@ -22,13 +22,11 @@ fn run_block(trial: &Trial, text: &str, card: &[u8]) -> Vec<u8> {
         .filter_map(|part| part.strip_prefix("sh\n"))
         .find(|block| block.contains(text))
         .unwrap();
-    let script = block
-        .replace("ostrakon ", "\"$0\" ")
-        .replace("127.0.0.1:4792", &trial.cluster.free_addr().unwrap().to_string());
+    let script = block.replace("ostrakon ", "\"$0\" ");
     trial.write(trial.cluster.image(), card).unwrap();
     let mut shell = Command::new("sh");
     shell
-        .args(["-c", &script])
+        .args(["-ec", &script])
         .arg(&trial.program)
         .env("CARD", trial.cluster.image());
     shell.envs(
@@ -72,6 +70,42 @@ fn pair_serves_a_prepared_card_and_its_restored_backup() {
     let mut rig = boot(&restored, 4 << 20, 256);
     assert!(rig.call(1, Call::List(Vec::new())).entries == entries);
     assert!(rig.call(1, Call::Put(b"k".into(), b"v".into())).succeeded());
+}
+
+#[test]
+fn card_of_a_running_pair_takes_defaults_only_after_a_confirmation() {
+    let trial = Trial::new(binary_under_test()).unwrap();
+    let mut rig = boot(&vec![0; CARD_BYTES], 2 << 20, 256);
+    for key in ["cfg/fan", "cfg/name"] {
+        assert!(rig.call(1, Call::Put(key.into(), b"old".into())).succeeded());
+    }
+    let pulled = rig.chassis().disk.bytes.clone();
+    trial.write(trial.cluster.image(), &pulled).unwrap();
+    let defaults = trial.cluster.dir().join("defaults.jsonl");
+    fs::write(&defaults, r#"{"key":"cfg/fan","value":"70"}"#).unwrap();
+    let run = |line: &str| -> (Option<i32>, String) {
+        let output = trial.command(line).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code(), text)
+    };
+
+    let import = format!("kv import IMAGE {} --offline --force", defaults.display());
+    let (code, refusal) = run(&import);
+    assert!(
+        code == Some(3) && refusal.contains("--voters-are-stopped"),
+        "{refusal}"
+    );
+    assert_eq!(run("kv get IMAGE cfg/fan --offline"), (Some(0), "old".to_owned()));
+    let (_, status) = run("status IMAGE");
+    assert!(status.contains("serial link cannot be queried"), "{status}");
+    assert!(fs::read(trial.cluster.image()).unwrap() == pulled);
+
+    let (code, text) = run(&format!("{import} --voters-are-stopped --io-timeout-ms 50"));
+    assert_eq!(code, Some(0), "{text}");
+    let mut rig = boot(&fs::read(trial.cluster.image()).unwrap(), 2 << 20, 256);
+    let expected = [("cfg/fan", "70"), ("cfg/name", "old")].map(|(key, value)| (key.into(), value.into()));
+    assert!(rig.call(1, Call::List(Vec::new())).entries == expected);
+    assert!(rig.call(0, Call::Put(b"k".into(), b"v".into())).succeeded());
 }
 
 #[test]

@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::limits;
+use super::offline::Writing;
 use super::session::{CommandError, Target, Volume, require_served};
 use super::users::Users;
 use crate::cli::Exit;
@@ -44,7 +45,8 @@ use input::Content;
 /// may lack keys.
 ///
 /// Gateways, `lock` and the commands that use keys or leases refuse the store until an import into an
-/// empty store has finished. If it is interrupted, repeat it.
+/// empty store has finished. With --offline, the keys are committed together instead. If the command is
+/// interrupted, run it again with --force.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
@@ -63,6 +65,8 @@ pub(in crate::cli) struct Args {
     #[arg(long, conflicts_with = "from_etcd")]
     pub(in crate::cli) skip_hash_check: bool,
     #[command(flatten)]
+    writing: Writing,
+    #[command(flatten)]
     pub(in crate::cli) source: Source,
 }
 
@@ -78,24 +82,12 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let mut content = input::read(args, size)?;
     check_origin(args, &content)?;
 
-    let store = volume.join_for_recovery()?;
-    let done = prepare(&store, &mut content, args.force, size)?;
     let keys = content.index.count();
     let skipped = content.index.skipped;
     let has_leases = content.origin.has_leases;
     let export_gaps = content.origin.gaps;
-    let mark = content.fingerprint.clone();
     let source = content.running_etcd.take();
-    let expired = loader::put_all(&store, content, done, size.layout).inspect_err(|_| {
-        log_error(
-            "the import is incomplete: fix the cause, and repeat the import with --force, which overwrites \
-             keys of the same name",
-        );
-    })?;
-    // Another import may have replaced the mark meanwhile.
-    if store.import_mark()? == mark {
-        store.set_private(IMPORT_SLOT, &[])?;
-    }
+    let expired = (args.writing).with_store(volume, |store| load(args, store, content, size))?;
 
     let keys = keys - expired;
     let leased = skipped.of_mounts + skipped.of_leases + expired;
@@ -131,6 +123,26 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     } else {
         printed
     })
+}
+
+/// Steps 3 to 5. Returns the number of keys that the store lacks because their lease expired.
+fn load(args: &Args, store: &Connection, mut content: Content, size: StoreSize) -> Result<u64, CommandError> {
+    let done = prepare(store, &mut content, args.force, size)?;
+    let mark = content.fingerprint.clone();
+    let expired = loader::put_all(store, content, done, size.layout).inspect_err(|_| {
+        log_error(if args.writing.offline {
+            "no key was imported"
+        } else {
+            "the import is incomplete: fix the cause, and repeat the import with --force, which overwrites \
+             keys of the same name"
+        });
+    })?;
+
+    // Another import may have replaced the mark meanwhile.
+    if store.import_mark()? == mark {
+        store.set_private(IMPORT_SLOT, &[])?;
+    }
+    Ok(expired)
 }
 
 /// One message for each gap that an export records.

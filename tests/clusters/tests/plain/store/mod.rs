@@ -10,6 +10,7 @@ mod locks;
 mod long_keys;
 mod lost;
 mod maintenance;
+mod offline;
 mod seats;
 
 use std::fs::{self, File};
@@ -234,6 +235,7 @@ fn reports_missing_store_or_leader() {
     unserved.expect(0, &words("format IMAGE --size 8M --quorum-count 1 --store"));
     let stderr = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
     assert!(stderr.contains("no leader has responded for 1000 ms"), "{stderr}");
+    assert!(stderr.contains("--offline"), "{stderr}");
     for line in ["kv put IMAGE a 1", "lock IMAGE a -- true"] {
         let stderr = fixture.expect(4, &words(line)).1;
         let advice = format!("`ostrakon grow {} --store`", fixture.image().display());

@@ -1,0 +1,102 @@
+//! The `--offline` option of `kv get`, `usage`, `export` and `import`. These commands then send their usual
+//! requests to a store that runs in this process, and uses the device directly.
+
+use std::time::Duration;
+
+use super::print::{Style, Summary};
+use super::session::{CommandError, Target, Volume, refuse_unfinished_import, require_served};
+use crate::cli::mount_args::milliseconds;
+use crate::cli::{Exit, advice};
+use crate::kv::{Connection, Request};
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::rewrite::Voters;
+use crate::offline::store::served;
+use crate::stderr_log::log_error;
+
+// The option of the commands that only read.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Reading {
+    /// Read the device instead of asking a leader, for example on a pulled card. Nothing is written
+    #[arg(long)]
+    offline: bool,
+}
+
+impl Reading {
+    /// Runs `work` with a connection to the store. Also returns why the data may be out of date, if it may.
+    pub(super) fn with_store<T: Send>(
+        &self,
+        volume: &Volume,
+        work: impl FnOnce(&Connection) -> Result<T, CommandError> + Send,
+    ) -> Result<(T, Option<&'static str>), CommandError> {
+        if !self.offline {
+            let session = volume.join_for_recovery()?;
+            return Ok((work(&session)?, None));
+        }
+
+        volume.layout()?.map(require_served).transpose()?;
+        let volume = volume.open()?;
+        if let Some(why) = volume.inconsistency() {
+            return Err(CommandError::Because(Exit::Failed, why.to_string()));
+        }
+        let doubt = volume.currency(advice::witness().as_deref()).doubt();
+
+        let result = served::read(&volume, |leader| Connection::with_local(leader, work))?;
+        Ok((result, doubt))
+    }
+
+    /// Like [`Target::execute`].
+    pub(super) fn execute(
+        &self,
+        target: &Target,
+        request: &Request<'_>,
+        style: Style,
+    ) -> Result<Summary, CommandError> {
+        target.volume.check(request)?;
+        let (summary, doubt) = self.with_store(&target.volume, |store| {
+            refuse_unfinished_import(store, request)?;
+            target.print_response(store, request, style)
+        })?;
+
+        if let Some(doubt) = doubt {
+            log_error(format_args!("{doubt}, so the output may lack recent changes"));
+        }
+        Ok(summary)
+    }
+}
+
+// The options of `kv import`.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Writing {
+    /// Write to the device instead of asking a leader. All nodes must be stopped
+    #[arg(long)]
+    pub(super) offline: bool,
+    /// Confirm that all voters have exited. Needed after an unclean stop, and for a --no-fence volume
+    #[arg(long, requires = "offline")]
+    voters_are_stopped: bool,
+    /// The voters' maximum write latency. After an unclean stop, the command waits this long
+    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50), requires = "offline")]
+    io_timeout_ms: u64,
+}
+
+impl Writing {
+    /// Runs `work` with a connection to the store. Its changes are durable when this succeeds.
+    pub(super) fn with_store<T: Send>(
+        &self,
+        volume: &Volume,
+        work: impl FnOnce(&Connection) -> Result<T, CommandError> + Send,
+    ) -> Result<T, CommandError> {
+        if !self.offline {
+            let session = volume.join_for_recovery()?;
+            return work(&session);
+        }
+
+        let voters = if self.voters_are_stopped {
+            Voters::StoppedOrCrashed(Duration::from_millis(self.io_timeout_ms))
+        } else {
+            Voters::Unknown
+        };
+        served::change(volume.device(), voters, &mut write_durably, |leader| {
+            Connection::with_local(leader, work)
+        })
+    }
+}

@@ -1,0 +1,270 @@
+//! Runs the leader's own store inside an offline tool. It reads through a [`Source`], and all its writes go
+//! to that source's in-memory overlay.
+
+use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
+use ostrakon_core::format::ids::{Rid, Term};
+use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Phase, Seat, Site, Transfer};
+use ostrakon_core::store::tools::{Codec, Root};
+use ostrakon_core::store::{
+    Areas, CallSlot, Failure, Frame, LANES_MAX, LONG_KEY_CALL_BYTES, Layout, Needs, Notice, Parallel,
+    SeatSlot, Store, StoreMemory,
+};
+
+use super::replay::Target;
+use super::{Result, Source, StoreError};
+use crate::entropy;
+use crate::offline::change::ChangeError;
+use crate::offline::checksum;
+
+/// The election term in checkpoints that offline tools create. No leader has it.
+pub(super) const TOOLS_TERM: Term = Term(0);
+
+const CACHE_PAGES: usize = 2048;
+const LOG_BLOCKS: usize = 64;
+
+/// One call for each lane of the client, and the store's own.
+const CALLS: usize = LANES_MAX + 1;
+
+/// The limit on response frames in one turn, so that a slow reader can pause a response.
+const FRAMES_PER_TURN: usize = 64;
+
+/// A request fails if it waits for the store's timers for this long.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+struct Memory {
+    blocks: Vec<u8>,
+    frames: Vec<Frame>,
+    maps: Vec<u8>,
+    requests: Vec<u8>,
+    calls: Vec<CallSlot>,
+    seats: [SeatSlot; 1],
+}
+
+impl Memory {
+    fn new(layout: &Layout) -> Self {
+        let needs = Needs::of(layout, 1);
+        Self {
+            blocks: vec![0; (CACHE_PAGES + LOG_BLOCKS) * BLOCK_BYTES],
+            frames: vec![Frame::EMPTY; CACHE_PAGES],
+            maps: vec![0; needs.map_bytes],
+            requests: vec![0; needs.request_bytes + CALLS * LONG_KEY_CALL_BYTES],
+            calls: vec![CallSlot::EMPTY; CALLS],
+            seats: [SeatSlot::EMPTY],
+        }
+    }
+}
+
+impl StoreMemory for Memory {
+    fn areas(&mut self) -> Areas<'_> {
+        let (pages, log) = self.blocks.as_chunks_mut().0.split_at_mut(CACHE_PAGES);
+        Areas {
+            pages,
+            log,
+            frames: &mut self.frames,
+            maps: &mut self.maps,
+            requests: &mut self.requests,
+            calls: &mut self.calls,
+            seats: &mut self.seats,
+        }
+    }
+}
+
+/// One generation of the store. It never learns who is mounted, so no lease expires and no lock is released.
+/// Its methods fail with [`StoreError::NoFreePages`] where a leader would be stuck for a lack of pages.
+pub(crate) struct LocalLeader<'s, 'a> {
+    source: &'s mut Source<'a>,
+    store: Box<Store<Memory>>,
+    buffer: Vec<u8>,
+    /// The ID of the only client.
+    client: Rid,
+    /// This clock stands still, unless a request waits for a timer.
+    now: Instant,
+    /// The time of the last frame from or to the client.
+    last_frame_at: Instant,
+    newest_checkpoint: Option<Root>,
+}
+
+impl<'s, 'a> LocalLeader<'s, 'a> {
+    /// Recovers the store, which applies its entire log.
+    pub(super) fn start(source: &'s mut Source<'a>, target: &mut Target<'_>) -> Result<Self> {
+        if source.codec.layout().has_seats() {
+            // Without fencing, only the hosts of the two seats may open the store. This tool is neither, so
+            // make the overlay look like a store that uses fencing.
+            let highest = source.highest_generation()?;
+            let fenced = source.codec.without_seats();
+            source.write_overlay(fenced.label_blocks().map(|at| fenced.label(at, false)));
+            source.write_overlay(Codec::MARKERS.map(|at| fenced.marker(at, highest)));
+        }
+
+        let layout = *source.codec.layout();
+        let state = source.volume.state();
+        let mut store = Box::new(Store::new(Memory::new(&layout), Parallel::ONE));
+        store.start(&Site {
+            volume: state.volume,
+            first: state.geometry.reserved,
+            blocks: layout.blocks(),
+            term: TOOLS_TERM,
+            clients: 1,
+            checksum,
+        });
+
+        let mut leader = Self {
+            source,
+            store,
+            buffer: vec![0; TRANSFER_BLOCKS_MAX as usize * BLOCK_BYTES],
+            client: entropy::rid(),
+            now: Instant(0),
+            last_frame_at: Instant(0),
+            newest_checkpoint: None,
+        };
+        leader.run_until(target, |_, notice| {
+            matches!(notice, Some(Notice::Recovered { .. }))
+        })?;
+        Ok(leader)
+    }
+
+    /// Stops the store cleanly, and returns its last checkpoint.
+    pub(super) fn stop(mut self, target: &mut Target<'_>) -> Result<Root> {
+        self.store.finish();
+        self.run_until(target, |phase, notice| notice.is_none() && *phase == Phase::Off)?;
+        Ok(self.newest_checkpoint.expect("a recovery writes a checkpoint"))
+    }
+
+    fn run_until(
+        &mut self,
+        target: &mut Target<'_>,
+        is_done: impl Fn(&Phase, Option<Notice>) -> bool,
+    ) -> Result<()> {
+        loop {
+            let phase = self.store.poll(self.now, None);
+            let notice = self.store.poll_notice();
+            if is_done(&phase, notice) {
+                return Ok(());
+            }
+
+            match notice {
+                // An on-disk replay continues unless the corruption stops the store.
+                Some(Notice::Damaged(_)) if matches!(target, Target::Device(_)) => {}
+                Some(notice) => return Err(error_of(notice)),
+                None if phase == Phase::Off => return Err(StoreError::NoLabel),
+                None => {}
+            }
+            if !self.transfer(target)? && !self.is_busy() {
+                return Err(StoreError::NoFreePages);
+            }
+        }
+    }
+
+    pub(crate) const fn client(&self) -> Rid {
+        self.client
+    }
+
+    /// Exchanges frames with the client, and does a bounded amount of work. Returns whether anything happened.
+    pub(crate) fn turn(&mut self, client: &mut impl Caller) -> Result<bool> {
+        const SAME_BUILD: &str = "the store and its client agree on their frames";
+        let mut frame: FrameBuffer = [0; _];
+        let mut has_exchanged = false;
+        while let Some(length) = client.give(&mut frame) {
+            let taken = self.store.take(Seat(0), self.client, &frame[..length]);
+            taken.expect(SAME_BUILD);
+            has_exchanged = true;
+        }
+
+        let phase = self.store.poll(self.now, None);
+        match self.store.poll_notice() {
+            None if phase != Phase::Running => return Err(ChangeError::Changed.into()),
+            // Only the requests that need a corrupt page fail.
+            None | Some(Notice::Damaged(_)) => {}
+            Some(notice) => return Err(error_of(notice)),
+        }
+
+        for _ in 0..FRAMES_PER_TURN {
+            if self.store.choose_seat(&mut |_| true).is_none() {
+                break;
+            }
+            if let Some(length) = self.store.give(&mut frame) {
+                client.take(&frame[..length]).expect(SAME_BUILD);
+            }
+            has_exchanged = true;
+        }
+
+        if has_exchanged {
+            self.last_frame_at = self.now;
+        }
+        Ok(self.transfer(&mut Target::Memory)? || has_exchanged || self.is_busy())
+    }
+
+    /// Advances the clock to the store's next timer. Call this if a request is open, but a turn did nothing.
+    pub(crate) fn skip_to_next_timer(&mut self) -> Result<()> {
+        let timer = self.store.next_deadline();
+        self.now = timer
+            .filter(|&at| at <= self.last_frame_at + WAIT_MAX)
+            .ok_or(StoreError::Unresponsive)?;
+        Ok(())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.store.next_deadline().is_some_and(|at| at <= self.now)
+    }
+
+    /// Executes the store's next disk request. Returns whether it had one.
+    fn transfer(&mut self, target: &mut Target<'_>) -> Result<bool> {
+        let Some(Transfer {
+            tag,
+            action,
+            first,
+            count,
+        }) = self.store.poll_disk(self.now, &mut self.buffer)
+        else {
+            return Ok(false);
+        };
+        let addresses = first..first + u64::from(count);
+
+        if action == Action::Read {
+            let bytes = self.source.read_all(addresses)?.concat();
+            let outcome = if bytes.len() == count as usize * BLOCK_BYTES {
+                DiskOutcome::Read(&bytes)
+            } else {
+                DiskOutcome::Failed(DiskError::Medium)
+            };
+            self.store.handle_disk(self.now, tag, outcome);
+            return Ok(true);
+        }
+
+        let blocks = self.buffer.as_chunks().0;
+        self.source.write_overlay(addresses.zip(blocks.iter().copied()));
+        // A checkpoint's record follows its pages and its map (S4), so the overlay now holds all of it. The
+        // record's second copy must not count as another checkpoint.
+        if action == Action::WriteDurably
+            && let Some(checkpoint) = self.source.codec.read_root(&blocks[0], first)
+            && self.newest_checkpoint.replace(checkpoint) != Some(checkpoint)
+        {
+            target.handle_checkpoint(self.source, &checkpoint)?;
+        }
+        self.store.handle_disk(self.now, tag, DiskOutcome::Done);
+        Ok(true)
+    }
+}
+
+impl Drop for LocalLeader<'_, '_> {
+    /// Restores the labels with seats. A survey would take the others for corrupt, and search all logs.
+    fn drop(&mut self) {
+        if self.source.codec.layout().has_seats() {
+            self.source.write_overlay(self.source.labels());
+        }
+    }
+}
+
+fn error_of(notice: Notice) -> StoreError {
+    match notice {
+        Notice::Damaged(block) => StoreError::NeedsRepair(block),
+        Notice::Stuck {
+            block: Failure::NO_FREE_PAGE,
+            ..
+        } => StoreError::NoFreePages,
+        Notice::Stuck { block, .. } | Notice::Unreadable(block) => StoreError::Unrecoverable(block),
+        _ => ChangeError::Changed.into(),
+    }
+}
