@@ -9,6 +9,7 @@ pub(crate) mod operations;
 mod pauses;
 pub(crate) mod resync;
 mod system;
+pub(crate) mod tools;
 pub(super) mod tuned;
 
 use std::path::Path;

@@ -27,8 +27,9 @@ use report::{CHART, Report};
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 10] = [
+const PARTS: [Part; 11] = [
     ("etcd", gateway::run),
+    ("tools", gateway::tools::run),
     ("tuned", gateway::tuned::run),
     ("sweep", gateway::resync::run),
     ("operations", gateway::operations::run),
