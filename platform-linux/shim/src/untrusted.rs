@@ -89,7 +89,12 @@ pub fn shell_word(path: impl AsRef<Path>) -> String {
 
 /// Like [`printable`] for serialized JSON: uses `\uXXXX` escapes, so the parsed value is unchanged.
 pub fn printable_json(json: &str) -> String {
-    let mut text = String::new();
+    // An export has millions of lines, most of which are plain ASCII.
+    if json.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return json.to_owned();
+    }
+
+    let mut text = String::with_capacity(json.len());
     for letter in json.chars() {
         if is_visible(letter) {
             text.push(letter);

@@ -11,11 +11,13 @@
 //!
 //! `docs/internals/formats.md` specifies it.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use ostrakon_core::store::LeaseId;
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
 
 use crate::untrusted::printable_json;
@@ -96,12 +98,18 @@ pub(crate) fn lease_name(lease: LeaseId) -> String {
     format!("{:x}", lease.0)
 }
 
-/// Sets the field `name` if the bytes are UTF-8, and `name_hex` if they are not.
-pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
+/// The field `name` if the bytes are UTF-8, and `name_hex` if they are not.
+fn field<'a>(name: &'a str, bytes: &'a [u8]) -> (Cow<'a, str>, Cow<'a, str>) {
     match std::str::from_utf8(bytes) {
-        Ok(text) => object[name] = text.into(),
-        Err(_) => object[format!("{name}_hex")] = HEX.encode(bytes).into(),
+        Ok(text) => (name.into(), text.into()),
+        Err(_) => (format!("{name}_hex").into(), HEX.encode(bytes).into()),
     }
+}
+
+/// Adds that [`field`] to an object.
+pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
+    let (name, text) = field(name, bytes);
+    object[&*name] = text.into();
 }
 
 /// The reverse of [`set_bytes`].
@@ -121,6 +129,30 @@ pub(crate) fn users_of(object: &Value) -> Option<Users> {
     })
 }
 
+/// The line of one key. Building a `Value` for each would take most of an export's time.
+struct KeyLine<'a> {
+    key: &'a [u8],
+    value: &'a [u8],
+    lease: LeaseId,
+    created: Option<u64>,
+}
+
+impl Serialize for KeyLine<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        for (name, text) in [field("key", self.key), field("value", self.value)] {
+            object.serialize_entry(&name, &text)?;
+        }
+        if self.lease != LeaseId::NONE {
+            object.serialize_entry("lease", &lease_name(self.lease))?;
+        }
+        if let Some(created) = self.created {
+            object.serialize_entry("created", &created)?;
+        }
+        object.end()
+    }
+}
+
 /// Writes an export.
 pub(crate) struct Writer<W> {
     out: W,
@@ -128,6 +160,8 @@ pub(crate) struct Writer<W> {
     written_leases: BTreeSet<LeaseId>,
     keys: u64,
     checksum: u32,
+    /// The buffer for one line.
+    json: Vec<u8>,
 }
 
 impl<W: Write> Writer<W> {
@@ -138,6 +172,7 @@ impl<W: Write> Writer<W> {
             written_leases: BTreeSet::new(),
             keys: 0,
             checksum: 0,
+            json: Vec::new(),
         }
     }
 
@@ -176,21 +211,18 @@ impl<W: Write> Writer<W> {
 
     /// `created` is the key's create revision, which decides who holds an etcd lock.
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId, created: u64) -> io::Result<()> {
-        let mut object = json!({});
-        set_bytes(&mut object, "key", key);
-        set_bytes(&mut object, "value", value);
-        if lease != LeaseId::NONE {
-            object["lease"] = lease_name(lease).into();
-        }
-        if self.keeps(lease) {
-            object["created"] = created.into();
-            if !self.written_leases.contains(&lease) {
-                self.add_lease(lease, ENDED_LEASE_MS)?;
-            }
+        let created = self.keeps(lease).then_some(created);
+        if created.is_some() && !self.written_leases.contains(&lease) {
+            self.add_lease(lease, ENDED_LEASE_MS)?;
         }
 
         self.keys += 1;
-        self.line(&object)
+        self.line(&KeyLine {
+            key,
+            value,
+            lease,
+            created,
+        })
     }
 
     pub(crate) const fn checksum(&self) -> u32 {
@@ -211,9 +243,15 @@ impl<W: Write> Writer<W> {
         Ok(self.out)
     }
 
-    fn line(&mut self, object: &Value) -> io::Result<()> {
-        let line = printable_json(&object.to_string()) + "\n";
-        self.checksum = crc32c::crc32c_append(self.checksum, line.as_bytes());
-        self.out.write_all(line.as_bytes())
+    fn line(&mut self, object: &impl Serialize) -> io::Result<()> {
+        self.json.clear();
+        serde_json::to_writer(&mut self.json, object)?;
+        let line = printable_json(std::str::from_utf8(&self.json).expect("JSON is UTF-8"));
+
+        for part in [line.as_bytes(), b"\n"] {
+            self.checksum = crc32c::crc32c_append(self.checksum, part);
+            self.out.write_all(part)?;
+        }
+        Ok(())
     }
 }

@@ -44,6 +44,8 @@ pub(in crate::cli) struct Export {
     reading: Reading,
 }
 
+const WRITE_BYTES: usize = 256 << 10;
+
 type Out = Writer<BufWriter<Destination>>;
 
 pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
@@ -51,7 +53,7 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
         let name = args.output.as_deref().unwrap_or("standard output".as_ref());
         CommandError::failed(&format!("cannot write to {}", name.display()), &error)
     })?;
-    let mut writer = Writer::new(BufWriter::new(destination));
+    let mut writer = Writer::new(BufWriter::with_capacity(WRITE_BYTES, destination));
     let salvaged = if args.salvage && args.revision.is_none() {
         let volume = args.volume.open()?;
         // Before the scan, because a resync may end meanwhile.
