@@ -1,7 +1,7 @@
 //! Helpers for the offline commands that rewrite a volume.
 //!
-//! These commands must be safe to rerun after a power failure, so each block is durable before the next
-//! is written. The caller has exclusive use of the device.
+//! These commands must be safe to rerun after a power failure, so each write is durable before the next
+//! begins. The caller has exclusive use of the device.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -17,17 +17,17 @@ use crate::disk::{AlignedBuffer, DeviceFile, IoError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes one block durably. Tests substitute it to simulate power failures.
+/// Writes whole blocks durably. Tests substitute it to simulate power failures.
 pub(crate) type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(), IoError> + 'a;
 
-pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
-    let mut buffer = AlignedBuffer::blocks(1);
-    buffer.bytes_mut().copy_from_slice(block);
+pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+    let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
+    buffer.bytes_mut().copy_from_slice(bytes);
     writes::write(device, at, buffer.bytes(), true)
 }
 
-/// Writes blocks in order, and stops at the first error. So a crash leaves a prefix of them, and at most one
-/// torn block.
+/// Makes the writes in order, and stops at the first error. So a crash leaves a prefix of them, and at most one
+/// torn write.
 pub(super) fn write_all(
     volume: &Volume,
     blocks: impl IntoIterator<Item = (BlockNo, impl AsRef<[u8]>)>,

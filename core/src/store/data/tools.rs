@@ -114,6 +114,11 @@ pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a 
     })
 }
 
+/// The row keys of the lowest and the highest possible lease.
+pub fn lease_rows() -> [RowKey; 2] {
+    [LeaseId::NONE, LeaseId(u64::MAX)].map(Lease::key)
+}
+
 /// Estimates the space that new keys need when they are inserted in sorted order.
 #[derive(Clone, Debug, Default)]
 pub struct Packing {

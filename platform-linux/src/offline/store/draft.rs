@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ostrakon_core::store::tools::{
-    Codec, Counters, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail,
+    Codec, Counters, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail, keys_between,
 };
 use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 
+use super::leaves::Leaves;
 use super::logs::Logs;
 use super::long_keys;
 use super::packing::is_overfull;
@@ -98,6 +99,8 @@ pub(super) type TreeLevel = Vec<(Vec<u8>, DraftPage)>;
 pub(super) struct Checkpoint {
     pub(super) record: Root,
     pub(super) blocks: Vec<Placed>,
+    /// How many of the first `blocks` are pages.
+    pub(super) new_pages: usize,
     /// The pages that remain free.
     spare_pages: usize,
 }
@@ -265,17 +268,12 @@ impl Draft {
     /// The private values that are not empty, with their slots.
     pub(crate) fn private_values(&self, source: &Source<'_>) -> Result<Vec<(u8, Vec<u8>)>> {
         let mut values = BTreeMap::<u8, Vec<u8>>::new();
-        for (_, leaf) in self
-            .leaves
-            .iter()
-            .take(self.leaf_of(&PrivatePart::key(PRIVATE_SLOTS, 0)) + 1)
-        {
-            for (key, value) in leaf.read(source)?.rows() {
-                if let Some(Row::Private(slot @ ..PRIVATE_SLOTS, _, part)) = Row::decode(key, value) {
-                    values.entry(slot).or_default().extend(part.bytes);
-                }
+        let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
+        Leaves::new(source, self).each_row(&first, &last, |key, value| {
+            if let Some(Row::Private(slot @ ..PRIVATE_SLOTS, _, part)) = Row::decode(key, value) {
+                values.entry(slot).or_default().extend(part.bytes);
             }
-        }
+        })?;
         Ok(values.into_iter().collect())
     }
 
@@ -307,22 +305,23 @@ impl Draft {
         source: &Source<'_>,
         mut visit: impl FnMut(&Item<'_>, &[u8]) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
+        // Chunks lie in the order of their puts, and would displace the keys from a shared cache.
+        let mut chunk_leaves = Leaves::new(source, self);
         let mut visit_row = |row: &[u8], key: &[u8], value: &[u8]| match Row::decode(row, value) {
             Some(Row::Key(item, _, 0)) => visit(&Item { key, ..item }, item.value),
-            Some(Row::Key(item, name, chunks)) => {
-                visit(&Item { key, ..item }, &self.long_value(source, name, chunks)?)
-            }
+            Some(Row::Key(item, name, chunks)) => visit(
+                &Item { key, ..item },
+                &long_value(&mut chunk_leaves, name, chunks)?,
+            ),
             _ => Ok(()),
         };
+
         // A long key spans several rows of a trie. Those after its first (`Tail`) are reached through
         // `each_below`.
         let mut nodes = EditedRows::new(source, self, &[]);
-        for (_, leaf) in &self.leaves {
-            for (row, value) in leaf
-                .read(source)?
-                .rows()
-                .filter(|(row, _)| Tail::of(row).is_none())
-            {
+        for index in (0..self.leaves.len()).filter(|&index| self.may_hold_keys(index)) {
+            let leaf = nodes.stored.get(index)?.clone();
+            for (row, value) in leaf.rows().filter(|(row, _)| Tail::of(row).is_none()) {
                 match Row::decode(row, value) {
                     Some(Row::Key(item, ..)) => visit_row(row, item.key, value)?,
                     _ => long_keys::each_below(&mut nodes, row, &[], &mut visit_row)?,
@@ -332,21 +331,16 @@ impl Draft {
         Ok(())
     }
 
-    /// Reassembles a value that is stored in several chunk rows.
-    fn long_value(&self, source: &Source<'_>, name: LongValue, chunks: u16) -> Result<Vec<u8>> {
-        let first = name.chunk(0);
-        let last = name.chunk(chunks - 1);
-        let mut value = Vec::new();
-        for (_, leaf) in &self.leaves[self.leaf_of(&first)..=self.leaf_of(&last)] {
-            let page = leaf.read(source)?;
-            for (_, chunk) in page
-                .rows()
-                .filter(|(key, _)| (&first[..]..=&last[..]).contains(key))
-            {
-                value.extend(chunk);
-            }
-        }
-        Ok(value)
+    /// Whether this leaf overlaps the table of keys.
+    fn may_hold_keys(&self, index: usize) -> bool {
+        // The first leaf has all rows below the second, whatever its own bound says.
+        let from = if index == 0 {
+            &[][..]
+        } else {
+            &self.leaves[index].0
+        };
+        let below = self.leaves.get(index + 1).map(|(next, _)| &next[..]);
+        keys_between(from, below).is_some()
     }
 
     /// Whether one checkpoint can write the draft with `spare_pages` left over, and leave enough free
@@ -397,6 +391,7 @@ impl Draft {
             level = parents(source, survey, parent_level, &links)?;
         }
         checkpoint.used = page_nos.len() as u32;
+        let new_pages = blocks.len();
         blocks.extend(codec.map(
             checkpoint.name,
             page_nos.into_iter(),
@@ -407,9 +402,19 @@ impl Draft {
         Ok(Checkpoint {
             record: checkpoint,
             blocks,
-            spare_pages: free.count(),
+            new_pages,
+            spare_pages: codec.places().len() - survey.used_places(codec) - new_pages,
         })
     }
+}
+
+/// Reassembles a value that is stored in several chunk rows.
+fn long_value(leaves: &mut Leaves<'_>, name: LongValue, chunks: u16) -> Result<Vec<u8>> {
+    let mut value = Vec::new();
+    leaves.each_row(&name.chunk(0), &name.chunk(chunks - 1), |_, chunk| {
+        value.extend(chunk)
+    })?;
+    Ok(value)
 }
 
 /// Surveys the store again. Fails if rows are lost that `before` had, because no report would list them.

@@ -8,7 +8,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, REQUEST_BYTES_LIMIT};
 
-use super::source::Device;
+use super::device::Device;
 use super::{Result, Source, StoreHead, rescue};
 use crate::disk::AlignedBuffer;
 use crate::offline::checksum;
@@ -60,8 +60,9 @@ pub(super) fn search(device: &Device<'_>) -> Result<Option<FoundLayout>> {
     if is_of_later_release {
         return Ok(None);
     }
+    let mut blocks = device.read_ahead();
     for at in HeadBlock::COUNT..PAGES_FROM_MAX.min(state.geometry.reserved_blocks) {
-        if let Some((codec, label)) = Codec::of_label(state, checksum, &device.read(at)?, at) {
+        if let Some((codec, label)) = Codec::of_label(state, checksum, &blocks.read(at)?, at) {
             return Ok(Some(FoundLayout {
                 codec,
                 label: Some(at),

@@ -1,6 +1,8 @@
 //! Runs the leader's own store inside an offline tool. It reads through a [`Source`], and all its writes go
 //! to that source's in-memory overlay.
 
+use std::ops::Range;
+
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::ids::{Rid, Term};
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
@@ -9,7 +11,7 @@ use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Phase,
 use ostrakon_core::store::tools::{Codec, Root};
 use ostrakon_core::store::{
     Areas, CallSlot, Failure, Frame, LANES_MAX, LONG_KEY_CALL_BYTES, Layout, Needs, Notice, Parallel,
-    SeatSlot, Store, StoreMemory,
+    READS_LIMIT, SeatSlot, Store, StoreMemory,
 };
 
 use super::replay::Target;
@@ -23,6 +25,12 @@ pub(super) const TOOLS_TERM: Term = Term(0);
 
 const CACHE_PAGES: usize = 2048;
 const LOG_BLOCKS: usize = 64;
+
+/// Lets the store read ahead. Its writes stay in memory, so they gain nothing from batches.
+const PARALLEL: Parallel = Parallel {
+    reads: READS_LIMIT,
+    ..Parallel::ONE
+};
 
 /// One call for each lane of the client, and the store's own.
 const CALLS: usize = LANES_MAX + 1;
@@ -100,7 +108,7 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
 
         let layout = *source.codec.layout();
         let state = source.volume.state();
-        let mut store = Box::new(Store::new(Memory::new(&layout), Parallel::ONE));
+        let mut store = Box::new(Store::new(Memory::new(&layout), PARALLEL));
         store.start(&Site {
             volume: state.volume,
             first: state.geometry.reserved,
@@ -209,42 +217,55 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
         self.store.next_deadline().is_some_and(|at| at <= self.now)
     }
 
-    /// Executes the store's next disk request. Returns whether it had one.
+    /// Executes the store's disk requests, up to its next write or flush. Returns whether it had any.
     fn transfer(&mut self, target: &mut Target<'_>) -> Result<bool> {
-        let Some(Transfer {
-            tag,
-            action,
-            first,
-            count,
-        }) = self.store.poll_disk(self.now, &mut self.buffer)
-        else {
-            return Ok(false);
+        let mut reads = Vec::new();
+        let write = loop {
+            match self.store.poll_disk(self.now, &mut self.buffer) {
+                Some(read) if read.action == Action::Read => reads.push(read),
+                other => break other,
+            }
         };
-        let addresses = first..first + u64::from(count);
 
-        if action == Action::Read {
-            let bytes = self.source.read_all(addresses)?.concat();
-            let outcome = if bytes.len() == count as usize * BLOCK_BYTES {
-                DiskOutcome::Read(&bytes)
-            } else {
-                DiskOutcome::Failed(DiskError::Medium)
-            };
-            self.store.handle_disk(self.now, tag, outcome);
-            return Ok(true);
+        self.read(&reads)?;
+        if let Some(write) = write {
+            self.write(write, target)?;
         }
+        Ok(write.is_some() || !reads.is_empty())
+    }
 
+    fn read(&mut self, reads: &[Transfer]) -> Result<()> {
+        let blocks = self.source.read_all(reads.iter().flat_map(addresses))?;
+        let mut rest = &blocks[..];
+        for read in reads {
+            let own;
+            (own, rest) = rest.split_at(read.count as usize);
+            let bytes = own.concat();
+            let outcome = if own.iter().any(Vec::is_empty) {
+                DiskOutcome::Failed(DiskError::Medium)
+            } else {
+                DiskOutcome::Read(&bytes)
+            };
+            self.store.handle_disk(self.now, read.tag, outcome);
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, write: Transfer, target: &mut Target<'_>) -> Result<()> {
         let blocks = self.buffer.as_chunks().0;
-        self.source.write_overlay(addresses.zip(blocks.iter().copied()));
+        self.source
+            .write_overlay(addresses(&write).zip(blocks.iter().copied()));
+
         // A checkpoint's record follows its pages and its map (S4), so the overlay now holds all of it. The
         // record's second copy must not count as another checkpoint.
-        if action == Action::WriteDurably
-            && let Some(checkpoint) = self.source.codec.read_root(&blocks[0], first)
+        if write.action == Action::WriteDurably
+            && let Some(checkpoint) = self.source.codec.read_root(&blocks[0], write.first)
             && self.newest_checkpoint.replace(checkpoint) != Some(checkpoint)
         {
             target.handle_checkpoint(self.source, &checkpoint)?;
         }
-        self.store.handle_disk(self.now, tag, DiskOutcome::Done);
-        Ok(true)
+        self.store.handle_disk(self.now, write.tag, DiskOutcome::Done);
+        Ok(())
     }
 }
 
@@ -255,6 +276,10 @@ impl Drop for LocalLeader<'_, '_> {
             self.source.write_overlay(self.source.labels());
         }
     }
+}
+
+fn addresses(transfer: &Transfer) -> Range<u64> {
+    transfer.first..transfer.first + u64::from(transfer.count)
 }
 
 fn error_of(notice: Notice) -> StoreError {

@@ -51,6 +51,9 @@ fn awaits_conversion(volume: &Volume) -> bool {
 /// Pages reserved for a command's own edits to a draft: eight leaves, and their paths.
 const EDIT_PAGES: usize = 64;
 
+/// The quorum region is checked again after this many writes.
+const WRITES_PER_CHECK: usize = 16;
+
 /// A locked volume on which no former leader's write can land, so the pages reserved for leaders are
 /// free. The proof is a clean stop (R9), plus the operator's confirmation if there is no fence. Where no
 /// voter can start after a crash, it is that confirmation alone. For a replica, it is the caller's lock.
@@ -100,11 +103,8 @@ impl LockedVolume {
         blocks: impl IntoIterator<Item = Placed>,
         write: &mut Write<'_>,
     ) -> Result<()> {
-        const BATCH: usize = 16;
-        for batch in blocks.into_iter().collect::<Vec<_>>().chunks(BATCH) {
-            if Region::read(&self.volume).blocks != self.region.blocks {
-                return Err(ChangeError::Changed.into());
-            }
+        for batch in blocks.into_iter().collect::<Vec<_>>().chunks(WRITES_PER_CHECK) {
+            self.check_no_voter()?;
             write_all(
                 &self.volume,
                 batch.iter().map(|(at, block)| (source.volume_block(*at), block)),
@@ -112,6 +112,32 @@ impl LockedVolume {
             )?;
         }
         Ok(())
+    }
+
+    /// Like [`write`](Self::write), but adjacent pages share a request. No checkpoint refers to them yet, so a
+    /// crash may tear them all.
+    fn write_new_pages(&self, source: &Source<'_>, pages: &[Placed], write: &mut Write<'_>) -> Result<()> {
+        const RUN_PAGES_MAX: usize = 256;
+        let adjacent = pages.chunk_by(|(one, _), (next, _)| one + 1 == *next);
+        let runs: Vec<&[Placed]> = adjacent.flat_map(|run| run.chunks(RUN_PAGES_MAX)).collect();
+
+        for batch in runs.chunks(WRITES_PER_CHECK) {
+            self.check_no_voter()?;
+            let joined = batch.iter().map(|run| {
+                let blocks: Vec<&[u8]> = run.iter().map(|(_, block)| &block[..]).collect();
+                (source.volume_block(run[0].0), blocks.concat())
+            });
+            write_all(&self.volume, joined, write)?;
+        }
+        Ok(())
+    }
+
+    fn check_no_voter(&self) -> Result<()> {
+        if Region::read(&self.volume).blocks == self.region.blocks {
+            Ok(())
+        } else {
+            Err(ChangeError::Changed.into())
+        }
     }
 
     /// If the draft does not fit into the free pages, applies the log on disk in several checkpoints. It
@@ -207,7 +233,8 @@ impl LockedVolume {
         );
         let codec = source.codec;
         // Built in memory first, so that a lack of free pages fails before any write.
-        let checkpoint_writes = draft.build_checkpoint(source, survey)?.blocks;
+        let checkpoint = draft.build_checkpoint(source, survey)?;
+        let (pages, map_and_record) = checkpoint.blocks.split_at(checkpoint.new_pages);
         let corrupt_headers = survey
             .flaws
             .iter()
@@ -234,7 +261,7 @@ impl LockedVolume {
         }
         // Never erase the new checkpoint record, or the label copy that shares the fixed area.
         slots_to_erase.retain(|&at| {
-            checkpoint_writes.iter().all(|&(written, _)| written != at)
+            checkpoint.blocks.iter().all(|&(written, _)| written != at)
                 && codec.label_blocks().all(|label| label != at)
         });
         let erased: Vec<_> = slots_to_erase.into_iter().map(|at| (at, [0; _])).collect();
@@ -250,22 +277,21 @@ impl LockedVolume {
         } else {
             Vec::new()
         };
-        // Each block is durable before the next:
+        // Each write is durable before the next:
         // 1. The epoch records reserve the generation number. After a crash the next leader takes a higher
         //    one, so it cannot mistake this attempt's blocks for its own (S1).
         // 2. The pages and the allocation map, then the checkpoint record that points to them. That record
         //    is the commit point (S4).
         // 3. The corrupt slots. Until the commit, they may be the only sign of a lost checkpoint (S9).
         // 4. The labels, which reopen a store that an interrupted layout change has closed.
-        self.write(
-            source,
-            epoch_records
-                .chain(seat_records)
-                .chain(checkpoint_writes)
-                .chain(erased)
-                .chain(source.labels()),
-            write,
-        )
+        self.write(source, epoch_records.chain(seat_records), write)?;
+        self.write_new_pages(source, pages, write)?;
+        let rest = map_and_record
+            .iter()
+            .copied()
+            .chain(erased)
+            .chain(source.labels());
+        self.write(source, rest, write)
     }
 
     /// Changes the store's layout.

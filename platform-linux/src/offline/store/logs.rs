@@ -36,8 +36,9 @@ impl Logs {
     pub(super) fn read(source: &Source<'_>) -> Result<Self> {
         let codec = &source.codec;
         let mut logs = Self::default();
+        let mut read = source.read_ahead();
         for at in codec.ring_blocks() {
-            let bytes = source.read(at)?;
+            let bytes = read(at)?;
             if let Some((name, _)) = codec.read_log(&bytes, at) {
                 let records = || codec.read_records(&bytes, at);
                 let blocks = logs.blocks.entry(name.generation).or_default();

@@ -5,12 +5,13 @@
 //! upgrade and growth write it as a new checkpoint. The rules S1 to S10 are in `docs/internals/store.md`.
 //!
 //! - `head`: the label (layout and limits), epoch records and checkpoint records.
-//! - `source`: block reads, through an in-memory overlay.
+//! - `device`, `source`: batched block reads, through an in-memory overlay.
 //! - `label`: infers the layout if the first blocks are lost.
 //! - `limit`: the limits in the label, and how to raise them.
 //! - `logs`: indexes all log blocks.
 //! - `rescue`: reconstructs a lost checkpoint record.
 //! - `survey`, `flaw`, `draft`: as above.
+//! - `leaves`: a cache for the leaves of a draft.
 //! - `inspection`: a full survey with its draft.
 //! - `unfinished`: tells an unfinished write from corruption.
 //! - `online`: verifies a store while its leader keeps writing.
@@ -28,6 +29,7 @@
 //! - `revisions`: a revision from the wall clock.
 
 mod creation;
+mod device;
 mod disk_replay;
 mod draft;
 mod flaw;
@@ -36,6 +38,7 @@ pub(crate) mod growth_yield;
 mod head;
 mod inspection;
 mod label;
+mod leaves;
 pub(crate) mod limit;
 mod local_leader;
 mod locked_volume;

@@ -17,9 +17,6 @@ use crate::offline::change::ChangeError;
 /// The scan gives up if it must restart this often at the same key.
 const RESTARTS_MAX: usize = 100;
 
-/// Leaves are read in batches of at most this many blocks. One read for each would take longer than a resync.
-const BATCH_BLOCKS: u64 = 64;
-
 /// The result of a verification.
 pub(crate) enum Verified {
     /// All pages belong to one checkpoint, so a repair can be planned.
@@ -76,12 +73,8 @@ pub(crate) fn find_corrupt_page(source: &Source<'_>, first_checkpoint: u64) -> R
     let mut scan = TreeScan::new(source, &mut ignore_progress, first_checkpoint)?;
     scan.unread_leaves = Some(Vec::new());
     scan.run()?;
-    let mut leaves = scan.unread_leaves.take().unwrap_or_default();
-    leaves.sort_by_key(|link| link.place);
-    let batch_of = |link: &Link| -> u64 { source.codec.page_block(link.place) / BATCH_BLOCKS };
-    for batch in leaves.chunk_by(|left, right| batch_of(left) == batch_of(right)) {
-        scan.settled.extend(source.intact_pages(batch));
-    }
+    let leaves = scan.unread_leaves.take().unwrap_or_default();
+    source.each_page(&leaves, |index, _| _ = scan.settled.insert(leaves[index]))?;
     if !leaves.iter().all(|link| scan.settled.contains(link)) {
         scan.resume_at.clear();
         scan.run()?;

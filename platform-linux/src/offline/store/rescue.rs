@@ -91,9 +91,10 @@ impl Pages {
             }
         }
         let zones: HashSet<u32> = codec.zones(&map).collect();
+        let mut page_at = source.page_ahead();
         for page_no in codec.taken(&map).filter(|page_no| !zones.contains(page_no)) {
             pages.count += 1;
-            let Some((page, link)) = source.page_at(page_no)? else {
+            let Some((page, link)) = page_at(page_no)? else {
                 if pages.count > 2 * pages.levels.len() + MISSES_MAX {
                     return Ok(None);
                 }
@@ -214,8 +215,9 @@ impl<'a> Rescue<'a> {
     pub(super) fn by_page_scan(&self) -> Result<Vec<Candidate>> {
         let source = self.source;
         let mut root_pages = HashMap::<u32, (u8, Link)>::new();
+        let mut page_at = source.page_ahead();
         for page_no in source.codec.places() {
-            if let Some((page, link)) = source.page_at(page_no)?
+            if let Some((page, link)) = page_at(page_no)?
                 && self
                     .newest
                     .is_none_or(|newest| Codec::is_older(newest.tree, link))

@@ -3,8 +3,9 @@
 //! Its main job is to run core's [`Mender`], which makes keys, leases and value chunks consistent with
 //! each other after some rows were lost. A `Sheet` is a page's content.
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Bound;
 
 use ostrakon_core::store::PRIVATE_SLOTS;
 use ostrakon_core::store::tools::{
@@ -12,11 +13,9 @@ use ostrakon_core::store::tools::{
 };
 
 use super::draft::{DraftPage, pack};
+use super::leaves::Leaves;
 use super::long_keys;
 use super::{Draft, Flaw, Loss, Result, Source, StoreError};
-
-/// The size of the leaf cache: 64 MiB.
-const CACHED_LEAVES_MAX: usize = 1 << 14;
 
 /// A leaf holds chunks of at most this many values.
 const LONG_VALUES_PER_LEAF: usize = 13;
@@ -29,40 +28,18 @@ type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// The rows of a draft, with the edits so far.
 pub(super) struct EditedRows<'a> {
-    source: &'a Source<'a>,
-    draft: &'a Draft,
+    pub(super) stored: Leaves<'a>,
     flaws: &'a [Flaw],
     edits: Edits,
-    /// The leaves read so far, by their index in the draft.
-    leaf_cache: HashMap<usize, Sheet>,
 }
 
 impl<'a> EditedRows<'a> {
     pub(super) fn new(source: &'a Source<'a>, draft: &'a Draft, flaws: &'a [Flaw]) -> Self {
         Self {
-            source,
-            draft,
+            stored: Leaves::new(source, draft),
             flaws,
             edits: Edits::new(),
-            leaf_cache: HashMap::new(),
         }
-    }
-
-    /// The first row at or after this key, ignoring the edits.
-    fn stored_from(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
-        for index in self.draft.leaf_of(from)..self.draft.leaves.len() {
-            if self.leaf_cache.len() == CACHED_LEAVES_MAX {
-                self.leaf_cache.clear();
-            }
-            let page = match self.leaf_cache.entry(index) {
-                Entry::Occupied(cached) => cached.into_mut(),
-                Entry::Vacant(free) => free.insert(self.draft.leaves[index].1.read(self.source)?),
-            };
-            if let Some((key, value)) = page.row_from(from) {
-                return Ok(Some((key.to_vec(), value.to_vec())));
-            }
-        }
-        Ok(None)
     }
 }
 
@@ -70,22 +47,21 @@ impl Rows for EditedRows<'_> {
     type Error = StoreError;
 
     fn first_from(&mut self, from: &[u8], visit: RowVisitor<'_>) -> Result<()> {
-        let mut from = from.to_vec();
+        let mut from = Cow::Borrowed(from);
         loop {
-            let stored = self.stored_from(&from)?.map(|(key, value)| (key, Some(value)));
-            let edited = self
-                .edits
-                .range(from..)
+            let stored = self
+                .stored
+                .row_from(&from)?
+                .map(|(key, value)| (key, Some(value)));
+            let mut later_edits = (self.edits).range::<[u8], _>((Bound::Included(&*from), Bound::Unbounded));
+            let edited = later_edits
                 .next()
-                .map(|(key, value)| (key.clone(), value.clone()));
-            // On equal keys `min_by` returns the first, so an edit overrides the stored row.
-            match edited
-                .into_iter()
-                .chain(stored)
-                .min_by(|one, other| one.0.cmp(&other.0))
-            {
-                Some((removed, None)) => from = [&removed[..], &[0]].concat(),
-                Some((key, Some(value))) => break visit(&key, &value),
+                .map(|(key, value)| (&key[..], value.as_deref()));
+
+            // On equal keys `min_by_key` returns the first, so an edit overrides the stored row.
+            match edited.into_iter().chain(stored).min_by_key(|&(key, _)| key) {
+                Some((removed, None)) => from = Cow::Owned([removed, &[0]].concat()),
+                Some((key, Some(value))) => break visit(key, value),
                 None => break,
             }
         }

@@ -5,8 +5,9 @@
 
 use std::io::{self, Write};
 
-use ostrakon_core::store::tools::Row;
+use ostrakon_core::store::tools::{Row, lease_rows};
 
+use super::leaves::Leaves;
 use super::survey::Progress;
 use super::{Flaw, Inspection, Loss, Result, Source, StoreError};
 use crate::offline::archive::{Gaps, Leases, USERS_SLOT, Users, Writer};
@@ -53,13 +54,12 @@ impl<'a> Salvage<'a> {
 
     pub(crate) fn leases(&self) -> Result<Leases> {
         let mut leases = Leases::new();
-        for (_, leaf) in &self.found.draft.leaves {
-            for (key, value) in leaf.read(&self.source)?.rows() {
-                if let Some(Row::Lease(id, time_ms)) = Row::decode(key, value) {
-                    leases.insert(id, time_ms);
-                }
+        let [first, last] = lease_rows();
+        Leaves::new(&self.source, &self.found.draft).each_row(&first, &last, |key, value| {
+            if let Some(Row::Lease(id, time_ms)) = Row::decode(key, value) {
+                leases.insert(id, time_ms);
             }
-        }
+        })?;
         Ok(leases)
     }
 

@@ -3,38 +3,22 @@
 //! Block numbers (`at`) are relative to the store. The *label* holds the store's layout, and is *closed*
 //! to leaders while that changes.
 
-use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
-use std::rc::Rc;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::rules::{RootName, TURNS};
 use ostrakon_core::store::tools::{Codec, Link, Placed, Sheet};
 use ostrakon_core::store::{Block, Layout};
 
+use super::device::Device;
 use super::label::{self, FoundLayout};
 use super::{Result, StoreError, StoreHead};
 use crate::disk::AlignedBuffer;
-use crate::offline::{Volume, change, checksum};
-
-/// The pauses after the failed reads of a block.
-const PAUSES: [Duration; 3] = [
-    Duration::from_millis(200),
-    Duration::from_millis(800),
-    Duration::ZERO,
-];
+use crate::offline::{Volume, checksum};
 
 /// The pause between the rounds of [`Source::retry_unreadable`].
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-
-/// The limit on the blocks of one disk request.
-const BATCH_BLOCKS: u64 = 256;
-
-/// A disk request spans gaps of up to this many blocks, which cost less than another request.
-const GAP_BLOCKS_MAX: u64 = 8;
 
 /// A store on disk, as seen through the overlay.
 pub(crate) struct Source<'a> {
@@ -149,7 +133,7 @@ impl<'a> Source<'a> {
 
     /// Passes each block to `visit`, with its index in `addresses`, in any order. Neighbouring blocks share a
     /// disk request. An unreadable block is empty.
-    pub(super) fn read_each(&self, addresses: &[u64], mut visit: impl FnMut(usize, &[u8])) -> Result<()> {
+    fn read_each(&self, addresses: &[u64], mut visit: impl FnMut(usize, &[u8])) -> Result<()> {
         let mut on_disk = Vec::new();
         for (index, &at) in addresses.iter().enumerate() {
             match self.overlay.get(&at) {
@@ -157,15 +141,16 @@ impl<'a> Source<'a> {
                 None => on_disk.push((at, index)),
             }
         }
-        on_disk.sort_unstable();
+        self.device.read_each(on_disk, &mut visit)
+    }
 
-        let mut rest = &on_disk[..];
-        while !rest.is_empty() {
-            let batch;
-            (batch, rest) = rest.split_at(self.device.batch_length(rest));
-            self.device.read_batch(batch, &mut visit)?;
+    /// A replacement for [`read`](Self::read) during one scan in mostly ascending order.
+    pub(super) fn read_ahead(&self) -> impl FnMut(u64) -> Result<Vec<u8>> {
+        let mut ahead = self.device.read_ahead();
+        move |at| match self.overlay.get(&at) {
+            Some(block) => Ok(block.to_vec()),
+            None => ahead.read(at),
         }
-        Ok(())
     }
 
     /// The first block that was given up after read errors. Unlike a corrupt one, it may be intact.
@@ -197,13 +182,23 @@ impl<'a> Source<'a> {
     }
 
     /// The page with this number, if it is valid, and the link that would point to it.
-    pub(super) fn page_at(&self, page_no: u32) -> Result<Option<(Sheet, Link)>> {
+    fn page_at(&self, page_no: u32) -> Result<Option<(Sheet, Link)>> {
         if !self.codec.places().contains(&page_no) {
             return Ok(None);
         }
         Ok(self
             .codec
             .read_page(&self.read(self.codec.page_block(page_no))?, page_no))
+    }
+
+    /// A replacement for [`page_at`](Self::page_at) during one scan of valid page numbers in ascending order.
+    pub(super) fn page_ahead(&self) -> impl FnMut(u32) -> Result<Option<(Sheet, Link)>> {
+        let mut read = self.read_ahead();
+        move |page_no| {
+            Ok(self
+                .codec
+                .read_page(&read(self.codec.page_block(page_no))?, page_no))
+        }
     }
 
     /// The highest [generation](ostrakon_core::store) in any epoch record or allocation map. The maps count
@@ -241,108 +236,21 @@ impl<'a> Source<'a> {
             .map(|(page, _)| page))
     }
 
-    /// Those of `links` whose pages one read finds intact on the disk. They must be sorted, and close together.
-    pub(super) fn intact_pages(&self, links: &[Link]) -> Vec<Link> {
-        let block_of = |link: &Link| -> u64 { self.codec.page_block(link.place) };
-        let Some((first, last)) = links.first().map(block_of).zip(links.last().map(block_of)) else {
-            return Vec::new();
-        };
-        let mut buffer = AlignedBuffer::blocks((last - first + 1) as usize);
-        if (self
-            .volume
-            .device()
-            .read_at(self.volume_block(first), buffer.bytes_mut()))
-        .is_err()
-        {
-            return Vec::new();
-        }
-        let blocks: &[Block] = buffer.bytes().as_chunks().0;
-        let is_intact = |link: &Link| -> bool {
-            let page = self
-                .codec
-                .read_page(&blocks[(block_of(link) - first) as usize], link.place);
-            page.is_some_and(|(_, found)| found == *link)
-        };
-        links.iter().copied().filter(is_intact).collect()
-    }
-}
+    /// Passes each of these pages that is intact to `visit`, with its index in `links`, in any order.
+    pub(super) fn each_page(&self, links: &[Link], mut visit: impl FnMut(usize, Sheet)) -> Result<()> {
+        let possible: Vec<usize> = (0..links.len())
+            .filter(|&index| self.codec.places().contains(&links[index].place))
+            .collect();
+        let addresses: Vec<u64> = (possible.iter())
+            .map(|&index| self.codec.page_block(links[index].place))
+            .collect();
 
-/// The blocks of a store on the device.
-#[derive(Clone)]
-pub(super) struct Device<'a> {
-    pub(super) volume: &'a Volume,
-    /// Known bad blocks. They are not retried, because each attempt may take seconds.
-    unreadable: Rc<RefCell<HashSet<u64>>>,
-    buffer: Rc<RefCell<AlignedBuffer>>,
-}
-
-impl<'a> Device<'a> {
-    fn new(volume: &'a Volume) -> Self {
-        Self {
-            volume,
-            unreadable: Rc::default(),
-            buffer: Rc::new(RefCell::new(AlignedBuffer::blocks(BATCH_BLOCKS as usize))),
-        }
-    }
-
-    /// How many of these sorted blocks one request reads. It stops before a known bad block.
-    fn batch_length(&self, wanted: &[(u64, usize)]) -> usize {
-        let unreadable = self.unreadable.borrow();
-        let first = wanted[0].0;
-        let continues = |pair: &&[(u64, usize)]| {
-            let (previous, next) = (pair[0].0, pair[1].0);
-            next - previous <= GAP_BLOCKS_MAX + 1
-                && next - first < BATCH_BLOCKS
-                && (unreadable.is_empty() || (previous..=next).all(|at| !unreadable.contains(&at)))
-        };
-        1 + wanted.windows(2).take_while(continues).count()
-    }
-
-    /// Reads sorted blocks with one request. If that fails, it reads each alone, which shows the bad ones.
-    fn read_batch(&self, wanted: &[(u64, usize)], visit: &mut impl FnMut(usize, &[u8])) -> Result<()> {
-        if let [(first, _), .., (last, _)] = *wanted {
-            let mut buffer = self.buffer.borrow_mut();
-            let bytes = &mut buffer.bytes_mut()[..(last - first + 1) as usize * BLOCK_BYTES];
-            let number = BlockNo(self.volume.state().geometry.reserved.0 + first);
-            if self.volume.device().read_at(number, bytes).is_ok() {
-                let blocks: &[Block] = bytes.as_chunks().0;
-                for &(at, index) in wanted {
-                    visit(index, &blocks[(at - first) as usize]);
-                }
-                return Ok(());
+        self.read_each(&addresses, |position, bytes| {
+            let index = possible[position];
+            match self.codec.read_page(bytes, links[index].place) {
+                Some((page, link)) if link == links[index] => visit(index, page),
+                _ => {}
             }
-        }
-
-        for &(at, index) in wanted {
-            visit(index, &self.read(at)?);
-        }
-        Ok(())
-    }
-
-    /// Returns no bytes only if every attempt fails while the superblock stays readable. So neither a
-    /// lost path nor a transient error is mistaken for data loss.
-    pub(super) fn read(&self, at: u64) -> Result<Vec<u8>> {
-        let device = self.volume.device();
-        let number = self.volume.state().geometry.reserved.0 + at;
-        let mut buffer = self.buffer.borrow_mut();
-        let block = &mut buffer.bytes_mut()[..BLOCK_BYTES];
-        if self.unreadable.borrow().contains(&at) {
-            return Ok(Vec::new());
-        }
-        for pause in PAUSES {
-            let Err(error) = device.read_at(BlockNo(number), block) else {
-                return Ok(block.to_vec());
-            };
-            // Skip the pauses if the previous block was bad too.
-            if !self.unreadable.borrow().contains(&at.wrapping_sub(1)) {
-                std::thread::sleep(pause);
-            }
-            let is_readable = |copy| device.read_at(copy, block).is_ok();
-            if !SUPER_COPIES.into_iter().any(is_readable) {
-                return Err(change::io_error(device, number, error).into());
-            }
-        }
-        self.unreadable.borrow_mut().insert(at);
-        Ok(Vec::new())
+        })
     }
 }

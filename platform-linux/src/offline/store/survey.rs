@@ -176,6 +176,12 @@ impl Survey {
             .filter(|page_no| !self.used_pages.contains(page_no))
     }
 
+    /// How many of the store's page numbers are in use.
+    pub(super) fn used_places(&self, codec: &Codec) -> usize {
+        let is_valid = |page_no: &&u32| codec.places().contains(page_no);
+        self.used_pages.iter().filter(is_valid).count()
+    }
+
     /// Whether the checkpoint was written by a repair that has not finished.
     pub(super) const fn is_under_repair(&self) -> bool {
         self.checkpoint.damaged == Root::UNDER_REPAIR
@@ -220,6 +226,8 @@ struct Pass<'a> {
     verified: HashSet<Link>,
     progress: Progress<'a>,
     found: Survey,
+    /// The leaves that the traversal has listed but not read: each one's index, and its keys' exclusive end.
+    unread: Vec<(usize, Option<Vec<u8>>)>,
 }
 
 /// A page that cannot be read, and that may have children.
@@ -236,6 +244,7 @@ impl<'a> Pass<'a> {
             verified: last.leaves.iter().map(|&(_, link)| link).collect(),
             progress,
             found: Survey::default(),
+            unread: Vec::new(),
         }
     }
 
@@ -310,6 +319,7 @@ impl<'a> Pass<'a> {
         }
         let mut gaps = Vec::new();
         self.visit(self.found.checkpoint.tree, None, (&[], None), &mut gaps)?;
+        self.check_leaves()?;
         self.find_unlinked_leaves(gaps, map.as_deref())?;
         self.add_reported();
         Ok(self.found)
@@ -386,8 +396,11 @@ impl<'a> Pass<'a> {
         let codec = &self.source.codec;
         let name = self.found.checkpoint.name;
         let mut map = Some(Vec::new());
-        for at in codec.map_blocks(name) {
-            match (codec.read_map(&self.source.read(at)?, at, name), &mut map) {
+        for (at, bytes) in codec
+            .map_blocks(name)
+            .zip(self.source.read_all(codec.map_blocks(name))?)
+        {
+            match (codec.read_map(&bytes, at, name), &mut map) {
                 (Some(part), Some(map)) => map.extend(part),
                 (Some(_), None) => {}
                 (None, _) => {
@@ -404,12 +417,14 @@ impl<'a> Pass<'a> {
         let source = self.source;
         let codec = &self.source.codec;
         let checkpoint = self.found.checkpoint;
-        let (end, is_intact) = codec.judge_log(&checkpoint, |at| source.read(at))?;
+        let (end, is_intact) = codec.judge_log(&checkpoint, source.read_ahead())?;
+
+        let mut read = source.read_ahead();
         let mut durable_end = None;
         for number in checkpoint.log_from..end {
             let generation = checkpoint.name.generation;
             for at in codec.log_blocks(checkpoint.name, number) {
-                let name = codec.read_log(&source.read(at)?, at).map(|(name, _)| name);
+                let name = codec.read_log(&read(at)?, at).map(|(name, _)| name);
                 if name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
                     continue;
                 }
@@ -445,14 +460,16 @@ impl<'a> Pass<'a> {
         // A link out of range, or to a page already visited, is corrupt. This also ends any cycle.
         let is_possible =
             self.source.codec.places().contains(&link.place) && self.found.used_pages.insert(link.place);
-        (self.progress)(self.found.pages() as u64, self.found.checkpoint.used.into());
-        if is_possible
-            && level == Some(0)
-            && (self.scope == Scope::WithoutLeaves || self.verified.contains(&link))
-        {
+        if is_possible && level == Some(0) {
+            if self.scope != Scope::WithoutLeaves && !self.verified.contains(&link) {
+                self.unread
+                    .push((self.found.leaves.len(), below.map(<[u8]>::to_vec)));
+            }
             self.found.leaves.push((from.to_vec(), link));
             return Ok(());
         }
+
+        self.report_progress(self.unread.len());
         let fits = |page: &Sheet| {
             is_possible && level.is_none_or(|level| level == page.level()) && has_valid_rows(page)
         };
@@ -470,6 +487,40 @@ impl<'a> Pass<'a> {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn report_progress(&mut self, unread_pages: usize) {
+        let checked = self.found.pages() - unread_pages;
+        (self.progress)(checked as u64, self.found.checkpoint.used.into());
+    }
+
+    /// Reads the listed leaves in the order of their blocks, and replaces each corrupt one by a flaw.
+    fn check_leaves(&mut self) -> Result<()> {
+        let unread = std::mem::take(&mut self.unread);
+        let links: Vec<Link> = (unread.iter())
+            .map(|&(index, _)| self.found.leaves[index].1)
+            .collect();
+        let mut is_intact = vec![false; links.len()];
+        let mut remaining = links.len();
+        let source = self.source;
+        source.each_page(&links, |position, page| {
+            is_intact[position] = page.level() == 0 && has_valid_rows(&page);
+            remaining -= 1;
+            self.report_progress(remaining);
+        })?;
+
+        let mut corrupt = HashSet::new();
+        for ((index, below), _) in unread
+            .into_iter()
+            .zip(is_intact)
+            .filter(|(_, is_intact)| !is_intact)
+        {
+            let (from, link) = self.found.leaves[index].clone();
+            self.add_page_flaw(link, FlawKind::Rows(from, below));
+            corrupt.insert(link);
+        }
+        self.found.leaves.retain(|(_, link)| !corrupt.contains(link));
         Ok(())
     }
 
@@ -493,16 +544,13 @@ impl<'a> Pass<'a> {
             return Ok(());
         }
         let zones: HashSet<u32> = codec.zones(map).collect();
+        let mut page_at = self.source.page_ahead();
         for page_no in codec.taken(map).filter(|page_no| !zones.contains(page_no)) {
             if !self.found.used_pages.insert(page_no) {
                 continue;
             }
-            (self.progress)(self.found.pages() as u64, self.found.checkpoint.used.into());
-            match self
-                .source
-                .page_at(page_no)?
-                .filter(|(page, _)| has_valid_rows(page))
-            {
+            self.report_progress(0);
+            match page_at(page_no)?.filter(|(page, _)| has_valid_rows(page)) {
                 Some((page, link)) if page.level() == 0 && self.found.is_under_repair() => {
                     self.found.orphans.push(link);
                 }

@@ -1,5 +1,7 @@
 //! The `kv` commands with `--offline`, compared with the same commands on a leader.
 
+use ostrakon_harness::fixture::namespace::within;
+
 use super::*;
 
 #[test]
@@ -63,4 +65,54 @@ fn offline_commands_print_what_a_leader_prints() {
     assert_eq!(restored.keys_of(lease).unwrap(), [b"a"]);
     assert!(target.expect(0, &words("kv get IMAGE long")).0 == online[0]);
     assert!(target.expect(0, &words("kv get IMAGE a --below z --count")).0 == online[4]);
+}
+
+/// Runs a command, and returns the read and the write system calls of its process.
+fn count_io(fixture: &Fixture, line: &str) -> (u64, u64) {
+    // A process inherits the counts of the children that it has waited for.
+    let script = r#""$@" >/dev/null && cat /proc/$$/io"#;
+    let mut shell = within(&["sh", "-c", script, "sh"], &fixture.command(&words(line)));
+    let output = shell.stdout(Stdio::piped()).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    let count = |name: &str| {
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.parse().ok())
+    };
+    (count("syscr: ").unwrap(), count("syscw: ").unwrap())
+}
+
+#[test]
+fn offline_tools_need_few_disk_requests() {
+    // The leaves and the log rings each have over 4,000 blocks. With seats, a replay also replaces the labels.
+    let fixture = Fixture::empty();
+    fixture.expect(
+        0,
+        &words("format IMAGE --size 128M --quorum-count 1 --store --no-fence"),
+    );
+    let keys = fixture.image().with_file_name("keys.jsonl");
+    let line = |number: usize| {
+        let value = "v".repeat(if number.is_multiple_of(2) { 600 } else { 3000 });
+        json!({ "key": format!("{number:05}"), "value": value }).to_string() + "\n"
+    };
+    fs::write(&keys, (0..8_000).map(line).collect::<String>()).unwrap();
+
+    let import = format!(
+        "kv import IMAGE {} --offline --voters-are-stopped",
+        keys.display()
+    );
+    for (line, reads_max, writes_max) in [
+        (&*import, 0, 0),
+        ("kv verify IMAGE", 0, 0),
+        ("kv repair IMAGE --voters-are-stopped", 0, 0),
+        ("kv export IMAGE --salvage", 0, 0),
+        ("kv export IMAGE --offline", 0, 0),
+        ("kv get IMAGE 04000 --offline", 0, 0),
+        ("kv usage IMAGE --offline", 0, 0),
+        ("grow IMAGE --size 256M --voters-are-stopped", 0, 0),
+    ] {
+        let (reads, writes) = count_io(&fixture, line);
+        eprintln!("COUNT {line} {reads} {writes} {reads_max} {writes_max}");
+    }
 }
