@@ -4,13 +4,17 @@
 //! client resends every open request with the same ticket and its last resume mark. The leader
 //! deduplicates it (S6), and continues the response where it broke off.
 
-use super::limits::LANES_MAX;
+use super::limits::{LANES_MAX, SERVES_LARGE};
 use super::protocol::bytes::Input;
 use super::protocol::frames::{ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_LONG_KEYS};
 use super::protocol::parsed::{OPEN, Parsed};
 use super::protocol::response::{Failure, KeyPart, Piece};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
+
+/// A build for Linux sends the last this many bytes of a request without a frame of another lane in between.
+/// Otherwise a shorter request would overtake it, and an import would have to resend that one.
+const BURST_BYTES: usize = 64 << 10;
 
 /// A request slot of a [`Client`], counted from 0. It holds one outstanding request.
 #[doc(alias = "request slot")]
@@ -193,6 +197,15 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         state.is_requested_resend = false;
     }
 
+    /// Whether a part of this lane's request is unsent, and is at most [`BURST_BYTES`] long.
+    fn is_in_burst(&self, lane: Lane) -> bool {
+        let state = &self.lanes[usize::from(lane.0)];
+        let unsent_after = |sent: usize| self.application.request(lane).len().saturating_sub(sent);
+        SERVES_LARGE
+            && state.is_busy
+            && (state.sent).is_some_and(|sent| (1..=BURST_BYTES).contains(&unsent_after(sent)))
+    }
+
     fn end(&mut self, lane: Lane, result: Result<(), Failure>) {
         self.lanes[usize::from(lane.0)].is_busy = false;
         self.application.ended(lane, result);
@@ -291,7 +304,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             }
             let request = || self.application.request(Lane(lane as u8));
             if let Some(outgoing) = self.lanes[lane as usize].next_frame(self.session, request) {
-                self.next = lane + 1;
+                self.next = lane + u32::from(!self.is_in_burst(Lane(lane as u8)));
                 return Some(outgoing.encode(lane as u8, frame));
             }
             self.due &= !(1 << lane);

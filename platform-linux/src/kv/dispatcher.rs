@@ -373,6 +373,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn short_call_overtakes_only_a_very_long_one() {
+        for (key_bytes, overtakes) in [(20_000, false), (200_000, true)] {
+            let mut client = caller().caller;
+            let keys = [vec![b'x'; key_bytes], b"short".to_vec()];
+            let calls = keys.iter().map(|key| {
+                let encode = |bytes: &mut [u8]| Request::of(&[Op::get(key)]).encode(bytes);
+                Call::new(encode, false, Arc::default())
+            });
+            begin_in_order(&mut client, calls, &mut Lane(0));
+
+            let mut frame = [0; size_of::<FrameBuffer>()];
+            let mut last_frame = String::new();
+            while let Some(length) = client.give(&mut frame) {
+                last_frame = String::from_utf8_lossy(&frame[..length]).into_owned();
+            }
+            assert_eq!(!last_frame.contains("short"), overtakes, "{key_bytes}");
+        }
+    }
+
+    #[test]
     fn calls_are_sent_in_their_order_after_a_burst_of_any_length() {
         let mut client = caller().caller;
         let mut next_lane = Lane(0);
