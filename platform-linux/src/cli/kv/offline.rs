@@ -73,8 +73,8 @@ pub(in crate::cli) struct Writing {
     /// Confirm that all voters have exited. Needed after an unclean stop, and for a --no-fence volume
     #[arg(long, requires = "offline")]
     voters_are_stopped: bool,
-    /// The voters' maximum write latency. After an unclean stop, the command waits this long
-    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50), requires = "offline")]
+    /// The voters' maximum write latency. After an unclean stop, --offline waits this long
+    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
 }
 

@@ -48,7 +48,7 @@ pub(in crate::cli) fn accept_undo_dir(root: Command) -> Command {
     };
 
     root.mut_subcommands(|parent| match parent.get_name() {
-        "kv" => add_to(parent, &["verify", "export"]),
+        "kv" => add_to(parent, &["verify", "export", "get", "usage"]),
         "mirror" => add_to(parent, &["promote", "undo"]),
         _ => parent,
     })
