@@ -1,7 +1,7 @@
 //! Reads a store's blocks from its device, with as few requests as possible. If a request for several blocks
 //! fails, each is read alone and retried, so that only the bad ones count as lost.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::BlockNo;
 
 use super::Result;
-use crate::disk::AlignedBuffer;
+use crate::disk::{AlignedBuffer, IoError};
 use crate::offline::{Volume, change};
 
 /// The pauses after the failed reads of a block.
@@ -40,7 +40,8 @@ pub(super) struct Device<'a> {
     pub(super) volume: &'a Volume,
     /// Known bad blocks. They are not retried, because each attempt may take seconds.
     pub(super) unreadable: Rc<RefCell<HashSet<u64>>>,
-    buffer: Rc<RefCell<AlignedBuffer>>,
+    /// Reused, because each new buffer costs system calls and page faults.
+    spare_buffer: Rc<Cell<Option<AlignedBuffer>>>,
 }
 
 impl<'a> Device<'a> {
@@ -48,7 +49,7 @@ impl<'a> Device<'a> {
         Self {
             volume,
             unreadable: Rc::default(),
-            buffer: Rc::new(RefCell::new(AlignedBuffer::blocks(BATCH_BLOCKS as usize))),
+            spare_buffer: Rc::default(),
         }
     }
 
@@ -91,16 +92,31 @@ impl<'a> Device<'a> {
 
     /// Makes one attempt, unless a block is known to be bad.
     fn try_read<T>(&self, blocks: Range<u64>, use_bytes: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        let unreadable = self.unreadable.borrow();
-        if !unreadable.is_empty() && blocks.clone().any(|at| unreadable.contains(&at)) {
+        if blocks.clone().any(|at| self.unreadable.borrow().contains(&at)) {
             return None;
         }
 
-        let mut buffer = self.buffer.borrow_mut();
-        let bytes = &mut buffer.bytes_mut()[..(blocks.end - blocks.start) as usize * BLOCK_BYTES];
         let first = BlockNo(self.volume.state().geometry.reserved.0 + blocks.start);
-        self.volume.device().read_at(first, bytes).ok()?;
-        Some(use_bytes(bytes))
+        self.read_once(first, blocks.end - blocks.start, use_bytes).ok()
+    }
+
+    fn read_once<T>(
+        &self,
+        first: BlockNo,
+        count: u64,
+        use_bytes: impl FnOnce(&[u8]) -> T,
+    ) -> Result<T, IoError> {
+        let spare = self.spare_buffer.take();
+        let mut buffer = spare.unwrap_or_else(|| AlignedBuffer::blocks(BATCH_BLOCKS as usize));
+        let bytes = &mut buffer.bytes_mut()[..count as usize * BLOCK_BYTES];
+
+        let read = self
+            .volume
+            .device()
+            .read_at(first, bytes)
+            .map(|()| use_bytes(bytes));
+        self.spare_buffer.set(Some(buffer));
+        read
     }
 
     /// Returns no bytes only if every attempt fails while the superblock stays readable. So neither a
@@ -108,20 +124,19 @@ impl<'a> Device<'a> {
     pub(super) fn read(&self, at: u64) -> Result<Vec<u8>> {
         let device = self.volume.device();
         let number = self.volume.state().geometry.reserved.0 + at;
-        let mut buffer = self.buffer.borrow_mut();
-        let block = &mut buffer.bytes_mut()[..BLOCK_BYTES];
         if self.unreadable.borrow().contains(&at) {
             return Ok(Vec::new());
         }
         for pause in PAUSES {
-            let Err(error) = device.read_at(BlockNo(number), block) else {
-                return Ok(block.to_vec());
+            let error = match self.read_once(BlockNo(number), 1, <[u8]>::to_vec) {
+                Ok(block) => return Ok(block),
+                Err(error) => error,
             };
             // Skip the pauses if the previous block was bad too.
             if !self.unreadable.borrow().contains(&at.wrapping_sub(1)) {
                 std::thread::sleep(pause);
             }
-            let is_readable = |copy| device.read_at(copy, block).is_ok();
+            let is_readable = |copy| self.read_once(copy, 1, |_| ()).is_ok();
             if !SUPER_COPIES.into_iter().any(is_readable) {
                 return Err(change::io_error(device, number, error).into());
             }

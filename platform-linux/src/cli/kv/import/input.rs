@@ -25,6 +25,8 @@ use crate::untrusted::printable;
 /// The margin allows for duplicate and skipped leased keys, which need no space.
 const INPUT_PER_CAPACITY_MAX: u64 = 2;
 
+const READ_BYTES: usize = 256 << 10;
+
 /// How many leading bytes identify the file type.
 const HEAD_BYTES: u64 = 20;
 
@@ -188,7 +190,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     }
     input.repeats = (!has_end).then(Repeats::new);
     let mut stop = None;
-    let origin = reader::read(BufReader::new(head.chain(file)), |item| {
+    let origin = reader::read(BufReader::with_capacity(READ_BYTES, head.chain(file)), |item| {
         let added = match item {
             Item::Key(record) => input.add(&record.key, &record.value, record.lease, record.created),
             Item::Lease { id, time_ms } => input.add_lease(id, time_ms),

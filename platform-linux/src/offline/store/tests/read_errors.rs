@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::offline::store::device::Device;
 
 /// Repairs a store, while reads from its last leaf on fail for `error_time`, or else until it reports.
 /// Returns the outcome, the losses, and whether the image is unchanged.
@@ -65,6 +66,26 @@ fn repair_outlasts_passing_read_errors() {
 
     assert!(matches!(outcome, Ok(false)), "{outcome:?}");
     assert!(losses.is_empty() && is_unchanged, "{losses:?}");
+}
+
+#[test]
+fn batched_read_gives_up_only_the_blocks_that_fail_alone() {
+    let file = stored("c2783ba9/store");
+    let volume = Volume::open(file.path(), Access::Read).unwrap();
+    let source = Source::open(&volume).unwrap();
+    let intact = source.read_all(0..8).unwrap();
+    let first_bad = source.volume_block(5);
+    file.as_file().set_len(first_bad.0 * BLOCK_BYTES as u64).unwrap();
+
+    let scanned: Result<Vec<_>> = (0..8).map(source.read_ahead()).collect();
+    let fresh = Source::with(Device::new(&volume), source.codec);
+    for blocks in [scanned.unwrap(), fresh.read_all(0..8).unwrap()] {
+        assert!(blocks[..5] == intact[..5] && blocks[5..].iter().all(Vec::is_empty));
+    }
+    assert_eq!(
+        [&source, &fresh].map(Source::first_unreadable),
+        [Some(first_bad); 2]
+    );
 }
 
 mod slow {

@@ -35,7 +35,7 @@ fn offline_commands_print_what_a_leader_prints() {
         (0, "kv export IMAGE".to_owned()),
     ];
     let online = commands.each_ref().map(|(code, line)| site.stdout(*code, line));
-    let usage = site.fixture.json(&words("kv usage IMAGE --json"));
+    let usage = site.stdout(0, "kv usage IMAGE");
     let backup = site.fixture.image().with_file_name("backup.jsonl");
     fs::write(&backup, online.last().unwrap()).unwrap();
     let import = format!("kv import IMAGE {} --offline", backup.display());
@@ -50,9 +50,16 @@ fn offline_commands_print_what_a_leader_prints() {
             "{line}"
         );
     }
-    let found = site.fixture.json(&words("kv usage IMAGE --json --offline"));
-    assert_eq!(found["oldest"], usage["oldest"]);
-    assert_eq!(found["used_bytes_max"], usage["used_bytes_max"]);
+    // The used space depends on which departed clients the leader had already forgotten.
+    let found = site.stdout(0, "kv usage IMAGE --offline");
+    let is_stable = |line: &&str| !line.starts_with("used");
+    assert!(
+        found
+            .lines()
+            .filter(is_stable)
+            .eq(usage.lines().filter(is_stable)),
+        "{found}{usage}"
+    );
     assert!(fs::read(site.fixture.image()).unwrap() == image);
 
     let target = Fixture::empty();
@@ -85,7 +92,7 @@ fn count_io(fixture: &Fixture, line: &str) -> (u64, u64) {
 
 #[test]
 fn offline_tools_need_few_disk_requests() {
-    // The leaves and the log rings each have over 4,000 blocks. With seats, a replay also replaces the labels.
+    // The leaves and the log rings each have over 2,000 blocks. With seats, a replay also replaces the labels.
     let fixture = Fixture::empty();
     fixture.expect(
         0,
@@ -96,23 +103,27 @@ fn offline_tools_need_few_disk_requests() {
         let value = "v".repeat(if number.is_multiple_of(2) { 600 } else { 3000 });
         json!({ "key": format!("{number:05}"), "value": value }).to_string() + "\n"
     };
-    fs::write(&keys, (0..8_000).map(line).collect::<String>()).unwrap();
+    fs::write(&keys, (0..4_000).map(line).collect::<String>()).unwrap();
 
     let import = format!(
         "kv import IMAGE {} --offline --voters-are-stopped",
         keys.display()
     );
     for (line, reads_max, writes_max) in [
-        (&*import, 0, 0),
-        ("kv verify IMAGE", 0, 0),
-        ("kv repair IMAGE --voters-are-stopped", 0, 0),
-        ("kv export IMAGE --salvage", 0, 0),
-        ("kv export IMAGE --offline", 0, 0),
-        ("kv get IMAGE 04000 --offline", 0, 0),
-        ("kv usage IMAGE --offline", 0, 0),
-        ("grow IMAGE --size 256M --voters-are-stopped", 0, 0),
+        // An import also reads and writes temporary files.
+        (&*import, 3_000, 300),
+        ("kv verify IMAGE", 700, 10),
+        ("kv repair IMAGE --voters-are-stopped", 700, 10),
+        ("kv export IMAGE --salvage", 700, 100),
+        ("kv export IMAGE --offline", 700, 100),
+        ("kv get IMAGE 02000 --offline", 400, 10),
+        ("kv usage IMAGE --offline", 400, 10),
+        ("grow IMAGE --size 256M --voters-are-stopped", 1_500, 100),
     ] {
         let (reads, writes) = count_io(&fixture, line);
-        eprintln!("COUNT {line} {reads} {writes} {reads_max} {writes_max}");
+        assert!(
+            reads <= reads_max && writes <= writes_max,
+            "{line}: {reads} reads, {writes} writes"
+        );
     }
 }
