@@ -5,7 +5,7 @@ use ostrakon_kit::{Board, Clock, Disk, Duration, Kit, Network};
 
 fn run(
     kit: Kit<impl Clock, impl Disk, impl Board, impl Network>,
-    memory: &'static mut kv::memory!(volume_bytes: 4 << 20),
+    memory: &'static mut kv::memory!(volume_bytes: 2 << 20),
     slot: Slot,
 ) -> Result<(), kv::Error> {
     let mut store = Node::new(kit, memory, Options::serial(slot))?;
