@@ -2,6 +2,8 @@
 
 #![forbid(unsafe_code)]
 
+mod calls;
+
 use std::ops::Range;
 use std::process::ExitCode;
 
@@ -10,11 +12,13 @@ use ostrakon_core::bounds::SECTOR_BYTES;
 use ostrakon_core::{Duration, FenceOutcome};
 
 const HELP: &str = "\
-cargo xtask failover
+cargo xtask failover [--calls]
 
 Runs pairs of simulated boards with the firmware kit, takes away the leader's power, disk or link or lets it
 hang, and prints the boards' tables of docs/benchmarks.md. Time is virtual, so the result is the same on
 every machine.
+
+--calls    Prints only the table of the time that each call takes.
 ";
 
 const HEAD: &str = "\
@@ -308,7 +312,9 @@ fn main() -> ExitCode {
             println!("\n{REBOOT_HEAD}\n{}", reboot_rows().join("\n"));
             println!("\n{WEAR_HEAD}\n{}", wear_rows().join("\n"));
             println!("\n{CARD_WEAR_HEAD}\n{}", card_wear_rows().join("\n"));
+            println!("\n{}\n{}", calls::HEAD, calls::rows().join("\n"));
         }
+        Some("--calls") => println!("{}\n{}", calls::HEAD, calls::rows().join("\n")),
         Some("--help" | "-h") => print!("{HELP}"),
         Some(other) => {
             eprint!("{other} is no option\n\n{HELP}");
@@ -336,6 +342,7 @@ mod tests {
                 .chain(reboot_rows())
                 .chain(wear_rows())
                 .chain(card_wear_rows())
+                .chain(calls::rows())
             {
                 assert!(
                     page.contains(&row),
