@@ -6,9 +6,11 @@
 
 use super::limits::{LANES_MAX, SERVES_LARGE};
 use super::protocol::bytes::Input;
-use super::protocol::frames::{ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_LONG_KEYS};
+use super::protocol::frames::{
+    ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_BARE_ITEMS, TAKES_LONG_KEYS,
+};
 use super::protocol::parsed::{OPEN, Parsed};
-use super::protocol::response::{Failure, KeyPart, Piece};
+use super::protocol::response::{Failure, Item, KeyPart, Piece};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
@@ -29,6 +31,11 @@ pub trait Application {
     fn piece(&mut self, lane: Lane, piece: Piece<'_>);
     /// The response is complete, or the request has failed. The lane is free again.
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>);
+    /// Whether the application needs only the keys and values that a range finds. The leader may then leave
+    /// out their revisions, versions and leases, which arrive as 0. That saves 33 bytes per key.
+    fn takes_bare_items(&self) -> bool {
+        false
+    }
     /// Whether the application implements [`key_part`](Self::key_part). If not, a response fails as
     /// [`Failure::Malformed`] at the first key longer than [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX).
     fn takes_long_keys(&self) -> bool {
@@ -58,6 +65,7 @@ pub struct Client<A, const LANES: usize> {
     has_greeted: bool,
     /// The next frame announces that the application accepts long keys.
     announces_long_keys: bool,
+    announces_bare_items: bool,
     renews_sessions: bool,
     /// A session was opened, so saved results under this node's ID may be its own.
     had_session: bool,
@@ -113,6 +121,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             session: Session::Unopened,
             has_greeted: false,
             announces_long_keys: false,
+            announces_bare_items: false,
             renews_sessions: false,
             had_session: false,
             has_reused_rid: false,
@@ -296,10 +305,14 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         if self.application.takes_long_keys() && core::mem::take(&mut self.announces_long_keys) {
             return Some(TAKES_LONG_KEYS.encode(0, frame));
         }
+        if self.application.takes_bare_items() && core::mem::take(&mut self.announces_bare_items) {
+            return Some(TAKES_BARE_ITEMS.encode(0, frame));
+        }
         while self.due != 0 {
             let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
                 self.announces_long_keys = self.application.takes_long_keys();
+                self.announces_bare_items = self.application.takes_bare_items();
                 return Some(ClientFrame::Greeting.encode(0, frame));
             }
             let request = || self.application.request(Lane(lane as u8));
@@ -328,7 +341,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             {
                 let mut number = None;
                 let mut has_results = false;
-                each_piece(pieces, false, |piece| match piece {
+                each_piece(pieces, Encodings::default(), |piece| match piece {
                     Received::Piece(Piece::Outcome { succeeded, .. }) => has_results = !succeeded,
                     Received::Piece(Piece::Lease { id, .. }) => number = Some(id.0),
                     _ => {}
@@ -371,13 +384,16 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             }
             ServerFrame::Pieces { ticket, mark, pieces } if open_ticket == Some(ticket) => {
                 // Validate the whole frame first, so that no piece is delivered without advancing the mark.
-                let has_key_parts = self.application.takes_long_keys();
-                each_piece(pieces, has_key_parts, |piece| {
+                let encodings = Encodings {
+                    key_parts: self.application.takes_long_keys(),
+                    bare_items: self.application.takes_bare_items(),
+                };
+                each_piece(pieces, encodings, |piece| {
                     if let Received::Piece(Piece::Lost(block)) = piece {
                         state.skipped_block = Some(block);
                     }
                 })?;
-                each_piece(pieces, has_key_parts, |piece| match piece {
+                each_piece(pieces, encodings, |piece| match piece {
                     Received::Piece(piece) => self.application.piece(lane, piece),
                     Received::Key(part) => self.application.key_part(lane, part.offset, part.bytes),
                 })?;
@@ -415,15 +431,28 @@ enum Received<'a> {
     Key(KeyPart<'a>),
 }
 
+/// The optional encodings that a client has announced.
+#[derive(Clone, Copy, Default)]
+struct Encodings {
+    key_parts: bool,
+    bare_items: bool,
+}
+
 fn each_piece<'a>(
     pieces: &'a [u8],
-    has_key_parts: bool,
+    encodings: Encodings,
     mut visit: impl FnMut(Received<'a>),
 ) -> Result<(), BadFrame> {
     let mut input = Input(pieces);
     while !input.0.is_empty() {
-        if has_key_parts && let Some(part) = KeyPart::decode(&mut input) {
+        if encodings.key_parts
+            && let Some(part) = KeyPart::decode(&mut input)
+        {
             visit(Received::Key(part));
+        } else if encodings.bare_items
+            && let Some(item) = Item::decode_bare(&mut input)
+        {
+            visit(Received::Piece(Piece::Item(item)));
         } else {
             visit(Received::Piece(Piece::decode(&mut input).ok_or(BadFrame)?));
         }

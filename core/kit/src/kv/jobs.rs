@@ -171,6 +171,10 @@ impl Application for Jobs {
         self.lanes[usize::from(lane.0)].request()
     }
 
+    fn takes_bare_items(&self) -> bool {
+        true
+    }
+
     fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
         if let Some(job) = self.awaiting_response(lane) {
             job.handle_piece(&piece);

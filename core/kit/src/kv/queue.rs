@@ -114,7 +114,23 @@ impl ResultQueue {
         };
     }
 
-    /// The key of the last complete record, if nothing was reclaimed since.
+    /// Frees the buffer if all records were read, but keeps [`last_key`](Self::last_key).
+    pub(super) fn reclaim_but_last_key(&mut self, buffer: &mut [u8]) {
+        if self.is_unused() || !self.is_empty() {
+            return;
+        }
+
+        let length = RECORD_OVERHEAD_BYTES + self.last_key(buffer).len();
+        buffer.copy_within(self.last..self.last + length, 0);
+        buffer[3..HEADER_BYTES].fill(0);
+        *self = Self {
+            next: length,
+            complete: length,
+            ..Self::default()
+        };
+    }
+
+    /// The key of the last complete record, unless [`reclaim`](Self::reclaim) was called since.
     pub(super) fn last_key<'a>(&self, buffer: &'a [u8]) -> &'a [u8] {
         key_and_value(&buffer[self.last..]).0
     }

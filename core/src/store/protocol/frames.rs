@@ -61,6 +61,13 @@ pub(in crate::store) const TAKES_LONG_KEYS: ClientFrame<'static> = ClientFrame::
     bytes: &[],
 };
 
+/// Announces that the client needs no revisions, versions or leases of the keys that it reads. Older servers
+/// ignore it too.
+pub(in crate::store) const TAKES_BARE_ITEMS: ClientFrame<'static> = ClientFrame::More {
+    offset: GREETING - 2,
+    bytes: &[],
+};
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum ServerFrame<'a> {
     /// Asks for a resend: the server dropped the request for lack of memory, and has now reserved some.

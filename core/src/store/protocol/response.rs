@@ -275,6 +275,33 @@ impl<'a> KeyPart<'a> {
     }
 }
 
+/// The short form of an item that a range has found: only its key and its value.
+impl<'a> Item<'a> {
+    const BARE_KIND: u8 = 10;
+
+    pub(in crate::store) fn encode_bare(&self, out: &mut Output<'_>) {
+        out.u8(Self::BARE_KIND).short(self.key);
+        out.u32(self.value_bytes).short(self.value);
+    }
+
+    /// Leaves the input as it is, unless it begins with a valid bare item.
+    pub(in crate::store) fn decode_bare(input: &mut Input<'a>) -> Option<Self> {
+        let mut rest = Input(input.0.strip_prefix(&[Self::BARE_KIND])?);
+        let item = Self {
+            role: Role::Found,
+            key: rest.short()?,
+            created: 0,
+            modified: 0,
+            version: 0,
+            lease: LeaseId::NONE,
+            value_bytes: rest.u32()?,
+            value: rest.short()?,
+        };
+        *input = rest;
+        Some(item)
+    }
+}
+
 impl<'a> Piece<'a> {
     pub(in crate::store) fn encode(&self, out: &mut Output<'_>) {
         match *self {

@@ -151,6 +151,7 @@ pub struct SeatSlot {
     first: u32,
     pub(super) has_greeted: bool,
     pub(super) takes_long_keys: bool,
+    pub(super) takes_bare_items: bool,
 }
 
 impl SeatSlot {
@@ -162,6 +163,7 @@ impl SeatSlot {
         first: 0,
         has_greeted: false,
         takes_long_keys: false,
+        takes_bare_items: false,
     };
 }
 
@@ -400,6 +402,7 @@ impl Calls<'_> {
         };
         slot.has_greeted = false;
         slot.takes_long_keys = false;
+        slot.takes_bare_items = false;
         self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
         while self.clients[client_no as usize].first != NONE {
             self.cancel(self.clients[client_no as usize].first);

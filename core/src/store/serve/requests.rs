@@ -11,7 +11,7 @@ use crate::store::data::FilterBit;
 use crate::store::disk::Layout;
 use crate::store::limits::{Format, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::extension::{Extension, split_precondition};
-use crate::store::protocol::frames::{ClientFrame, ResumeMark, TAKES_LONG_KEYS};
+use crate::store::protocol::frames::{ClientFrame, ResumeMark, TAKES_BARE_ITEMS, TAKES_LONG_KEYS};
 use crate::store::protocol::list::Limits;
 use crate::store::protocol::parsed::Parsed;
 use crate::store::protocol::response::Failure;
@@ -128,6 +128,7 @@ impl Calls<'_> {
                 }
             }
             (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.clients[client_no as usize].takes_long_keys = true,
+            (TAKES_BARE_ITEMS, _) => self.clients[client_no as usize].takes_bare_items = true,
             (ClientFrame::More { offset, bytes }, Some(call)) => {
                 return self.receive(call, offset as usize, bytes, layout);
             }

@@ -180,6 +180,8 @@ impl Engine<'_> {
         {
             slot.response.allow_long_keys();
         }
+        slot.response
+            .set_bare_items(self.calls.clients[slot.client_no as usize].takes_bare_items);
         let (bytes, response) = slot.split(self.calls.long);
         let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)

@@ -16,8 +16,10 @@ use ostrakon_core::{Duration, Instant};
 use super::queue::ResultQueue;
 use super::{Change, Damage, Error, KEY_BYTES_MAX, Usage};
 
-/// Page size of a listing. Entries that overflow the queue are requested again.
-const PAGE_ENTRIES: u64 = 16;
+/// The size of a listing's first page. Each page costs a round trip, so the size doubles while the application
+/// keeps up. Entries that overflow the queue are requested again, and the listing then returns to this size.
+const PAGE_ENTRIES: u32 = 16;
+const PAGE_DOUBLINGS_MAX: u8 = 10;
 
 /// Delay before retrying a request that the leader could not serve yet.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -106,6 +108,9 @@ struct JobState {
     suffix_bytes: usize,
     /// How many more entries a listing with a limit may queue.
     entries_left: Option<usize>,
+    /// The pages that a listing has completed, up to `PAGE_DOUBLINGS_MAX`.
+    pages: u8,
+    has_overflowed: bool,
     queue: ResultQueue,
     /// A listing's snapshot revision, the revision where a watch resumes, or the target of a compaction.
     /// 0 before the first response.
@@ -379,12 +384,14 @@ impl Job {
         // A page starts with the previous page's last key, which still exists because both read the same
         // revision.
         let repeated = u32::from(!from.is_empty());
-        let entries = state.entries_left.map_or(PAGE_ENTRIES, |left| {
-            PAGE_ENTRIES.min((left as u64).saturating_add(repeated.into()))
-        });
+        let page_entries = PAGE_ENTRIES << if state.has_overflowed { 0 } else { state.pages };
+        let entries = state
+            .entries_left
+            .unwrap_or(usize::MAX)
+            .saturating_add(repeated as usize);
         let page = [Op::Range(Range {
             revision: state.revision,
-            limit: entries,
+            limit: entries.min(page_entries as usize) as u64,
             ..Range::of(keys)
         })];
         let barrier: [Compare<'_>; 1] = [Compare {

@@ -4,7 +4,7 @@ use core::mem::{replace, take};
 
 use ostrakon_core::store::{self, Failure, Finding, Item, Piece, Role};
 
-use super::{ERROR_DELAY, Job, JobState, Operation, Progress, RETRY_DELAY, Stage};
+use super::{ERROR_DELAY, Job, JobState, Operation, PAGE_DOUBLINGS_MAX, Progress, RETRY_DELAY, Stage};
 use crate::kv::queue::RecordKind;
 use crate::kv::{Change, Damage, Error};
 
@@ -54,7 +54,10 @@ impl Job {
             (&Piece::Through(revision), _) if revision >= state.revision => {
                 state.advance_watch(revision.saturating_add(1));
             }
-            (Piece::Done { more: true, .. }, _) if state.entries_left != Some(0) => state.stage = Stage::Due,
+            (Piece::Done { more: true, .. }, _) if state.entries_left != Some(0) => {
+                state.pages = PAGE_DOUBLINGS_MAX.min(state.pages + 1);
+                state.stage = Stage::Due;
+            }
             _ => {}
         }
     }
@@ -105,6 +108,8 @@ impl Job {
                 return;
             }
             state.committed_pending = false;
+        } else {
+            state.queue.reclaim_but_last_key(records);
         }
 
         let kind = if item.role == Role::Deleted {
@@ -123,6 +128,7 @@ impl Job {
         } else if let Some(()) = state.queue.begin(records, kind, item.key, item.value_bytes) {
             self.handle_value(item.value);
         } else if !state.queue.is_unused() {
+            state.has_overflowed = true;
             state.stage = Stage::Due;
         } else if let Some(()) = state.queue.begin(records, RecordKind::Oversized, item.key, 4) {
             self.handle_value(&length);

@@ -80,6 +80,39 @@ fn listing_keeps_its_start_and_limit_across_boot_and_failover() {
 }
 
 #[test]
+fn standby_receives_each_entry_of_a_listing_about_once() {
+    const LINK_FRAME_BYTES: usize = 64;
+    let (chassis, active, standby) = Chassis::pair();
+
+    for (prefix, count, value_bytes) in [("small/", 200, 8), ("large/", 60, 256)] {
+        let entries: Vec<Entry> = (0..count)
+            .map(|number| {
+                (
+                    format!("{prefix}{number:06}").into_bytes(),
+                    vec![number; value_bytes],
+                )
+            })
+            .collect();
+        for batch in entries.chunks(10) {
+            let steps: Vec<_> = batch.iter().map(|(key, value)| Step::Put(key, value)).collect();
+            assert_eq!(chassis.node(active).transaction(&steps), Ok(true));
+        }
+
+        let frames = || chassis.node(standby).network().counters().good_frames as usize;
+        let frames_before = frames();
+        assert!(chassis.list(standby, prefix.as_bytes()) == Ok(entries));
+
+        // An entry has its key of 12 bytes, and 9 bytes of lengths.
+        let needed = usize::from(count) * (21 + value_bytes) / LINK_FRAME_BYTES;
+        let found = frames() - frames_before;
+        assert!(
+            found < needed * 3 / 2,
+            "{prefix}: {found} frames, of which {needed} are needed"
+        );
+    }
+}
+
+#[test]
 fn usage_follows_the_stored_data() {
     let (chassis, active, standby) = Chassis::pair();
     let empty = chassis.node(standby).usage().unwrap();

@@ -103,6 +103,8 @@ struct Emitter {
     /// The parts of the next item's long key that were already emitted.
     key_parts: u8,
     long_keys: LongKeys,
+    /// The client takes the short form of the items that a range finds.
+    has_bare_items: bool,
 }
 
 impl Emitter {
@@ -113,11 +115,24 @@ impl Emitter {
         {
             return self.emit_in_parts(out, item);
         }
-        if self.skip == 0 && !encode_if_fits(out, piece) {
+        if self.skip == 0 && !self.encode_if_fits(out, piece) {
             return false;
         }
         self.count_piece();
         true
+    }
+
+    fn encode_if_fits(&self, out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
+        let before = out.length;
+        match piece {
+            Piece::Item(item) if self.has_bare_items && item.role == Role::Found => item.encode_bare(out),
+            _ => piece.encode(out),
+        }
+        let fits = out.fits();
+        if !fits {
+            out.length = before;
+        }
+        fits
     }
 
     const fn count_piece(&mut self) {
@@ -133,16 +148,6 @@ impl Emitter {
             self.skip = 0;
         }
     }
-}
-
-fn encode_if_fits(out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
-    let before = out.length;
-    piece.encode(out);
-    let fits = out.fits();
-    if !fits {
-        out.length = before;
-    }
-    fits
 }
 
 /// The key range and snapshot that an operation reads.
@@ -169,6 +174,7 @@ impl ResponseCursor {
             skip: 0,
             key_parts: 0,
             long_keys: LongKeys::Unsupported,
+            has_bare_items: false,
         },
         offset: 0,
         op: 0,
@@ -190,6 +196,10 @@ impl ResponseCursor {
             self.emitter.mark.outcome = mark.outcome;
             self.emitter.skip = mark.pieces;
         }
+    }
+
+    pub(in crate::store) const fn set_bare_items(&mut self, has_bare_items: bool) {
+        self.emitter.has_bare_items = has_bare_items;
     }
 
     pub(super) const fn begin(&mut self, outcome: Outcome) {

@@ -3,7 +3,7 @@
 //! It stops at the `confirmed` revision, which is durable and has passed a leadership check (S5). A
 //! later change could still be lost in a failover, and an event cannot be taken back.
 
-use super::{Emitter, Progress, ResponseCursor, ResponseStage, Stop, chunks_of, encode_if_fits};
+use super::{Emitter, Progress, ResponseCursor, ResponseStage, Stop, chunks_of};
 use crate::store::data::rows::{Change, Stamp, Table};
 use crate::store::data::{Data, StepError};
 use crate::store::protocol::bytes::Output;
@@ -77,7 +77,7 @@ impl ResponseCursor {
 
     fn catch_up(&mut self, confirmed: u64, oldest: u64, out: &mut Output<'_>) -> Progress {
         if self.skip_to(confirmed, oldest) {
-            if !encode_if_fits(out, &Piece::Through(confirmed)) {
+            if !self.emitter.encode_if_fits(out, &Piece::Through(confirmed)) {
                 return Progress::Full;
             }
             self.reported = confirmed + 1;
