@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
 
-use embedded_io::{ErrorType, Read, ReadReady, Write, WriteReady};
 use ostrakon_kit::kv::{self, Error, Node, Options, Slot};
+use ostrakon_kit::link::embedded_io::{ErrorType, Read, ReadReady, Write, WriteReady};
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::{BlockingDisk, Duration, Kit};
 use ostrakon_testkit::hardware::{Card, Clock, DefaultBoard, Uart};
