@@ -116,6 +116,9 @@ pub(super) const INLINE_BYTES_MAX: usize = 320;
 /// Bytes of a chunk. One chunk fits into a frame, and four into a page.
 pub(super) const CHUNK_BYTES: usize = 944;
 
+/// The buffer of a [`LongList`](super::LongList). Filling it delays other requests by about half a millisecond.
+pub(super) const LONG_LIST_BYTES: usize = 32 << 10;
+
 /// The longest B+tree row key: table, stamp and user key. Format 4 adds one byte for wide stamps, and one
 /// for trie branches.
 pub(super) const ROW_KEY_BYTES_MAX: usize = 10 + KEY_BYTES_MAX + 2 * SERVES_LARGE as usize;

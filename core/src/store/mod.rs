@@ -105,6 +105,7 @@ pub use limits::{
 pub use maintenance::Maintained;
 pub use memory::{Areas, Needs, StoreMemory};
 pub use protocol::extension::{Extension, StoreStatus, precondition};
+pub use protocol::long_list::{ListedLease, LongList};
 pub use protocol::maintenance::{Finding, Maintenance};
 pub use protocol::request::{
     Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,

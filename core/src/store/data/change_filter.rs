@@ -59,10 +59,12 @@ const fn is_indexed(length: usize) -> bool {
 pub(in crate::store) struct ChangeFilter([u8; BITS / 8]);
 
 impl ChangeFilter {
+    pub(in crate::store) const EMPTY: Self = Self([0; _]);
+
     /// Builds the filter for the revisions in `(above, up_to]`. `None` if their history is too long,
     /// uncached or gone.
     pub(in crate::store) fn of(data: &mut Data<'_, '_>, above: u64, up_to: u64) -> Option<Self> {
-        let mut filter = Self([0; _]);
+        let mut filter = Self::EMPTY;
         let mut cursor = Stamp::after(above).history(&[]);
         let is_within = |row: &[u8]| {
             Table::History
@@ -88,9 +90,13 @@ impl ChangeFilter {
         let indexed = prefix_bits(key)
             .zip(1..)
             .filter(|&(_, length)| is_indexed(length) || length == head(key).len());
-        for FilterBit(bit) in indexed.map(|(bit, _)| bit).chain([FilterBit::ANY]) {
-            self.0[usize::from(bit / 8)] |= 1 << (bit % 8);
+        for bit in indexed.map(|(bit, _)| bit).chain([FilterBit::ANY]) {
+            self.insert(bit);
         }
+    }
+
+    pub(in crate::store) fn insert(&mut self, FilterBit(bit): FilterBit) {
+        self.0[usize::from(bit / 8)] |= 1 << (bit % 8);
     }
 
     pub(in crate::store) fn may_have(&self, FilterBit(bit): FilterBit) -> bool {

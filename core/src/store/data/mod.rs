@@ -48,6 +48,7 @@ pub(super) use response::{Progress, ResponseCursor};
 
 use super::counters::Counters;
 use super::disk::{Context, Disk};
+use super::large_only::LargeOnly;
 use super::limits::{Format, SERVES_LARGE};
 use super::protocol::parsed::Parsed;
 use super::protocol::request::{Keys, LeaseId};
@@ -66,6 +67,8 @@ pub(super) struct Data<'a, 'b> {
     corrupt_page: u32,
     /// Reassembles long keys. If it is empty, scans do not descend into their tries.
     key_buffer: &'a mut [u8],
+    /// Holds a long list of keys or leases. It is empty for other requests.
+    list_buffer: LargeOnly<&'a mut [u8]>,
 }
 
 /// Why a request's step made no progress.
@@ -108,7 +111,25 @@ impl<'a, 'b> Data<'a, 'b> {
             lease_clock,
             corrupt_page,
             key_buffer: &mut [],
+            list_buffer: LargeOnly::NONE,
         }
+    }
+
+    pub(super) fn with_list_buffer(mut self, buffer: &'a mut [u8]) -> Self {
+        self.list_buffer.set(Some(buffer));
+        self
+    }
+
+    /// Lends the buffer of a long list, beside the rest of this state.
+    fn with_list<T>(&mut self, visit: impl FnOnce(&mut Self, &mut [u8]) -> T) -> T {
+        let mut buffer = core::mem::take(&mut self.list_buffer);
+        let result = visit(self, buffer.get_mut().map_or(&mut [], |buffer| buffer));
+        self.list_buffer = buffer;
+        result
+    }
+
+    pub(super) fn has_key(&mut self, key: &[u8]) -> Result<bool, Stall> {
+        Ok(self.newest(key, |version| version.exists())? == Some(true))
     }
 
     /// Looks up a row and decodes it with `read`. If that returns `None`, the leaf counts as corrupt.

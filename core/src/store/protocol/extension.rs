@@ -58,6 +58,31 @@ pub enum Extension<'a> {
     /// until the leader changes or another mount asks. It needs format 3, and a leader with the feature
     /// `store-large`. The response is `Outcome`.
     UseReserve,
+    /// Like [`KeysOf`](Self::KeysOf), for many keys. The response is `Outcome`, an item whose value is a
+    /// [`LongList`](crate::store::LongList), and `Done`.
+    ///
+    /// It fails as [`Malformed`](crate::store::Failure::Malformed) after a reconnect, if the leader is short
+    /// of memory, and before release 0.10.0 or without the feature `store-large`. Send `KeysOf` then.
+    ManyKeysOf {
+        /// The lease.
+        lease: LeaseId,
+        /// The last key of the previous response, or empty to start.
+        above: &'a [u8],
+    },
+    /// The same for [`Control::Leases`](crate::store::Control::Leases).
+    ManyLeases {
+        /// The last lease of the previous response, or [`LeaseId::NONE`] to start.
+        above: LeaseId,
+    },
+    /// Waits until this key does not exist. The response is `Outcome`.
+    ///
+    /// Unlike a watch, this wakes one client at a time, so that the waiters of a lock do not all compete for
+    /// it. The next one follows shortly, unless the key exists again. The request counts as a watch, and
+    /// needs a leader of release 0.10.0 with the feature `store-large`.
+    AwaitDeletion {
+        /// The key.
+        key: &'a [u8],
+    },
 }
 
 /// The response to [`Extension::Status`].
@@ -143,6 +168,9 @@ const GUARD: u8 = 19;
 const PRECONDITION: u8 = 20;
 pub(super) const MAINTENANCE: u8 = 21;
 const USE_RESERVE: u8 = 31;
+const MANY_KEYS_OF: u8 = 32;
+const MANY_LEASES: u8 = 33;
+const AWAIT_DELETION: u8 = 34;
 
 impl<'a> Extension<'a> {
     /// Writes the request into `buffer`, and returns its length.
@@ -154,6 +182,9 @@ impl<'a> Extension<'a> {
         match *self {
             Self::Grant { id, time_ms } => out.u8(GRANT).u64(id.0).u64(time_ms),
             Self::KeysOf { lease, above } => out.u8(KEYS_OF).u64(lease.0).short(above),
+            Self::ManyKeysOf { lease, above } => out.u8(MANY_KEYS_OF).u64(lease.0).short(above),
+            Self::ManyLeases { above } => out.u8(MANY_LEASES).u64(above.0),
+            Self::AwaitDeletion { key } => out.u8(AWAIT_DELETION).u64(0).short(key),
             Self::Advance(revision) => out.u8(ADVANCE).u64(revision),
             Self::UseReserve => out.u8(USE_RESERVE).u64(0),
             Self::Status => out.u8(STATUS).u64(0),
@@ -171,7 +202,13 @@ impl<'a> Extension<'a> {
     /// The first format that has this request.
     pub(super) const fn format(&self) -> Format {
         match self {
-            Self::Grant { .. } | Self::KeysOf { .. } | Self::Advance(_) | Self::Status => Format::Two,
+            Self::Grant { .. }
+            | Self::KeysOf { .. }
+            | Self::ManyKeysOf { .. }
+            | Self::ManyLeases { .. }
+            | Self::AwaitDeletion { .. }
+            | Self::Advance(_)
+            | Self::Status => Format::Two,
             Self::GetPrivate { .. } | Self::SetPrivate { .. } | Self::Guard(_) | Self::UseReserve => {
                 Format::Three
             }
@@ -180,10 +217,14 @@ impl<'a> Extension<'a> {
 
     /// Whether the request is never logged. `UseReserve` changes only the leader's memory.
     pub(super) const fn only_reads(&self) -> bool {
-        matches!(
+        !matches!(
             self,
-            Self::KeysOf { .. } | Self::Status | Self::GetPrivate { .. } | Self::UseReserve
+            Self::Grant { .. } | Self::Advance(_) | Self::SetPrivate { .. } | Self::Guard(_)
         )
+    }
+
+    pub(in crate::store) const fn is_long_list(&self) -> bool {
+        SERVES_LARGE && matches!(self, Self::ManyKeysOf { .. } | Self::ManyLeases { .. })
     }
 
     /// Each request begins with its kind and a number.
@@ -206,6 +247,12 @@ impl<'a> Extension<'a> {
                 value: rest.long()?,
             },
             (USE_RESERVE, _) if SERVES_LARGE && number == 0 => Self::UseReserve,
+            (MANY_KEYS_OF, lease) if SERVES_LARGE => Self::ManyKeysOf {
+                lease,
+                above: rest.short()?,
+            },
+            (MANY_LEASES, above) if SERVES_LARGE => Self::ManyLeases { above },
+            (AWAIT_DELETION, _) if SERVES_LARGE && number == 0 => Self::AwaitDeletion { key: rest.short()? },
             (GUARD, _) if number <= 1 => Self::Guard(number == 1),
             _ => return None,
         })

@@ -5,6 +5,7 @@ pub(super) mod bytes;
 pub(super) mod extension;
 pub(super) mod frames;
 pub(super) mod list;
+pub(super) mod long_list;
 pub(super) mod maintenance;
 pub(super) mod parsed;
 pub(super) mod request;

@@ -73,7 +73,11 @@ impl<'a> Parsed<'a> {
                 txn.compares.is_valid(limits) && txn.then.is_valid(limits) && txn.otherwise.is_valid(limits)
             }
             Self::Watch(watch) => watch.keys.longest_bytes() <= limits.key_bytes,
-            Self::Extension(Extension::KeysOf { above, .. }) => above.len() <= limits.key_bytes,
+            Self::Extension(
+                Extension::KeysOf { above: key, .. }
+                | Extension::ManyKeysOf { above: key, .. }
+                | Extension::AwaitDeletion { key },
+            ) => key.len() <= limits.key_bytes,
             _ => true,
         })
     }
@@ -123,6 +127,14 @@ impl<'a> Parsed<'a> {
             ),
             Self::Extension(extension) => !extension.only_reads(),
             Self::Watch(_) | Self::Open | Self::Internal(_) => false,
+        }
+    }
+
+    /// The key whose deletion the request waits for.
+    pub(in crate::store) const fn awaited_key(&self) -> Option<&'a [u8]> {
+        match *self {
+            Self::Extension(Extension::AwaitDeletion { key }) if SERVES_LARGE => Some(key),
+            _ => None,
         }
     }
 

@@ -7,7 +7,7 @@
 use super::key_buffers::KeyBuffers;
 use super::requests::{Extent, RequestPool};
 use crate::store::data::{CallId, FilterBit, ResponseCursor};
-use crate::store::limits::{NONE, SMALL_REQUEST_BYTES};
+use crate::store::limits::{NONE, SERVES_LARGE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::response::Failure;
 
 /// The call slot reserved for the leader's internal requests.
@@ -35,6 +35,8 @@ pub(super) enum Queue {
     Stalled,
     /// The watch waits for a further revision.
     CaughtUp,
+    /// The call waits for the deletion of a key, and then for its turn.
+    AwaitsDeletion,
     /// The client has paused the response. The internal slot also stays here while it is idle.
     Paused,
 }
@@ -73,6 +75,7 @@ pub struct CallSlot {
     /// The client has identified itself as release 0.4.0 or later, so `Extension::Guard` does not lock it
     /// out.
     pub(super) has_greeted: bool,
+    /// The call may stay for ever: it is a watch, or waits for a deletion.
     pub(super) is_watch: bool,
     /// The Bloom filter bit for the watch's keys.
     pub(super) filter_bit: FilterBit,
@@ -135,6 +138,20 @@ impl CallSlot {
             .extent
             .map_or(&self.short[..], |extent| &long[extent.offset..]);
         (&bytes[..self.length], &mut self.response)
+    }
+
+    /// Like [`split`](Self::split), with the buffer of a long list. That is empty for other requests.
+    pub(super) fn split_with_list<'a>(
+        &'a mut self,
+        long: &'a mut [u8],
+    ) -> (&'a [u8], &'a mut [u8], &'a mut ResponseCursor) {
+        if SERVES_LARGE && let Some(extent) = self.extent {
+            let (request, list) = long[extent.offset..][..extent.length].split_at_mut(self.length);
+            return (request, list, &mut self.response);
+        }
+
+        let (request, response) = self.split(long);
+        (request, &mut [], response)
     }
 }
 

@@ -126,9 +126,10 @@ impl Engine<'_> {
         self.disk.tree.space.take_exhaustion();
         let slot = &mut self.calls.slots[call as usize];
         let call_id = slot.call_id;
-        let (bytes, response) = slot.split(self.calls.long);
+        let (bytes, list, response) = slot.split_with_list(self.calls.long);
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
-            .with_key_buffer(self.calls.key_buffers.of_call(call));
+            .with_key_buffer(self.calls.key_buffers.of_call(call))
+            .with_list_buffer(list);
         let request = Parsed::read(bytes).expect("the request was checked");
         let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (call_id, &request), response));
         let decided = steps.find_map(Result::transpose);
@@ -152,6 +153,12 @@ impl Engine<'_> {
                 let fits = self.disk.tree.space.state.used <= context.layout.tree_capacity()
                     && context.rules.hold(Rule::RecordFits);
                 self.work.job = Job::Log(Record { header, begins, fits }, 0);
+            }
+            Some(Ok(Verdict::Respond))
+                if request.awaited_key().is_some() && !response.outcome().succeeded =>
+            {
+                self.end_job();
+                self.park_waiter(call);
             }
             Some(Ok(Verdict::Respond)) => self.finish(call, None),
             Some(Err(StepError::Stall(Stall::Wait))) => return false,
@@ -281,10 +288,14 @@ impl Engine<'_> {
         true
     }
 
-    fn finish(&mut self, call: u32, failure: Option<Failure>) {
+    fn end_job(&mut self) {
         self.work.job = Job::None;
         self.work.job_since = None;
         self.work.bypass_at = None;
+    }
+
+    fn finish(&mut self, call: u32, failure: Option<Failure>) {
+        self.end_job();
         self.conclude(call, failure);
     }
 

@@ -13,6 +13,7 @@ use super::execute::Job;
 use super::{Engine, Mode};
 use crate::platform::time::{Duration, Instant};
 use crate::store::data::{Data, HistoryGc};
+use crate::store::limits::SERVES_LARGE;
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
@@ -103,6 +104,10 @@ impl Engine<'_> {
         let gc = &mut self.work.gc;
         gc.retry_at = None;
         if self.work.mode != Mode::Serving || !gc.collector.has_work_below(due_below) {
+            return false;
+        }
+        // A request that finds no free page would have to wait for the running checkpoint.
+        if SERVES_LARGE && !self.disk.checkpoint.is_settled() && !self.disk.tree.has_pages_to_spare() {
             return false;
         }
         if !gc.collector.has_work_below(gc.needed_from) {

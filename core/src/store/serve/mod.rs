@@ -9,6 +9,7 @@
 //! - `execute`: decides, logs and applies one request at a time.
 //! - `bypass`: lets reads and keep-alives overtake a slow request.
 //! - `responses`: releases responses after a leadership check, and sends them.
+//! - `waiters`: wakes the waiters of a lock one at a time.
 //! - `history`, `checkpoint_policy`: when to collect MVCC history, and when to start a checkpoint.
 //! - `clock`, `stuck`: the lease clock; retries after corruption has halted the store.
 //! - `inspection`, `pause`: online verify and repair.
@@ -25,6 +26,7 @@ mod pause;
 mod requests;
 mod responses;
 mod stuck;
+mod waiters;
 
 pub use calls::{CallSlot, SeatSlot};
 pub(super) use inspection::Inspection;
@@ -96,6 +98,8 @@ struct SchedulerState {
     /// Watches must be woken, but not before `watch_after`.
     watches_are_due: bool,
     watch_after: Instant,
+    /// When the next waiter of a deleted key is woken.
+    next_turn_at: LargeOnly<Instant>,
     /// The number of log records replayed.
     replayed: u64,
     forget_corrupt_at: Option<Instant>,
@@ -174,6 +178,7 @@ impl RunState {
                 oldest_seen: 0,
                 watches_are_due: false,
                 watch_after: Instant(0),
+                next_turn_at: LargeOnly::NONE,
                 replayed: 0,
                 forget_corrupt_at: None,
                 checkpoint_at: None,
@@ -311,6 +316,7 @@ impl RunState {
         earliest(&[
             work.is_busy.then_some(work.times.now),
             work.watches_are_due.then_some(work.watch_after),
+            work.next_turn_at.get().copied(),
             work.gc.retry_at,
             work.forget_corrupt_at,
             work.tick_at,

@@ -9,11 +9,12 @@ use crate::format::ids::Rid;
 use crate::server::stream::BadFrame;
 use crate::store::data::FilterBit;
 use crate::store::disk::Layout;
-use crate::store::limits::{Format, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST_BYTES};
+use crate::store::limits::{Format, LONG_LIST_BYTES, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::extension::{Extension, split_precondition};
 use crate::store::protocol::frames::{ClientFrame, ResumeMark, TAKES_BARE_ITEMS, TAKES_LONG_KEYS};
 use crate::store::protocol::list::Limits;
 use crate::store::protocol::parsed::Parsed;
+use crate::store::protocol::request::Keys;
 use crate::store::protocol::response::Failure;
 
 /// The memory for long requests is handed out in at most this many units.
@@ -23,7 +24,7 @@ const UNITS_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extent {
     pub(super) offset: usize,
-    length: usize,
+    pub(super) length: usize,
 }
 
 /// A bitmap allocator for the memory that long requests share.
@@ -241,10 +242,14 @@ impl Calls<'_> {
             list_length: layout.list_length(),
         };
         let request = Parsed::check(bytes, limits).filter(|request| is_possible && request.fits(format));
-        let filter_bit = match request {
-            Some(Parsed::Watch(watch)) => FilterBit::of(watch.keys),
-            _ => FilterBit::ANY,
+
+        let watched = match request {
+            Some(Parsed::Watch(watch)) => Some(watch.keys),
+            _ => request.and_then(|request| request.awaited_key()).map(Keys::One),
         };
+        let filter_bit = watched.map_or(FilterBit::ANY, FilterBit::of);
+        let is_long_list = matches!(request, Some(Parsed::Extension(extension)) if extension.is_long_list());
+
         // A lease's key list can break off only within its single long key. Restart it after the outcome.
         let restarts = layout.is_large()
             && resumes
@@ -260,10 +265,10 @@ impl Calls<'_> {
                 Some(Parsed::Control(_) | Parsed::Extension(_) | Parsed::Open) if resumes => {
                     (Some(Failure::Malformed), false)
                 }
-                Some(Parsed::Watch(_)) if self.state.watches == watches_max => {
+                Some(_) if watched.is_some() && self.state.watches == watches_max => {
                     (Some(Failure::TooManyWatches), false)
                 }
-                Some(request) => (None, matches!(request, Parsed::Watch(_))),
+                Some(_) => (None, watched.is_some()),
             }
         };
         slot.filter_bit = filter_bit;
@@ -274,12 +279,34 @@ impl Calls<'_> {
                 ..slot.response.mark()
             }));
         }
+
         self.state.watches += usize::from(slot.is_watch);
-        let queue = slot.failure.map_or(Queue::Due, |_| Queue::Ready);
         if layout.is_large() && slot.is_watch {
             self.set_watch_aside(call);
+        } else if is_long_list && slot.failure.is_none() {
+            self.reserve_list(call);
         }
+        let queue = self.slot(call).failure.map_or(Queue::Due, |_| Queue::Ready);
         self.move_to(call, queue);
+    }
+
+    /// Moves a request to an extent that also has space for its long list. It does not wait for memory,
+    /// because its client can ask for a short list instead.
+    fn reserve_list(&mut self, call: u32) {
+        let slot = &mut self.slots[call as usize];
+        let Some(extent) = self.state.pool.allocate(slot.length + LONG_LIST_BYTES) else {
+            slot.failure = Some(Failure::Malformed);
+            return;
+        };
+
+        match slot.extent.replace(extent) {
+            Some(old) => {
+                self.long
+                    .copy_within(old.offset..old.offset + old.length, extent.offset);
+                self.state.pool.release(old);
+            }
+            None => self.long[extent.offset..][..slot.length].copy_from_slice(&slot.short[..slot.length]),
+        }
     }
 
     /// Moves a long watch request from the shared pool to its call's own buffer.

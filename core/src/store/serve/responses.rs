@@ -77,6 +77,7 @@ impl Engine<'_> {
             self.work.watch_after = now + PAUSE_PER_WATCH.times(self.calls.state.watches as u64);
             self.wake_matching_watches();
         }
+        self.wake_next_waiters(now);
     }
 
     /// Builds a Bloom filter of the new changes, and wakes the watches that match or owe a progress
@@ -90,10 +91,12 @@ impl Engine<'_> {
             "watches never pass the confirmed revision (S5)"
         );
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
-        let Some(filter) = (self.calls.state.watches > 1)
+        let filter = (self.calls.state.watches > 1)
             .then(|| ChangeFilter::of(&mut data, above, confirmed))
-            .flatten()
-        else {
+            .flatten();
+        self.wake_waiters(filter.as_ref());
+
+        let Some(filter) = filter else {
             return self.calls.move_all(Queue::CaughtUp, Queue::Ready);
         };
         let mut next = self.calls.state.first(Queue::CaughtUp);
@@ -182,10 +185,11 @@ impl Engine<'_> {
         }
         slot.response
             .set_bare_items(self.calls.clients[slot.client_no as usize].takes_bare_items);
-        let (bytes, response) = slot.split(self.calls.long);
+        let (bytes, list, response) = slot.split_with_list(self.calls.long);
         let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
-            .with_key_buffer(self.calls.key_buffers.of_call(call));
+            .with_key_buffer(self.calls.key_buffers.of_call(call))
+            .with_list_buffer(list);
         // A watch stops at `confirmed`. The tree may hold later revisions, which a failover could undo.
         let read = (0..STEPS_PER_FRAME)
             .map(|_| response.step(&mut data, (&request, self.work.confirmed), out))

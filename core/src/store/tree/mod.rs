@@ -253,6 +253,12 @@ impl Tree<'_> {
         depth >= DEPTH_MAX || !self.cache.holds_levels(depth)
     }
 
+    /// Whether background work may dirty more pages, and still leave enough for requests.
+    pub(super) fn has_pages_to_spare(&self) -> bool {
+        let reserve = self.cache.state.changed_pages() / 4;
+        self.space.left() > reserve && self.cache.can_dirty(reserve)
+    }
+
     /// Starts a checkpoint: freezes the dirty pages, and refills the allocation zone of `block_set`.
     /// Pages dirtied from now on get `next_tag`.
     pub(super) fn freeze(&mut self, block_set: u64, next_tag: u32) {

@@ -20,6 +20,7 @@ mod growth;
 mod history;
 mod image;
 mod leases;
+mod lists_and_waiters;
 mod load;
 mod log_copies;
 mod long_keys;

@@ -6,6 +6,7 @@
 //! Each frame carries that position as a [`ResumeMark`].
 
 mod long_key;
+mod long_list;
 mod private;
 mod read_ahead;
 mod watch;
@@ -319,6 +320,9 @@ impl ResponseCursor {
                 })
             }
             (&Parsed::Extension(Extension::GetPrivate { slot }), _) => self.private(data, slot, out),
+            (Parsed::Extension(extension), _) if extension.is_long_list() => {
+                Ok(data.with_list(|_, list| self.long_list(list, out)))
+            }
             _ => {
                 let mut input = Input(&self.cursor);
                 while let Some(piece) = Piece::decode(&mut input) {
@@ -556,8 +560,12 @@ impl Query<'_> {
         out: &mut Output<'_>,
     ) -> Option<Stop> {
         let Range { limit, detail, .. } = self.range;
+        // A count needs no older version of a key that was created before the snapshot, and still exists.
+        let is_counted =
+            detail == Detail::Count && version.exists() && version.created < self.before.revision;
+
         // The stamp is tested first, because a tombstone that is too new may hide a visible version.
-        if version.stamp >= self.before {
+        if version.stamp >= self.before && !is_counted {
             return Some(Stop::At(ResponseStage::Before(version.stamp)));
         } else if !version.exists() {
             return None;

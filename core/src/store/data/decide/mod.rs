@@ -5,16 +5,18 @@
 //! the keys that the request changes, so that corruption there fails only this request. Corruption that
 //! is first found while the record is applied halts the store.
 
+mod lists;
+
 use super::compare::Comparer;
 use super::long::{is_long, names};
 use super::private::GUARD_SLOT;
 use super::quota::Demand;
 use super::response::{FirstChange, ResponseCursor};
-use super::rows::{Lease, SavedResult, Stamp, Table, Version};
+use super::rows::{SavedResult, Stamp, Table, Version};
 use super::{Data, StepError, revoked};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Rid;
-use crate::store::limits::Format;
+use crate::store::limits::{Format, SERVES_LARGE};
 use crate::store::protocol::extension::{Extension, StoreStatus};
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::parsed::{InternalRequest, Parsed, Txn};
@@ -228,7 +230,7 @@ impl Decider {
                 if lease != LeaseId::NONE && !is_own {
                     data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
                 }
-                let is_new = data.newest(key, |version| version.exists())? != Some(true);
+                let is_new = !data.has_key(key)?;
                 if is_long(key) {
                     if is_new && self.branches < names::levels(key.len()) {
                         data.verify_branch(key, self.branches)?;
@@ -328,7 +330,7 @@ impl Decider {
                 // A renewal is logged, or the next leader could expire the lease early.
                 return Ok(Some(Verdict::Record));
             }
-            Control::Leases(above) => return self.list_leases(data, above, response),
+            Control::Leases(above) => return self.list_leases(data, above, &mut [], response),
             Control::Usage => _ = response.add(&Piece::Usage(data.usage())),
         }
         Ok(Some(Verdict::Respond))
@@ -352,7 +354,21 @@ impl Decider {
                 return self.grant(id, time_ms, response);
             }
             Extension::Grant { .. } => self.succeeded = false,
-            Extension::KeysOf { lease, above } => return self.list_keys(data, (lease, above), response),
+            Extension::KeysOf { lease, above } => {
+                return self.list_keys(data, lease, above, &mut [], response);
+            }
+            Extension::ManyKeysOf { lease, above } if SERVES_LARGE => {
+                let step = data.with_list(|data, list| self.list_keys(data, lease, above, list, response));
+                return lists::end_at_cache_miss(step, response);
+            }
+            Extension::ManyLeases { above } if SERVES_LARGE => {
+                let step = data.with_list(|data, list| self.list_leases(data, above, list, response));
+                return lists::end_at_cache_miss(step, response);
+            }
+            Extension::AwaitDeletion { key } if SERVES_LARGE => self.succeeded = !data.has_key(key)?,
+            Extension::ManyKeysOf { .. } | Extension::ManyLeases { .. } | Extension::AwaitDeletion { .. } => {
+                return Err(Failure::Malformed.into());
+            }
             Extension::Advance(revision) if revision > data.counters.revision => {
                 self.advance = revision;
                 return self.go_to(Stage::Space);
@@ -416,68 +432,6 @@ impl Decider {
         ));
         self.adds_result = found.is_none();
         found.map_or_else(|| self.go_to(Stage::Space), |_| Ok(Some(Verdict::Respond)))
-    }
-
-    /// Lists a lease's keys, one per step.
-    fn list_keys(
-        &mut self,
-        data: &mut Data<'_, '_>,
-        (lease, above): (LeaseId, &[u8]),
-        response: &mut ResponseCursor,
-    ) -> Decided {
-        let prefix = Table::Attached.key(&[&lease.0.to_be_bytes()]);
-        if self.cursor.is_empty() {
-            if !lease.is_of_mount() {
-                data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
-            }
-            data.start_at(&mut self.cursor, &prefix, above);
-            skip_row(&mut self.cursor);
-        }
-        match data.seek(&mut self.cursor, &prefix)? {
-            Scanned::More => {}
-            Scanned::End => return Ok(Some(Verdict::Respond)),
-            Scanned::Stopped if !self.has_lease(data, lease)? => skip_row(&mut self.cursor),
-            Scanned::Stopped if data.tail_at(&self.cursor).is_some() => {
-                response.end_at_long_key(&self.cursor);
-                return Ok(Some(Verdict::Respond));
-            }
-            Scanned::Stopped if !response.add_key(&self.cursor[prefix.len()..]) => {
-                return Ok(Some(Verdict::Respond));
-            }
-            Scanned::Stopped => skip_row(&mut self.cursor),
-        }
-        Ok(None)
-    }
-
-    fn list_leases(
-        &mut self,
-        data: &mut Data<'_, '_>,
-        above: LeaseId,
-        response: &mut ResponseCursor,
-    ) -> Decided {
-        if self.cursor.is_empty() {
-            self.cursor = Lease::key(above);
-            skip_row(&mut self.cursor);
-        }
-        let ends = data.lease_ends();
-        let now = data.lease_clock.now;
-        let is_lease = |row: &[u8]| Table::Leases.within(row).is_some();
-        let scanned = data.scan_while(&mut self.cursor, is_lease, |row, value| {
-            let id = LeaseId(Table::Leases.number(row)?.0);
-            let lease = Lease::decode(value)?;
-            let time_ms = lease.time_ms;
-            let left_ms = ends(&lease).since(now).as_millis_ceil();
-            Some(if response.add(&Piece::Lease { id, time_ms, left_ms }) {
-                Flow::Next
-            } else {
-                Flow::Stop
-            })
-        })?;
-        if scanned == Scanned::More {
-            return Ok(None);
-        }
-        response.end_list(scanned == Scanned::Stopped);
-        Ok(Some(Verdict::Respond))
     }
 
     /// Decides an expiry or a mount cleanup. A lease may have been renewed or revoked since the scan.
