@@ -188,18 +188,21 @@ async fn list(context: AuthContext) -> Result<LeasesResponse> {
     let mut all = Vec::<Lease>::new();
     let mut memory = caller.account.open(Resource::ResponseBytes);
     let revision = loop {
-        let next = Control::Leases(all.last().map_or(LeaseId::NONE, |last| last.id));
-        let reply = caller
-            .store()
-            .control(caller.requester(), Lanes::Ordinary, next)
-            .await?;
+        let above = all.last().map_or(LeaseId::NONE, |last| last.id);
+        let reply = caller.store().leases_above(caller.requester(), above).await?;
         memory.grow(size_of_val(&reply.leases[..]))?;
         all.extend(&reply.leases);
         if !reply.has_more() {
             break reply.revision;
         }
     };
-    for leases in all.chunks(CHECKS_AT_ONCE) {
+
+    let to_check = if context.rights().is_unlimited() {
+        &[]
+    } else {
+        &all[..]
+    };
+    for leases in to_check.chunks(CHECKS_AT_ONCE) {
         try_join_all(
             leases
                 .iter()

@@ -1,21 +1,14 @@
-//! Iterates over the keys attached to a lease, for `LeaseTimeToLive` and permission checks.
+//! Lists the keys attached to a lease, for `LeaseTimeToLive` and permission checks, and the leases.
 //!
-//! The store's `KeysOf` request returns at most seven keys. So where a lease's keys are dense, this reads
-//! ordinary ranges and filters them. A permission check can also skip whole permitted intervals.
+//! Each page is a long list if the leader can send one, and a short one otherwise. A permission check can
+//! also skip whole permitted intervals.
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{Detail, Entry, Extension, Keys, LeaseId, Op, Range};
+use ostrakon_core::store::LongList;
+use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
 
-use super::{Lanes, Requester, Store};
+use super::{Lanes, Reply, Requester, Store};
 use crate::error::{Error, Result};
-
-/// The range limit doubles between these bounds while the lease's keys are dense.
-const RANGE_KEYS_MIN: u64 = 64;
-const RANGE_KEYS_MAX: u64 = 4_096;
-/// They count as dense if at least one in this many keys has the lease.
-const SPARSENESS_MAX: u64 = 16;
-/// The number of `KeysOf` requests before the first range, and after a sparse one.
-const PLAIN_REQUESTS: u32 = 8;
 
 /// A position may be padded to this length, which every store allows.
 const PADDED_BYTES: usize = 64;
@@ -27,8 +20,6 @@ pub(crate) struct LeaseKeys<'a> {
     lease: LeaseId,
     /// The cursor: keys up to and including it are done. `None` at the end.
     position: Option<Vec<u8>>,
-    plain_requests: u32,
-    range_keys: u64,
 }
 
 impl Store {
@@ -44,25 +35,45 @@ impl Store {
             lanes,
             lease,
             position: Some(Vec::new()),
-            plain_requests: PLAIN_REQUESTS,
-            range_keys: RANGE_KEYS_MIN,
         }
     }
+
+    /// A page of the leases above this id, in `Reply::leases`.
+    pub(crate) async fn leases_above(&self, requester: Requester<'_>, above: LeaseId) -> Result<Reply> {
+        let request = Extension::ManyLeases { above };
+        match self.extension(requester, Lanes::Ordinary, request).await {
+            Err(Error::Invalid(_)) => {
+                self.control(requester, Lanes::Ordinary, Control::Leases(above))
+                    .await
+            }
+            reply => {
+                let mut reply = reply?;
+                let list = take_long_list(&mut reply)?;
+                reply.leases = LongList(&list).leases().map(Lease::from).collect();
+                Ok(reply)
+            }
+        }
+    }
+}
+
+fn take_long_list(reply: &mut Reply) -> Result<Bytes> {
+    let list = reply.results.last_mut().and_then(|result| result.entries.pop());
+    Ok(list.ok_or(kv::Error::BadAnswer)?.value.into())
 }
 
 impl LeaseKeys<'_> {
     /// The next batch of keys, possibly empty, or `None` at the end. Fails if the lease has expired.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>> {
-        let Some(above) = self.position.clone() else {
+        let Some(above) = self.position.take() else {
             return Ok(None);
         };
-        // Ranges use the ordinary request slots, for which a keep-alive must not wait.
-        let entries = if self.plain_requests == 0 && self.lanes == Lanes::Ordinary {
-            self.read_range(&above).await?
-        } else {
-            self.read_attached(&above).await?
+
+        let (keys, has_more) = match self.read_long_list(&above).await {
+            Err(Error::Invalid(_)) => self.read_short_list(&above).await?,
+            page => page?,
         };
-        Ok(Some(entries.into_iter().map(|entry| entry.key.into()).collect()))
+        self.position = has_more.then(|| keys.last().map_or(above, |last| last.to_vec()));
+        Ok(Some(keys))
     }
 
     /// Skips ahead to `end`. A few keys just below it may still be returned.
@@ -72,43 +83,25 @@ impl LeaseKeys<'_> {
         }
     }
 
-    async fn read_attached(&mut self, above: &[u8]) -> Result<Vec<Entry>> {
-        let request = Extension::KeysOf {
-            lease: self.lease,
-            above,
-        };
+    /// Also returns whether more keys follow.
+    async fn read_long_list(&self, above: &[u8]) -> Result<(Vec<Bytes>, bool)> {
+        let lease = self.lease;
+        let request = Extension::ManyKeysOf { lease, above };
         let mut reply = self.store.extension(self.requester, self.lanes, request).await?;
-        let found = reply.results.pop().unwrap_or_default();
-        self.position = found
-            .more
-            .then(|| found.entries.last().map_or(above, |last| &last.key).to_vec());
-        self.plain_requests = self.plain_requests.saturating_sub(1);
-        Ok(found.entries)
+
+        let list = take_long_list(&mut reply)?;
+        let keys = LongList(&list).keys().map(|key| list.slice_ref(key));
+        Ok((keys.collect(), reply.has_more()))
     }
 
-    async fn read_range(&mut self, above: &[u8]) -> Result<Vec<Entry>> {
-        let range = Range {
-            limit: self.range_keys,
-            detail: Detail::Keys,
-            ..Range::of(Keys::From(above))
-        };
-        let mut entries = match self
-            .store
-            .txn(self.requester, &[], [&[Op::Range(range)], &[]])
-            .await
-        {
-            // The corruption may affect only unrelated keys, so fall back to `KeysOf`.
-            Err(Error::Corrupt) => Vec::new(),
-            reply => reply?.results.pop().unwrap_or_default().entries,
-        };
-        self.position = Some(entries.last().map_or(above, |last| &last.key).to_vec());
-        entries.retain(|entry| entry.lease == self.lease && *entry.key > *above);
-        (self.range_keys, self.plain_requests) = if entries.len() as u64 * SPARSENESS_MAX >= self.range_keys {
-            (RANGE_KEYS_MAX.min(2 * self.range_keys), 0)
-        } else {
-            (RANGE_KEYS_MIN, PLAIN_REQUESTS)
-        };
-        Ok(entries)
+    async fn read_short_list(&self, above: &[u8]) -> Result<(Vec<Bytes>, bool)> {
+        let lease = self.lease;
+        let request = Extension::KeysOf { lease, above };
+        let mut reply = self.store.extension(self.requester, self.lanes, request).await?;
+
+        let found = reply.results.pop().unwrap_or_default();
+        let keys = found.entries.into_iter().map(|entry| entry.key.into());
+        Ok((keys.collect(), found.more))
     }
 }
 

@@ -180,7 +180,7 @@ impl Connection {
 
     /// Like [`send`](Self::send), for the requests that [`Request`] lacks.
     pub fn send_extension(&self, request: &Extension<'_>) -> Answer {
-        self.send_encoded(false, |bytes| request.encode(bytes))
+        self.send_encoded(may_wait(request), |bytes| request.encode(bytes))
     }
 
     /// Like [`send`](Self::send), but the request fails as [`STALE`](super::Failure::STALE) unless the
@@ -194,7 +194,7 @@ impl Connection {
     /// Like [`send_if`](Self::send_if), for an extension.
     pub fn send_extension_if(&self, private_version: u64, request: &Extension<'_>) -> Answer {
         self.send_encoded(
-            false,
+            may_wait(request),
             with_precondition(private_version, |bytes| request.encode(bytes)),
         )
     }
@@ -243,6 +243,11 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+/// Whether the request may stay without a response for any time, as a watch does.
+const fn may_wait(request: &Extension<'_>) -> bool {
+    matches!(request, Extension::AwaitDeletion { .. })
 }
 
 fn with_precondition(

@@ -3,7 +3,7 @@
 
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::{Compare, Connection, Error, Failure, Field, Keys, LeaseId, Op, Part, Relation, Role};
+use super::{Compare, Connection, Error, Extension, Failure, Field, Keys, LeaseId, Op, Part, Relation, Role};
 use crate::clock;
 
 /// The minimum time from a leader's receipt of a request until it may evict that client.
@@ -43,6 +43,8 @@ pub struct Lock {
     token: u64,
     tenure: Tenure,
     lease: LeaseId,
+    /// When the lease was requested. It cannot have begun earlier.
+    asked_at: Instant,
 }
 
 /// Each method returns an [`Error`] if the store refuses a request, or if the connection ends.
@@ -73,6 +75,7 @@ impl Connection {
     }
 
     fn put_lock(&self, key: &[u8], value: &[u8], tenure: Tenure) -> Result<Result<Lock, u64>, Error> {
+        let asked_at = clock::now();
         let lease = match tenure {
             Tenure::Mount => self.own_lease(),
             Tenure::LeaseMs(time_ms) => self.grant(time_ms)?.id,
@@ -93,11 +96,22 @@ impl Connection {
             token: outcome.revision,
             tenure,
             lease,
+            asked_at,
         }))
     }
 
-    /// Also returns if revision `from` has been compacted, so that the caller tries again.
+    /// Waits until it is this client's turn to try again. The key existed just before revision `from`.
     fn wait_for_deletion(&self, key: &[u8], from: u64) -> Result<(), Error> {
+        let turn = self.send_extension(&Extension::AwaitDeletion { key });
+        match turn.collect::<Result<Vec<_>, _>>() {
+            // Firmware and 0.9.1 keep no queue of waiters.
+            Err(Error::Store(Failure::Malformed)) => self.watch_for_deletion(key, from),
+            parts => parts.map(drop),
+        }
+    }
+
+    /// Also returns if revision `from` has been compacted, so that the caller tries again.
+    fn watch_for_deletion(&self, key: &[u8], from: u64) -> Result<(), Error> {
         for part in self.watch(Keys::One(key), from) {
             match part {
                 Ok(Part::Entry(Role::Deleted, _)) | Err(Error::Store(Failure::Compacted(_))) => break,
@@ -121,6 +135,11 @@ impl Lock {
     /// The fencing token: the revision that created the key. Each later holder has a higher one.
     pub const fn token(&self) -> u64 {
         self.token
+    }
+
+    /// The lock cannot expire before this time, even without a confirmation.
+    pub(crate) fn first_deadline(&self) -> Instant {
+        self.asked_at + self.tenure.safe_time()
     }
 
     /// Asks whether the lock is still held, and keeps its lease alive. `None` if it is lost.

@@ -42,6 +42,7 @@ mod connection;
 mod dispatcher;
 mod error;
 mod local;
+mod lists;
 mod lock;
 mod mailbox;
 mod polled;

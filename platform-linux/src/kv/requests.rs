@@ -93,44 +93,6 @@ impl Connection {
         Ok(parts.into_iter().find_map(lease_of))
     }
 
-    /// The keys attached to this lease, sorted. The list is paginated, so a key that is attached or
-    /// detached meanwhile may or may not appear.
-    pub fn keys_of(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
-        let mut keys = Vec::new();
-        let mut has_more = true;
-        while std::mem::take(&mut has_more) {
-            let above = keys.last().map_or(&[][..], Vec::as_slice);
-            for part in self.send_extension(&Extension::KeysOf { lease, above }) {
-                match part? {
-                    Part::Entry(_, entry) => keys.push(entry.key),
-                    Part::Done { more, .. } => has_more = more,
-                    _ => {}
-                }
-            }
-        }
-        Ok(keys)
-    }
-
-    /// Visits all leases, one page per request.
-    #[doc(hidden)]
-    pub fn each_lease<E: From<Error>>(&self, mut visit: impl FnMut(Lease) -> Result<(), E>) -> Result<(), E> {
-        let mut above = LeaseId::NONE;
-        let mut has_more = true;
-        while std::mem::take(&mut has_more) {
-            for part in self.send(&Request::Control(Control::Leases(above))) {
-                match part? {
-                    Part::Lease(lease) => {
-                        above = lease.id;
-                        visit(lease)?;
-                    }
-                    Part::Done { more, .. } => has_more = more,
-                    _ => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// The fingerprint of an unfinished import's input. It is empty if there is no such import.
     pub(crate) fn import_mark(&self) -> Result<Vec<u8>, Error> {
         match self.private(IMPORT_SLOT) {

@@ -156,31 +156,18 @@ fn keys(One { target, id }: &One) -> Result<Exit, CommandError> {
             printable(key)
         }
     };
+
     let keys = target.volume.join()?.keys_of(*id)?;
-    Ok(keys
-        .iter()
-        .map(|key| print_text(&line(key)))
-        .find(|&exit| exit != Exit::Done)
-        .unwrap_or(Exit::Done))
+    if keys.is_empty() {
+        return Ok(Exit::Done);
+    }
+    Ok(print_text(&keys.iter().map(line).collect::<Vec<_>>().join("\n")))
 }
 
-/// Lists all leases, one page per request.
 fn list(target: &Target) -> Result<Exit, CommandError> {
     let session = target.volume.join()?;
     let mut output = Output::new(target.json, Style::List);
-    let mut last = LeaseId::NONE;
-    let mut has_more = true;
-    while std::mem::take(&mut has_more) {
-        for part in session.send(&Request::Control(Control::Leases(last))) {
-            match part? {
-                Part::Done { more, .. } => has_more = more,
-                part @ Part::Lease(lease) => {
-                    last = lease.id;
-                    output.print(&part)?;
-                }
-                _ => {}
-            }
-        }
-    }
+
+    session.each_lease(|lease| output.print(&Part::Lease(lease)))?;
     output.finish().map(|_| Exit::Done)
 }

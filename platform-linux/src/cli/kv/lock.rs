@@ -176,11 +176,14 @@ fn acquire(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lo
                 store.lock(key, value, tenure)?
             }
         };
-        // After a slow confirmation too little time is left, so confirm again.
-        while let Some(until) = lock.confirm(store)? {
+
+        // After a slow response too little time is left, so confirm the lock first.
+        let mut deadline = Some(lock.first_deadline());
+        while let Some(until) = deadline {
             if until.since(clock::now()).0 >= tenure.safe_time().0 / 2 {
                 return Ok(Some((lock, until)));
             }
+            deadline = lock.confirm(store)?;
         }
     }
 }
