@@ -57,6 +57,8 @@ pub struct Board {
     last_polls: BTreeMap<MountId, LastPoll>,
     inbox: Inbox,
     roster_server: RosterServer,
+    /// Whether a command has arrived that the hosts have not been told of.
+    has_new_command: bool,
 }
 
 impl Board {
@@ -75,6 +77,11 @@ impl Board {
 
     pub(super) const fn marker_server(&mut self) -> &mut MarkerServer {
         &mut self.marker_server
+    }
+
+    /// Whether the voters should poll at once, because an operator waits for them. Clears that state.
+    pub(super) fn take_new_command(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_command) | std::mem::take(&mut self.roster_server.has_new_command)
     }
 
     /// See [`MarkerServer::prepare_stop`].
@@ -136,6 +143,7 @@ impl Board {
             }
             Ok(ExtendedMessage::Standby(command)) => {
                 self.extras.standby_commands.insert(command.host, command);
+                self.has_new_command = true;
                 self.publish();
             }
             Err(_) => {
@@ -151,6 +159,8 @@ impl Board {
     }
 
     fn handle_message(&mut self, now: Instant, from: MountId, message: Message) {
+        self.has_new_command |= !matches!(message, Message::Report(_));
+
         let Bulletin {
             directives,
             hosts,

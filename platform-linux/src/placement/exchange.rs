@@ -13,6 +13,9 @@ use super::board;
 use super::chunks::{Commands, PUT_CHUNK_BYTES};
 use crate::host::{HeapMemory, HostEvent};
 
+/// The first pause of an exchange that expects news soon.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Request {
     None,
@@ -27,6 +30,10 @@ pub(super) struct Exchange {
     is_unsupported: bool,
     /// The poll interval.
     interval: Duration,
+    /// The pause after the next poll that brings nothing new. It grows up to `interval`.
+    pause: Duration,
+    /// Whether the leader has news, so that the next poll is due at once.
+    is_urged: bool,
     request: Request,
     next_at: Instant,
     /// The message that is being sent, and how many of its bytes the leader has acknowledged.
@@ -47,12 +54,25 @@ impl Exchange {
             commands,
             is_unsupported: false,
             interval,
+            pause: interval,
+            is_urged: false,
             request: Request::None,
             next_at: Instant(0),
             outgoing: None,
             version: 0,
             incoming: Vec::new(),
         }
+    }
+
+    /// Begins with short pauses, for a command that waits for the cluster to react.
+    pub(super) const fn eager(mut self) -> Self {
+        self.pause = SHORTEST_PAUSE;
+        self
+    }
+
+    /// Polls again at once, even if a poll is in flight, because its response may predate the news.
+    pub(super) const fn urge(&mut self) {
+        self.is_urged = true;
     }
 
     /// Returns whether the event is the response to our request, and records it if so.
@@ -114,7 +134,9 @@ impl Exchange {
     }
 
     fn receive_chunk(&mut self, now: Instant, answer: &[u8]) -> Option<Vec<u8>> {
-        self.next_at = now + self.interval;
+        self.next_at = now + self.pause;
+        self.pause = (self.pause + Duration(self.pause.0 / 8)).min(self.interval);
+
         let (&version, rest) = answer.split_first_chunk()?;
         let (&total, chunk) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
         let version = u64::from_le_bytes(version);
@@ -147,9 +169,12 @@ impl Exchange {
         now: Instant,
         mount: &mut Mount<HeapMemory, S>,
     ) -> Option<Instant> {
-        if self.request != Request::None || now < self.next_at {
+        if self.request != Request::None || (now < self.next_at && !self.is_urged) {
             return (self.request == Request::None).then_some(self.next_at);
         }
+        // A message that is being sent is followed by a poll anyway.
+        self.is_urged = false;
+
         let encode_u16 = |number: usize| (number as u16).to_le_bytes();
         let id = match &self.outgoing {
             Some((message, sent)) => {

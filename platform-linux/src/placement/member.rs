@@ -402,6 +402,11 @@ impl Member {
         }
     }
 
+    /// Fetches the bulletin without waiting for the next poll.
+    pub(super) const fn poll_at_once(&mut self) {
+        self.exchange.urge();
+    }
+
     /// The second half: sends this host's report. Returns the next deadline.
     pub(super) fn send_report(&mut self, now: Instant, mount: &mut VoterMount) -> Option<Instant> {
         self.reporter.collect_result();

@@ -95,8 +95,8 @@ impl Poller {
     pub(super) const fn new(subject: Subject, until: Instant, timeout: Duration) -> Self {
         Self {
             subject,
-            roster: Exchange::of(roster::COMMANDS, POLL_INTERVAL),
-            bulletin: Exchange::new(POLL_INTERVAL),
+            roster: Exchange::of(roster::COMMANDS, POLL_INTERVAL).eager(),
+            bulletin: Exchange::new(POLL_INTERVAL).eager(),
             outbox: None,
             has_update: false,
             reply: None,

@@ -3,13 +3,41 @@
 use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::HealthMonitor;
+use super::ports::Knocks;
 use crate::host::{HostEvent, LoopExtension, Order, Steering};
+use crate::placement::roster::Role;
 use crate::placement::{Member, NodeService, VoterMount};
 
 /// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
 pub(crate) struct VoterExtension<'a> {
     pub(crate) health: &'a mut HealthMonitor,
     pub(crate) member: Option<&'a mut Member>,
+}
+
+impl VoterExtension<'_> {
+    /// Spreads an operator's command without waiting for the next polls: the leader knocks, and every voter
+    /// that hears of it polls at once.
+    fn spread_news(&mut self, mount: &mut VoterMount) {
+        let board = mount.service().board();
+        let has_command = board.take_new_command();
+        if has_command {
+            let others = board.roster_server().roster().others();
+            let standbys = others.filter(|(_, voter)| voter.role != Role::OnlyVotes);
+            self.health.knocks = Knocks::at(standbys.map(|(_, voter)| voter.addr));
+        }
+
+        let has_knock = self.health.listener.take_knock();
+        if has_knock {
+            self.health.cloned_disk.handle_knock();
+        }
+
+        if has_command || has_knock {
+            self.health.exchange.urge();
+            if let Some(member) = &mut self.member {
+                member.poll_at_once();
+            }
+        }
+    }
 }
 
 impl LoopExtension<NodeService> for VoterExtension<'_> {
@@ -27,9 +55,8 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
     fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
         self.health.receive(now, mount);
         self.health.cloned_disk.receive(now, mount);
-        if self.health.listener.take_knock() {
-            self.health.cloned_disk.handle_knock();
-        }
+        self.spread_news(mount);
+
         let mut steering = Steering::default();
         if let Some(member) = &mut self.member {
             steering = member.decide(now, mount, acts, self.health.roster.as_ref());

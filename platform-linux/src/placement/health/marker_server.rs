@@ -1,28 +1,26 @@
 //! Tells the standbys of the leader's newest marker (see `write_proof`), and delays a planned stop or
 //! switchover until they have heard of a *final marker*, which follows every write before the stop request.
-//!
-//! A leader can only respond to requests. So it *knocks*: it connects to each standby's probe listener,
-//! and the standby asks at once. A knock carries no data, so a forged one costs only a request.
+//! The leader knocks (see `ports`), so that they ask at once.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use mio::net::TcpStream;
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use super::ports::Knocks;
 use super::write_proof::Marker;
 use crate::placement::MountId;
 use crate::placement::roster::{Role, Roster};
 
 /// How long a stop waits for the final marker's write, and then for the standbys. It exceeds their poll
-/// interval, because a firewall may drop the knock, and a standby on the leader's loopback does not listen.
+/// interval, because a firewall may drop the knock.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum Stage {
     Due,
     Writing { number: u64 },
-    Announcing { number: u64, _knocks: Vec<TcpStream> },
+    Announcing { number: u64, _knocks: Knocks },
     Done,
 }
 
@@ -116,7 +114,7 @@ impl MarkerServer {
             stop.deadline = if standbys.is_empty() { now } else { now + WAIT_MAX };
             stop.stage = Stage::Announcing {
                 number,
-                _knocks: standbys.into_iter().flat_map(TcpStream::connect).collect(),
+                _knocks: Knocks::at(standbys),
             };
         }
         Some(stop.deadline)

@@ -57,7 +57,7 @@ use self::departures::DepartureWatch;
 use self::fence_devices::FenceDevices;
 use self::handback::Handback;
 use self::handover::{HandoverTimer, Successor};
-use self::ports::{PortProbes, ProbeListener};
+use self::ports::{Knocks, PortProbes, ProbeListener};
 use self::space::{HistoryDrops, SpaceMonitor};
 use super::exchange::Exchange;
 use super::network::{Network, NetworkState, lost_link};
@@ -97,6 +97,7 @@ pub(crate) struct HealthMonitor {
     mirror: Option<Arc<MirrorHealthChannel>>,
     pub(crate) gateway: GatewayHealth,
     listener: ProbeListener,
+    knocks: Knocks,
     probes: PortProbes,
     /// Which voter cannot reach this host, and the remedy.
     port_fault: Option<String>,
@@ -157,6 +158,7 @@ impl HealthMonitor {
             mirror: None,
             gateway: GatewayHealth::default(),
             listener: ProbeListener::default(),
+            knocks: Knocks::default(),
             probes: PortProbes::default(),
             port_fault: None,
             handback: Handback::Idle,
@@ -314,12 +316,20 @@ impl HealthMonitor {
     fn poll_ports(&mut self, now: Instant, mount: &mut VoterMount, leads: bool, has_network: bool) {
         let id = mount.rid().value();
         let is_connected = mount.connected_to().is_some();
-        let remote_leader = mount.connected_to().and_then(|(server, addr)| {
-            let is_tested = !leads && self.own.ports_to_test(addr?).next().is_some();
-            Some(server.rid.value()).filter(|&leader| is_tested && leader != id)
-        });
-        self.listener.follow(remote_leader, self.own.addr, &self.orders);
-        self.own.listens = self.listener.is_open();
+        let leader = match mount.connected_to() {
+            Some((server, Some(addr))) if !leads && server.rid.value() != id => {
+                Some((server.rid.value(), addr))
+            }
+            _ => None,
+        };
+        let is_tested = leader.is_some_and(|(_, addr)| self.own.ports_to_test(addr).next().is_some());
+
+        // On the leader's own host nothing tests the port, but the leader still knocks.
+        let may_listen = |addr| is_tested || (self.own.role != Role::OnlyVotes && addr != self.own.addr);
+        let followed = leader.filter(|&(_, addr)| may_listen(addr)).map(|(id, _)| id);
+        self.listener.follow(followed, self.own.addr, &self.orders);
+        self.own.listens = is_tested && self.listener.is_open();
+
         // A leader's own copy is up to a poll interval old, for which a new standby would have to wait.
         let roster = if leads {
             Some(mount.service().board().roster_server().roster())
@@ -335,16 +345,17 @@ impl HealthMonitor {
         self.own.unreachable = self.probes.poll(now, (id, &self.own), roster);
         self.own.client_ports = self.probes.client_ports();
         self.port_fault = match roster {
-            Some(roster) if leads || remote_leader.is_some() => {
-                roster.blocked_port(&self.own).map(|port| port.to_string())
-            }
+            Some(roster) if leads || is_tested => roster.blocked_port(&self.own).map(|port| port.to_string()),
             _ => None,
         };
     }
 
     /// Whether this standby's port is still untested. A leader without a roster never tests it.
     fn awaits_probe(&self) -> bool {
-        self.listener.awaits_probe() && self.port_fault.is_none() && !self.exchange.is_unsupported()
+        self.own.listens
+            && self.listener.awaits_probe()
+            && self.port_fault.is_none()
+            && !self.exchange.is_unsupported()
     }
 
     /// Whether this host leads after a switchover, and no other voter can reach it.

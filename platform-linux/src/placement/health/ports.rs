@@ -2,7 +2,8 @@
 //! and every other voter connects to the addresses in its roster entry. No data is sent.
 //!
 //! The listener is needed because a firewall that rejects a connection looks like a port without one. A
-//! stopping leader also knocks on it (see `marker_server`).
+//! leader also *knocks* on it when it has news, because it can only respond to requests. The standby then
+//! asks at once. A knock carries no data, so a forged one costs only those requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -111,6 +112,21 @@ impl ProbeListener {
 impl Drop for ProbeListener {
     fn drop(&mut self) {
         self.close();
+    }
+}
+
+/// A leader's connection attempts at the standbys' listeners. Dropping this cancels them.
+#[derive(Debug, Default)]
+pub(super) struct Knocks {
+    _sockets: Vec<TcpStream>,
+}
+
+impl Knocks {
+    /// Never blocks. A standby that the knock does not reach hears the news at its next poll.
+    pub(super) fn at(standbys: impl IntoIterator<Item = SocketAddr>) -> Self {
+        Self {
+            _sockets: standbys.into_iter().flat_map(TcpStream::connect).collect(),
+        }
     }
 }
 

@@ -34,6 +34,8 @@ pub(in crate::placement) struct RosterServer {
     departures: Departures,
     /// The clients that have fetched the roster.
     pollers: BTreeSet<MountId>,
+    /// Whether a command has arrived that the voters have not been told of.
+    pub(in crate::placement) has_new_command: bool,
 }
 
 impl RosterServer {
@@ -89,6 +91,8 @@ impl RosterServer {
     }
 
     fn handle_message(&mut self, now: Instant, from: MountId, message: Message) {
+        self.has_new_command |= !matches!(message, Message::Voter(_));
+
         let voters = &mut self.roster.voters;
         match message {
             Message::Voter(voter) if voters.len() < HOSTS_MAX || voters.contains_key(&from) => {

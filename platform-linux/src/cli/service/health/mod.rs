@@ -112,11 +112,13 @@ impl<'a> Health<'a> {
             absent.map(|&(addr, _)| addr).collect()
         };
         let is_replicated = volume.mirror().is_some();
+        // A voter that has left cleanly has no record in the client table, and will not report.
+        let is_mounted = |addr: &SocketAddr| known.iter().any(|(other, id)| other == addr && id.is_some());
         let is_settled = |view: &ClusterView<'_>| {
             let leader = view.leader().and_then(|host| host.voter);
             // A stopping leader waits for this client to leave.
             view.is_leader_stopping()
-                || absent_from(view).is_empty()
+                || !absent_from(view).iter().any(is_mounted)
                     && !view.hosts.iter().copied().any(HostView::is_checking)
                     && leader.is_none_or(|voter| voter.store.is_some() == has_store)
                     && view.replicas().is_some() == is_replicated
