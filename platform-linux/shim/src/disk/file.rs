@@ -125,6 +125,8 @@ impl OpenError {
 pub struct DeviceFile {
     file: Arc<Descriptor>,
     read_timeout: Option<Duration>,
+    /// Runs the reads that have a timeout.
+    reader: bounded::Caller,
     path: PathBuf,
     kind: DeviceKind,
     caching: Caching,
@@ -248,6 +250,7 @@ impl DeviceFile {
         Ok(Self {
             file: Arc::new(file),
             read_timeout: None,
+            reader: bounded::Caller::default(),
             path: path.to_owned(),
             kind,
             caching,
@@ -477,7 +480,8 @@ impl DeviceFile {
             return work(&self.file);
         };
         let file = Arc::clone(&self.file);
-        bounded::call(&self.path, limit, move |_| work(&file)).map_err(|_| Errno::TIMEDOUT)?
+        let result = self.reader.call(&self.path, limit, move |_| work(&file));
+        result.map_err(|_| Errno::TIMEDOUT)?
     }
 
     /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
