@@ -21,6 +21,7 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
+use super::cpu_share::CpuShare;
 use super::embedded::EmbeddedClient;
 use super::fence_log::FenceLog;
 use super::hooks::environment;
@@ -269,8 +270,8 @@ impl<S: Service> Host<S> {
     ) -> io::Result<Unmounted> {
         // Without these privileges, other users can delay a leader until it is fenced. A plain client never
         // leads, and may be a small part of a large application.
+        let is_realtime = self.is_voter && kernel::set_realtime_priority(kernel::Priority::Loop).is_ok();
         if self.is_voter {
-            let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
             let _ = memory_lock::lock_memory(true);
         }
 
@@ -278,6 +279,7 @@ impl<S: Service> Host<S> {
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut driver = Driver::new(&mut self.system, &mut events);
         driver.heartbeat = self.heartbeat.as_mut().map(|heartbeat| (heartbeat, Instant(0)));
+        driver.cpu_share = is_realtime.then(CpuShare::default);
         let mut deadline = Some(clock::now());
         loop {
             driver.wait(mount, deadline);
@@ -305,6 +307,8 @@ pub(super) struct Driver<'a> {
     events: &'a mut Events,
     /// The heartbeat, and when it is next due.
     heartbeat: Option<(&'a mut Heartbeat, Instant)>,
+    /// `None` without real-time priority.
+    cpu_share: Option<CpuShare>,
     /// The error, if waiting for events has failed.
     failed: Option<io::Error>,
 }
@@ -320,6 +324,11 @@ impl Platform for Driver<'_> {
         let wait = system.begin_wait(earliest(&[deadline, beat_at]));
         if let Some(guard) = &system.guard {
             guard.end_round();
+        }
+        if let Some(share) = &mut self.cpu_share
+            && let Some(pause) = share.pause_before(clock::now(), wait)
+        {
+            std::thread::sleep(clock::std_duration(pause));
         }
         self.failed = system.take_events(self.events, wait).err();
         if let Some(guard) = &system.guard {
@@ -453,6 +462,7 @@ impl<'a> Driver<'a> {
             emitted: Vec::new(),
             events,
             heartbeat: None,
+            cpu_share: None,
             failed: None,
         }
     }

@@ -9,6 +9,7 @@
 //! - [`Host`] (in `driver`): the loop. It drives core's `Mount` through the `Platform` trait.
 //! - `embedded`: a plain (non-voting) client that another program's event loop drives.
 //! - `system`: the loop's I/O resources and state.
+//! - `cpu_share`: short pauses during long work at real-time priority.
 //! - `DeviceHandle`: the mount's device, for other threads.
 //! - `mirror`: the devices and the replication link in replicated mode.
 //! - `LoopExtension`: an extension of the loop, which decides whether a leader runs its service.
@@ -23,6 +24,7 @@
 
 mod commands;
 mod component;
+mod cpu_share;
 mod device_handle;
 mod driver;
 mod embedded;
