@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use ostrakon_linux::gateway_support::{ENDED_LEASE_MS, Sorted, Sorter, Users};
+use ostrakon_linux::gateway_support::{ENDED_LEASE_MS, Sorted, Sorter, Users, Window};
 use ostrakon_linux::kv::{self, Connection, Keys, LeaseId, Op, Part, Range, Request};
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -18,8 +17,8 @@ use super::bolt::{Meta, Writer};
 use super::schema::{self, Directory, Lease, Named, RevisionKey, decode};
 use crate::store::{key_value, lease_id};
 
-/// The chunk size, as in etcd.
-const PART_BYTES: usize = 32 << 10;
+/// The size of a chunk of the response, and of the spool file's buffer.
+const PART_BYTES: usize = 128 << 10;
 
 pub(crate) enum SaveError {
     Store(kv::Error),
@@ -55,7 +54,8 @@ pub(crate) struct Capture {
 impl Capture {
     pub(crate) fn of(store: &Connection, is_abandoned: impl Fn() -> bool) -> Result<Self, SaveError> {
         let users = Users::read(store)?;
-        let mut records = BufWriter::new(tempfile::tempfile()?);
+        let mut records = BufWriter::with_capacity(PART_BYTES, tempfile::tempfile()?);
+        let mut record = Vec::new();
         let mut offset = 0;
         let mut order = Sorter::default();
         let mut leases = Sorter::default();
@@ -75,7 +75,8 @@ impl Capture {
                         add_lease(&mut leases, entry.lease, ENDED_LEASE_MS)?;
                     }
                     let modified = entry.modified;
-                    let record = key_value(entry).encode_to_vec();
+                    record.clear();
+                    key_value(entry).encode(&mut record).expect("a vector grows");
                     let location = [modified, offset, record.len() as u64].map(u64::to_be_bytes);
                     order.insert(location.as_flattened(), &[])?;
                     records.write_all(&record)?;
@@ -138,15 +139,20 @@ impl Capture {
     }
 
     fn write_keys(&mut self, writer: &mut Writer<impl Write>, reads: bool) -> io::Result<()> {
+        let mut records = Window::new(&self.records)?;
+        let mut blank = Vec::new();
         let mut last = RevisionKey::first_of(1);
         for entry in self.order.iter() {
             let (location, _) = entry?;
             let [revision, offset, length] =
                 [0, 1, 2].map(|index| u64::from_be_bytes(location.as_chunks().0[index]));
-            let mut record = vec![0; length as usize];
-            if reads {
-                self.records.read_exact_at(&mut record, offset)?;
-            }
+            let record = if reads {
+                records.read(offset, length as usize)?
+            } else {
+                blank.resize(length as usize, 0);
+                &blank
+            };
+
             last = if revision == last.revision {
                 RevisionKey {
                     sub_revision: last.sub_revision + 1,
@@ -155,7 +161,7 @@ impl Capture {
             } else {
                 RevisionKey::first_of(revision)
             };
-            writer.put(&last.encode(), &record)?;
+            writer.put(&last.encode(), record)?;
         }
         // etcd's tools take the revision from the last change, so add a tombstone for the empty key,
         // which no client can use.

@@ -109,6 +109,19 @@ pub(crate) fn keep_exit_codes() {
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
 
+/// Lets the allocator keep this much freed memory, and serve requests of up to half of it from there. glibc
+/// would otherwise return each large buffer to the kernel, and the next one would fault all its pages in again.
+pub(crate) fn keep_freed_memory(bytes: i32) {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `mallopt` locks the allocator, and ignores a value that is out of range.
+    unsafe {
+        libc::mallopt(libc::M_TRIM_THRESHOLD, bytes);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, bytes / 2);
+    }
+    #[cfg(not(target_env = "gnu"))]
+    let _ = bytes;
+}
+
 /// Writes back a disk's dirty pages, and waits for that. Does not flush the disk's own write cache,
 /// because that would wait for the writes of all its users.
 pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {

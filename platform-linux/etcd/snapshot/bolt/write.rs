@@ -24,24 +24,50 @@ pub(in crate::snapshot) struct Writer<W> {
 
 /// The keys with their values. In a branch, the value is the number of the child's page.
 #[derive(Default)]
-struct Node(Vec<(Vec<u8>, Vec<u8>)>);
+struct Node {
+    /// Each key, followed by its value.
+    bytes: Vec<u8>,
+    /// The lengths of each key and value.
+    lengths: Vec<(usize, usize)>,
+}
 
 impl Node {
     fn fits(&self, key: &[u8], value: &[u8]) -> bool {
-        let used: usize = self
-            .0
-            .iter()
-            .map(|(key, value)| UNIT_BYTES + key.len() + value.len())
-            .sum();
+        let used = self.lengths.len() * UNIT_BYTES + self.bytes.len();
         2 * UNIT_BYTES + used + key.len() + value.len() <= PAGE_BYTES
     }
 
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.lengths.push((key.len(), value.len()));
+    }
+
+    /// Moves the last entry to a node of its own.
+    fn split_off_last(&mut self) -> Self {
+        let lengths = Vec::from_iter(self.lengths.pop());
+        let last_bytes: usize = lengths.iter().map(|(key, value)| key + value).sum();
+        let bytes = self.bytes.split_off(self.bytes.len() - last_bytes);
+        Self { bytes, lengths }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = &self.bytes[..];
+        self.lengths.iter().map(move |&(key_bytes, value_bytes)| {
+            let entry;
+            (entry, rest) = rest.split_at(key_bytes + value_bytes);
+            entry.split_at(key_bytes)
+        })
+    }
+
     fn encode(&self, kind: u16, flags: u32) -> Vec<u8> {
-        let mut elements = Vec::new();
-        let mut data = Vec::<u8>::new();
-        for (index, (key, value)) in self.0.iter().enumerate() {
+        let count = self.lengths.len();
+        let mut elements = Vec::with_capacity(count * UNIT_BYTES + self.bytes.len());
+        let mut data = Vec::<u8>::with_capacity(self.bytes.len());
+
+        for (index, (key, value)) in self.entries().enumerate() {
             // A key's position is relative to its element.
-            let position = (self.0.len() - index) * UNIT_BYTES + data.len();
+            let position = (count - index) * UNIT_BYTES + data.len();
             let [position, key_bytes, value_bytes] = [position, key.len(), value.len()].map(|n| n as u32);
             data.extend(key);
             if kind == BRANCH {
@@ -56,6 +82,7 @@ impl Node {
                 data.extend(value);
             }
         }
+
         elements.append(&mut data);
         elements
     }
@@ -79,7 +106,7 @@ impl<W: Write> Writer<W> {
 
     /// Adds a key to the current bucket. Keys must be strictly ascending.
     pub(in crate::snapshot) fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        self.add(0, key.to_vec(), value.to_vec())
+        self.add(0, key, value)
     }
 
     /// Finishes the current bucket, and gives it this name.
@@ -97,9 +124,12 @@ impl<W: Write> Writer<W> {
 
     pub(in crate::snapshot) fn finish(mut self) -> io::Result<Meta> {
         self.buckets.sort_unstable();
-        let entry = |&(name, root): &(&[u8], u64)| (name.to_vec(), [root, 0].map(u64::to_le_bytes).concat());
-        let names = Node(self.buckets.iter().map(entry).collect());
-        let root = self.write(LEAF, names.0.len(), &names.encode(LEAF, BUCKET))?;
+        let mut names = Node::default();
+        for &(name, root) in &self.buckets {
+            names.push(name, [root, 0].map(u64::to_le_bytes).as_flattened());
+        }
+
+        let root = self.write(LEAF, names.lengths.len(), &names.encode(LEAF, BUCKET))?;
         Ok(Meta {
             page_bytes: PAGE_BYTES as u32,
             root,
@@ -108,19 +138,22 @@ impl<W: Write> Writer<W> {
         })
     }
 
-    fn add(&mut self, level: usize, key: Vec<u8>, value: Vec<u8>) -> io::Result<()> {
+    fn add(&mut self, level: usize, key: &[u8], value: &[u8]) -> io::Result<()> {
         if level == self.levels.len() {
             self.levels.push(Node::default());
         }
         let node = &mut self.levels[level];
         let is_leaf = level == 0;
         let fewest = if is_leaf { 1 } else { CHILDREN_TO_SPLIT_MIN };
-        if node.0.len() >= fewest && !node.fits(&key, &value) {
-            let carried = node.0.pop_if(|_| !is_leaf);
+        if node.lengths.len() >= fewest && !node.fits(key, value) {
+            let carried = (!is_leaf).then(|| node.split_off_last());
             self.close(level)?;
-            self.levels[level].0.extend(carried);
+            if let Some(carried) = carried {
+                self.levels[level] = carried;
+            }
         }
-        self.levels[level].0.push((key, value));
+
+        self.levels[level].push(key, value);
         Ok(())
     }
 
@@ -128,12 +161,18 @@ impl<W: Write> Writer<W> {
     fn close(&mut self, level: usize) -> io::Result<()> {
         let mut node = std::mem::take(&mut self.levels[level]);
         let page = self.write_node(&node, level)?;
-        self.add(level + 1, node.0.swap_remove(0).0, page.to_le_bytes().to_vec())
+        self.add(level + 1, &node.bytes[..node.lengths[0].0], &page.to_le_bytes())?;
+
+        // Its buffers serve the next node.
+        node.bytes.clear();
+        node.lengths.clear();
+        self.levels[level] = node;
+        Ok(())
     }
 
     fn write_node(&mut self, node: &Node, level: usize) -> io::Result<u64> {
         let kind = if level == 0 { LEAF } else { BRANCH };
-        self.write(kind, node.0.len(), &node.encode(kind, 0))
+        self.write(kind, node.lengths.len(), &node.encode(kind, 0))
     }
 
     /// Returns the number of the first page.

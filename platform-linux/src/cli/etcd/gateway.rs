@@ -99,6 +99,9 @@ pub fn begin() -> Result<Job, Exit> {
     }
 }
 
+/// Enough for the copies of a few requests or responses of etcd's largest size.
+const SPARE_HEAP_BYTES: i32 = 8 << 20;
+
 fn prepare_serve_job() -> Result<Job, Exit> {
     let super::Parsed {
         options, settings, ..
@@ -107,6 +110,7 @@ fn prepare_serve_job() -> Result<Job, Exit> {
         return Ok(Job::Examine(settings));
     }
     node::raise_file_limit();
+    crate::sys::kernel::keep_freed_memory(SPARE_HEAP_BYTES);
     // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     cli::advice::set_subject(cli::advice::Subject::Device(
