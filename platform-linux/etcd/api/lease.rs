@@ -163,11 +163,14 @@ async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<T
             next => next?,
         };
         let Some(next) = next else { break };
-        for key in next {
-            context.rights().demand(&Right::Read.on(&key, &Bytes::new()))?;
-            memory.grow(size_of::<Bytes>() + key.len())?;
-            keys.push(key);
+
+        if !context.rights().is_unlimited() {
+            for key in &next {
+                context.rights().demand(&Right::Read.on(key, &Bytes::new()))?;
+            }
         }
+        memory.grow(next.iter().map(|key| size_of::<Bytes>() + key.len()).sum())?;
+        keys.extend(next);
     }
     Ok(TimeToLiveResponse {
         ttl: seconds(lease.left_ms),

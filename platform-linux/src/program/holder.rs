@@ -37,7 +37,7 @@ pub(crate) enum HolderEnd {
     Unsupervised,
 }
 
-/// A running program. Dropping this kills all its processes, and waits until they are gone.
+/// The program of a lock. Dropping this kills all its processes, and waits until they are gone.
 #[derive(Debug)]
 pub(crate) struct Holder {
     supervisor: HolderSocket,
@@ -51,12 +51,9 @@ pub(crate) struct Holder {
 pub(crate) struct HolderSocket(Arc<UnixStream>);
 
 impl Holder {
-    /// Starts the program, which is killed at `until`.
-    pub(crate) fn start(
-        program: &[OsString],
-        environment: &[(&str, &OsStr)],
-        until: Instant,
-    ) -> io::Result<Self> {
+    /// Starts the keeper and the supervisor, but not the program. They take some milliseconds to start, for
+    /// which the lock need not be held.
+    pub(crate) fn prepare(program: &[OsString], lock_name: &OsStr) -> io::Result<Self> {
         processes::require_child_lists()?;
         let own = rustix::process::getpid();
         rustix::process::set_child_subreaper(Some(own))?;
@@ -64,18 +61,27 @@ impl Holder {
 
         let (socket, theirs) = UnixStream::pair()?;
         let mut command = keeper::command(theirs, program);
-        command.envs(environment.iter().copied());
+        command.env("OSTRAKON_LOCK", lock_name);
         // The keeper must survive if ostrakon's own session is killed.
         let keeper = kernel::in_own_session(&mut command).spawn()?;
 
-        let holder = Self {
+        Ok(Self {
             supervisor: HolderSocket(Arc::new(socket)),
             keeper,
             strangers,
-        };
-        holder.extend(until);
-        send_command(&holder.supervisor.0, SupervisorCommand::Start);
-        Ok(holder)
+        })
+    }
+
+    /// Whether the keeper and the supervisor still wait for the start.
+    pub(crate) fn is_prepared(&mut self) -> bool {
+        matches!(self.keeper.try_wait(), Ok(None))
+    }
+
+    /// Starts the program, which is killed at `until`.
+    pub(crate) fn start(&self, token: u64, until: Instant) {
+        self.extend(until);
+        send_command(&self.supervisor.0, SupervisorCommand::Token(token));
+        send_command(&self.supervisor.0, SupervisorCommand::Start);
     }
 
     pub(crate) fn socket(&self) -> HolderSocket {

@@ -87,6 +87,7 @@ pub(super) enum Mode<'a> {
 struct Supervisor {
     command: Vec<OsString>,
     is_for_lock: bool,
+    lock_token: u64,
     /// Asks the program to end.
     signal: Signal,
     socket: OwnedFd,
@@ -170,6 +171,7 @@ impl Supervisor {
         Ok(Self {
             command,
             is_for_lock,
+            lock_token: 0,
             signal,
             socket,
             lines: Lines::default(),
@@ -300,7 +302,8 @@ impl Supervisor {
         };
         let due = if busy { now } else { self.kill_at().min(warn_at) };
         // The timeout does not advance while the host is suspended, and a lock expires meanwhile.
-        let wait_max = if self.is_for_lock { LOCK_WAIT_MAX } else { WAIT_MAX };
+        let holds_lock = self.is_for_lock && self.program.is_some();
+        let wait_max = if holds_lock { LOCK_WAIT_MAX } else { WAIT_MAX };
         let timeout = timespec(due.since(now).min(wait_max));
         let mut fds = vec![
             PollFd::new(&self.signals, PollFlags::IN),
@@ -347,6 +350,7 @@ impl Supervisor {
     fn execute(&mut self, command: SupervisorCommand) {
         match command {
             SupervisorCommand::Deadline(deadline) => self.deadline = deadline,
+            SupervisorCommand::Token(token) => self.lock_token = token,
             // Dropping the disk caches may have taken so long that the node has lost its leadership.
             SupervisorCommand::Start if self.stop_requested || clock::now() >= self.deadline.warn_at() => {
                 self.stop_at = Instant(0);
@@ -394,6 +398,7 @@ impl Supervisor {
 
     fn spawn_unconfined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
         let mut command = Command::new(program);
+        command.env("OSTRAKON_LOCK_TOKEN", self.lock_token.to_string());
         kernel::start_before(command.args(arguments), self.kill_at());
         let child = kernel::kill_with_parent(kernel::in_own_session(&mut command)).spawn()?;
 

@@ -16,6 +16,8 @@ use crate::sys::devices::{Device, number};
 pub(super) enum SupervisorCommand {
     /// Start the program.
     Start,
+    /// Sets the fencing token of a lock's program, before its start.
+    Token(u64),
     /// Sets the deadline, which the supervisor enforces without a further command.
     Deadline(RunDeadline),
     /// Ask the program to end with its stop signal, and kill it after this time.
@@ -120,6 +122,7 @@ impl fmt::Display for SupervisorCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Start => f.write_str("start"),
+            Self::Token(token) => write!(f, "token {token}"),
             Self::Deadline(deadline) => {
                 write!(
                     f,
@@ -138,13 +141,14 @@ impl FromStr for SupervisorCommand {
 
     fn from_str(line: &str) -> Result<Self, String> {
         let unknown =
-            || format!("invalid command {line:?}: expected start, right, stop or signal with numbers");
+            || format!("invalid command {line:?}: expected start, token, right, stop or signal with numbers");
         let mut words = line.split(' ');
         let verb = words.next().unwrap_or_default();
         let numbers: Result<Vec<u64>, _> = words.map(str::parse).collect();
         let numbers = numbers.map_err(|_| unknown())?;
         match (verb, numbers[..].as_ref()) {
             ("start", &[]) => Ok(Self::Start),
+            ("token", &[token]) => Ok(Self::Token(token)),
             ("right", &[until, warn, kill]) => Ok(Self::Deadline(RunDeadline {
                 until: Instant(until),
                 warn: Duration(warn),
@@ -250,6 +254,7 @@ mod tests {
         };
         for order in [
             SupervisorCommand::Start,
+            SupervisorCommand::Token(7),
             SupervisorCommand::Deadline(right),
             SupervisorCommand::Deadline(RunDeadline::ENDLESS),
             SupervisorCommand::Stop(Duration(5)),

@@ -10,7 +10,7 @@ use super::print::{Output, Style};
 use super::session::{CommandError, Target};
 use crate::cli::show::print_text;
 use crate::cli::{Exit, time};
-use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part, Request};
+use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part};
 use crate::offline::archive::{lease_name, set_bytes};
 use crate::untrusted::{printable, printable_json};
 

@@ -111,6 +111,14 @@ impl SignalTarget {
     }
 }
 
+/// A lock that cannot expire before `until`.
+#[derive(Clone, Copy)]
+struct Held<'a> {
+    lock: &'a Lock,
+    tenure: Tenure,
+    until: Instant,
+}
+
 enum LockEvent {
     /// The result of [`Lock::confirm`].
     Confirmed(Result<Option<Instant>, Error>),
@@ -133,10 +141,18 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     } else {
         Tenure::LeaseMs(args.lease_ms)
     };
+
+    // A failure here is repeated, and reported, once the lock is held.
+    let prepared = Holder::prepare(&args.program, &args.name).ok();
     let Some((lock, until)) = acquire(&session, args, tenure)? else {
         return Ok(Exit::No.into());
     };
-    let ended = run_program(&session, args, (&lock, tenure, until), &signal_target);
+    let held = Held {
+        lock: &lock,
+        tenure,
+        until,
+    };
+    let ended = run_program(&session, args, held, prepared, &signal_target);
     *signal_target.slot() = Program::Ended;
     // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
     if !matches!(ended, Ok(Err(_)))
@@ -212,25 +228,29 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
 fn run_program(
     session: &Session,
     args: &Args,
-    (lock, tenure, until): (&Lock, Tenure, Instant),
+    Held { lock, tenure, until }: Held<'_>,
+    mut prepared: Option<Holder>,
     signal_target: &SignalTarget,
 ) -> io::Result<Result<Ending, String>> {
     // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
         signal_hook::flag::register(signal, Arc::default())?;
     }
+
+    // Somebody may have killed the prepared processes during a long wait.
+    drop(prepared.take_if(|holder| !holder.is_prepared()));
+    let mut holder = prepared.map_or_else(|| Holder::prepare(&args.program, &args.name), Ok)?;
+
+    let mut slot = signal_target.slot();
+    holder.start(lock.token(), until);
+    *slot = Program::Running(holder.socket());
+    drop(slot);
+
     let (sender, events) = mpsc::channel();
     let store = session.share();
     let own = lock.clone();
     let confirmed = sender.clone();
     std::thread::Builder::new().spawn(move || keep_confirming(&store, &own, tenure, &confirmed))?;
-
-    let token = OsString::from(lock.token().to_string());
-    let environment = [("OSTRAKON_LOCK", &*args.name), ("OSTRAKON_LOCK_TOKEN", &*token)];
-    let mut slot = signal_target.slot();
-    let mut holder = Holder::start(&args.program, &environment, until)?;
-    *slot = Program::Running(holder.socket());
-    drop(slot);
 
     let program = holder.socket();
     std::thread::Builder::new().spawn(move || sender.send(LockEvent::Ended(program.wait())).is_ok())?;
@@ -243,8 +263,11 @@ fn run_program(
 
 fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, sender: &Sender<LockEvent>) {
     let pause = Duration(tenure.safe_time().0 / CONFIRMATIONS).min(PAUSE_MAX);
-    while sender.send(LockEvent::Confirmed(lock.confirm(store))).is_ok() {
+    loop {
         std::thread::sleep(clock::std_duration(pause));
+        if sender.send(LockEvent::Confirmed(lock.confirm(store))).is_err() {
+            return;
+        }
     }
 }
 
