@@ -12,6 +12,7 @@ use super::file::ServiceFile;
 use super::health::Health;
 use super::unit_file::UnitFile;
 use crate::cli::Exit;
+use crate::cli::status::corruption::DiskState;
 use crate::cli::target::Configured;
 use crate::disk::Access;
 use crate::host::Orders;
@@ -165,7 +166,9 @@ impl Cluster {
     }
 
     pub(super) fn health_through(&self, client: &AdminClient<'_>) -> Result<Health<'_>, Exit> {
-        Health::check(&self.name, &self.file, self.open(Access::Read)?, client).map_err(failed)
+        let volume = self.open(Access::Read)?;
+        let disk = DiskState::read(&volume);
+        Health::check(&self.name, &self.file, volume, &disk, client).map_err(failed)
     }
 
     pub(super) fn fail_if_interrupted(&self) -> Result<(), Exit> {

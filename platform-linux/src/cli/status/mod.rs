@@ -13,6 +13,7 @@ use ostrakon_core::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
 use ostrakon_core::store::SeatNumber;
 use serde_json::{Value, json};
 
+use self::corruption::DiskState;
 use super::service::file::ServiceFile;
 use super::service::health::{Health, Verdict};
 use super::service::unit_file::UnitFile;
@@ -21,7 +22,7 @@ use crate::disk::Access;
 use crate::host::Fill;
 use crate::offline::first_layout::FenceRing;
 use crate::offline::seats::Seats;
-use crate::offline::{Region, StoreHead, Table, Volume};
+use crate::offline::{Region, StoreHead, Volume};
 use crate::placement::roster::AdminClient;
 use crate::untrusted::{printable, printable_json, printable_lines};
 
@@ -90,8 +91,9 @@ pub(super) fn run(args: &Args) -> Exit {
                 return Exit::of(&error).because(why);
             }
         };
-        let mut status = gather(&volume, begun);
-        let health = add_health(&mut status, volume, device, args.offline);
+        let disk = DiskState::read(&volume);
+        let mut status = gather(&volume, &disk, begun);
+        let health = add_health(&mut status, volume, &disk, device, args.offline);
         let text = format!("{health}\n\nOn disk:\n{}", text(&status));
         let printed = match (args.json, args.watch) {
             (true, _) => show::print_line(&printable_json(&status.to_string())),
@@ -117,7 +119,13 @@ fn print_unknown(device: &Path, why: &str) {
 }
 
 /// Adds the verdict and the leader's report to the document, and returns them as text.
-fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: bool) -> String {
+fn add_health(
+    status: &mut Value,
+    volume: Volume,
+    disk: &DiskState,
+    device: &Path,
+    is_offline: bool,
+) -> String {
     let name = device.display().to_string();
     let file = ServiceFile::default();
     let is_live = status["server"]["live"] == true;
@@ -130,8 +138,14 @@ fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: boo
         Err("a firmware pair with a serial link cannot be queried. To read its keys, use `kv get` with --offline"
             .to_owned())
     } else {
-        Health::check(&name, &file, volume, &AdminClient::of(device).with_prompt_reply())
-            .map_err(|why| format!("the leader cannot be queried: {}", printable(why)))
+        Health::check(
+            &name,
+            &file,
+            volume,
+            disk,
+            &AdminClient::of(device).with_prompt_reply(),
+        )
+        .map_err(|why| format!("the leader cannot be queried: {}", printable(why)))
     };
     let (verdict, text, leader) = match health {
         Ok(health) => {
@@ -152,26 +166,23 @@ fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: boo
 }
 
 /// The status as a JSON document. The text is made from it, so the two cannot differ.
-fn gather(volume: &Volume, begun: Instant) -> Value {
+fn gather(volume: &Volume, disk: &DiskState, begun: Instant) -> Value {
     let state = volume.state();
     let region = Region::read(volume);
-    let table = Table::read(volume);
+    let table = &disk.table;
     let clients: Vec<Value> = table
         .records(state.unmount_barrier)
         .map(|record| show::client(&record))
         .collect();
     let log = region.live_entries(volume.view().silent_up_to());
-    let store = StoreHead::read(volume);
+    let store = disk.head.as_ref();
     let damaged = region.damaged().chain(table.damaged());
     let mut damaged: Vec<Value> = damaged
-        .chain(store.iter().flat_map(StoreHead::damaged))
+        .chain(store.into_iter().flat_map(StoreHead::damaged))
         .map(|(at, damage)| json!({ "block": at.0, "reason": damage.to_string() }))
         .collect();
-    damaged.extend(
-        store
-            .iter()
-            .flat_map(|head| corruption::store_damage(volume, head)),
-    );
+    damaged.extend_from_slice(disk.store_damage(volume));
+
     json!({
         "device": volume.device().path().display().to_string(),
         "volume": state.volume.to_string(),

@@ -72,7 +72,8 @@ impl<'a> Source<'a> {
             })?,
         };
         // After an online growth, the newest checkpoint record has the layout, and the label may lag (G3).
-        let codec = codec.following_roots(|at| device.read(at))?;
+        let mut ahead = device.read_ahead();
+        let codec = codec.following_roots(|at| ahead.read(at))?;
         volume.require_store(codec.layout())?;
         Ok(Self {
             label,

@@ -200,7 +200,7 @@ impl Survey {
 /// The newest valid checkpoint record, and any lost one, as the next leader would find them.
 pub(super) fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
     let next = source.highest_generation()? + 1;
-    if source.codec.following_roots(|at| source.read(at))?.layout() != source.codec.layout() {
+    if source.codec.following_roots(source.read_ahead())?.layout() != source.codec.layout() {
         // The store has grown meanwhile.
         return Err(ChangeError::Changed.into());
     }
@@ -272,14 +272,15 @@ impl<'a> Pass<'a> {
     /// Where copies are adjacent, one corrupt range can destroy all of a generation's checkpoint records
     /// and maps. Only its log then reveals it, and a normal recovery cannot afford to scan all logs.
     fn check_later_logs(&mut self) -> Result<()> {
+        if self.scope == Scope::Quick {
+            return Ok(());
+        }
+
         let checkpoint = self.found.checkpoint;
         let flaws = &self.found.flaws;
         let may_have_successor = flaws.iter().any(|flaw| flaw.kind == FlawKind::Header)
             || self.source.highest_generation()? > checkpoint.name.generation.number;
-        if self.scope == Scope::Quick
-            || !may_have_successor
-            || flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint)
-        {
+        if !may_have_successor || flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint) {
             return Ok(());
         }
         if let Some(generation) = Logs::read(self.source)?.generation_beyond(&checkpoint) {

@@ -27,7 +27,7 @@ use self::application::StoredApplication;
 use self::import::Import;
 use self::leader::LeaderStatus;
 use super::file::ServiceFile;
-use crate::cli::status::corruption;
+use crate::cli::status::corruption::DiskState;
 use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::{StoreHead, Table, Volume};
 use crate::placement::roster::{AdminClient, Roster, sends_challenge, serves_other_volume};
@@ -58,13 +58,12 @@ pub(in crate::cli) struct Health<'a> {
 }
 
 /// The voters recorded on the volume: the holders of its seats (leader slots), and those in its client table.
-fn known_voters(volume: &Volume) -> Vec<(SocketAddr, Option<MountId>)> {
+fn known_voters(volume: &Volume, table: &Table) -> Vec<(SocketAddr, Option<MountId>)> {
     let owners = Seats::owners(volume).ok().flatten().into_iter().flatten();
     let seats = owners.filter_map(|owner| match owner {
         SeatOwner::Host(holder) => Some((holder.addr, None)),
         _ => None,
     });
-    let table = Table::read(volume);
     let mounted = table
         .records(volume.state().unmount_barrier)
         .filter(|record| !record.evicted);
@@ -93,10 +92,11 @@ impl<'a> Health<'a> {
         name: &'a str,
         file: &'a ServiceFile,
         mut volume: Volume,
+        disk: &DiskState,
         client: &AdminClient<'_>,
     ) -> Result<Self, String> {
-        let head = StoreHead::read(&volume);
-        let known = known_voters(&volume);
+        let head = disk.head.as_ref();
+        let known = known_voters(&volume, &disk.table);
         let has_store = head.is_some();
         let absent_from = |view: &ClusterView<'_>| -> BTreeSet<SocketAddr> {
             let is_connected = |addr, id| {
@@ -151,8 +151,8 @@ impl<'a> Health<'a> {
                 LeaderStatus::None | LeaderStatus::Unresponsive(_) => CloneRecord::find(&volume)
                     .map(|record| record.to_string())
                     .or_else(|| leaderless_advice(&volume, None)),
-                LeaderStatus::Answers(_, reply) if is_in_sync(reply) => corruption::advice(&volume),
-                _ => split_brain_advice(&volume).or_else(|| corruption::advice(&volume)),
+                LeaderStatus::Answers(_, reply) if is_in_sync(reply) => disk.advice(&volume),
+                _ => split_brain_advice(&volume).or_else(|| disk.advice(&volume)),
             },
             other_leaders,
             import,
@@ -163,7 +163,7 @@ impl<'a> Health<'a> {
             volume,
             leader,
             has_store,
-            store_format: head.and_then(|head| head.layout()).map(|layout| layout.version()),
+            store_format: head.and_then(StoreHead::layout).map(|layout| layout.version()),
             absent,
         })
     }
