@@ -21,7 +21,7 @@ import (
 
 var (
 	endpoint    = flag.String("endpoint", "", "the server")
-	kind        = flag.String("kind", "", "fill, count, put, get, update, list, range, watch, resume, old or leased")
+	kind        = flag.String("kind", "", "the kind of request: see Kind in go.rs")
 	clients     = flag.Int("clients", 1, "requests at once, or watchers")
 	connections = flag.Int("connections", 1, "connections, which the clients share")
 	prefix      = flag.String("prefix", "/", "the beginning of all keys")
@@ -43,6 +43,8 @@ const (
 	// Each put meets watchers that rest.
 	watchPause = 20 * time.Millisecond
 	patience   = 2 * time.Minute
+	// A compaction may continue after its response.
+	compactionTime = 2 * time.Second
 )
 
 type bench struct {
@@ -199,6 +201,50 @@ func (b bench) leased() {
 	must(logIn("root").AuthDisable(b))
 }
 
+// attached lists the keys of a lease.
+func (b bench) attached() {
+	lease := must(b.pool[0].Grant(b, 3600)).ID
+	b.fill(*keys, clientv3.WithLease(lease))
+	each(func(int) {
+		expect("keys", len(must(b.pool[0].TimeToLive(b, lease, clientv3.WithAttachedKeys())).Keys), *keys)
+	})
+	must(b.pool[0].Revoke(b, lease))
+}
+
+// leases first grants the leases that an earlier run has not left.
+func (b bench) leases() {
+	const writers = 50
+	list := func() int { return len(must(b.pool[0].Leases(b)).Leases) }
+	missing := *keys - list()
+	together(writers, func(writer int) {
+		for number := writer; number < missing; number += writers {
+			must(b.pool[0].Grant(b, 3600))
+		}
+	})
+	each(func(int) { expect("leases", list(), *keys) })
+}
+
+// compact reports the longest of the puts that it makes during a compaction.
+func (b bench) compact() {
+	must(b.pool[0].Delete(b, *prefix, clientv3.WithPrefix()))
+	revision := b.advance()
+	var isCompacted atomic.Bool
+	go func() {
+		must(b.pool[0].Compact(b, revision, clientv3.WithCompactPhysical()))
+		isCompacted.Store(true)
+	}()
+
+	began, longest := time.Now(), time.Duration(0)
+	for ; !isCompacted.Load() || time.Since(began) < compactionTime; time.Sleep(watchPause) {
+		sent := time.Now()
+		b.advance()
+		if took := time.Since(sent); took > longest {
+			longest = took
+		}
+	}
+	report(began, []time.Duration{longest})
+}
+
 // watch returns when the watch exists.
 func (b bench) watch(client int, options ...clientv3.OpOption) clientv3.WatchChan {
 	options = append(options, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -285,6 +331,18 @@ func (b bench) run() {
 		})
 	case "leased":
 		b.leased()
+	case "attached":
+		b.attached()
+	case "leases":
+		b.leases()
+	case "compact":
+		b.compact()
+	case "oldcount":
+		old := clientv3.WithRev(b.advance())
+		b.fill(*keys)
+		each(func(int) {
+			expect("keys", int(b.read(0, *prefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), old).Count), *keys)
+		})
 	case "put":
 		each(func(client int) { b.put(client, rand.Intn(*keys)) })
 	case "get":

@@ -1,13 +1,16 @@
 //! Compares the etcd gateway with etcd, using etcd's own client.
 
 mod chart;
+pub(crate) mod features;
 mod figure;
 mod go;
+pub(crate) mod library;
 mod lineup;
 mod loads;
 pub(crate) mod operations;
 mod pauses;
 pub(crate) mod resync;
+mod stores;
 mod system;
 pub(crate) mod tools;
 pub(super) mod tuned;

@@ -27,9 +27,11 @@ use report::{CHART, Report};
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 13] = [
     ("etcd", gateway::run),
+    ("features", gateway::features::run),
     ("tools", gateway::tools::run),
+    ("library", gateway::library::run),
     ("tuned", gateway::tuned::run),
     ("sweep", gateway::resync::run),
     ("operations", gateway::operations::run),
@@ -88,6 +90,13 @@ fn part_names() -> impl TypedValueParser<Value = String> {
 }
 
 fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().collect();
+    if let [_, role, state_bytes, options @ ..] = &arguments[..]
+        && role == gateway::library::VOTER_ARGUMENT
+    {
+        return gateway::library::run_counter(state_bytes, options);
+    }
+
     exit(run(Bench::parse()))
 }
 

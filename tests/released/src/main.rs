@@ -2,6 +2,7 @@
 
 mod guides;
 mod installs;
+mod locks;
 mod mixed;
 mod own_service;
 mod programs;

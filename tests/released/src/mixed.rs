@@ -36,6 +36,9 @@ pub(crate) fn check() -> Result<()> {
         println!("{mode:?}: a rolling upgrade from {PREVIOUS} keeps all {puts} acknowledged puts");
     }
     service_on_both(&previous, &new)?;
+    for leader in [&previous, &new] {
+        crate::locks::check(leader, [&previous, &new])?;
+    }
 
     let refused = build_commit(VERSION_0_9_0)?;
     for old_host in 0..2 {

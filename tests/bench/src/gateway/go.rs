@@ -34,6 +34,14 @@ pub(super) enum Kind {
     Range,
     /// From a put until each client has its event.
     Watch,
+    /// The keys of a lease that all keys have.
+    Attached,
+    /// The list of as many leases as there are keys.
+    Leases,
+    /// The number of keys, at a revision before each was changed.
+    OldCount,
+    /// The longest put, while the deletion of all keys is compacted.
+    Compact,
 }
 
 /// Keys with a common prefix, and the length of their values.

@@ -4,19 +4,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cluster::Cluster;
-use ostrakon_harness::failure::{During, Result};
-use ostrakon_harness::gateways::{Gateways, Role};
+use ostrakon_harness::failure::Result;
 use ostrakon_harness::processes::output;
 
 use super::go::{Client, Keys};
+use super::stores::{STORE_MIB, Stores, command_on, serve_new_store, time};
 use crate::Bench;
-use crate::peers::{Etcd, EtcdOptions, etcd_program, fill};
-use crate::report::{median, number, spread};
-use crate::rotation::Rotation;
-
-const STORE_MIB: usize = 1024;
-const GROWTH_MIB: usize = 256;
+use crate::peers::etcd_program;
 
 const TEXT: &str = "\
 In ms, for values of 100 bytes. The first three rows run beside a leader, and the others on a stopped store. A
@@ -45,40 +39,7 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-/// One side of a comparison: its name, and what performs and times it once.
-type Side<'a> = (&'a str, fn(&mut Stores<'_>) -> Result<Duration>);
-
-/// One ostrakon host and one etcd member with the same keys.
-struct Stores<'a> {
-    bench: &'a Bench,
-    client: &'a Client,
-    keys: Keys,
-    ours: Gateways,
-    etcd: Etcd,
-    size_mib: usize,
-    rows: Vec<Vec<String>>,
-}
-
-impl<'a> Stores<'a> {
-    fn start(bench: &'a Bench, client: &'a Client, keys: Keys) -> Result<Self> {
-        let cluster = bench.sandbox("tools")?;
-        fill(cluster.image(), STORE_MIB)?;
-        let ours = serve_new_store(cluster, &[])?;
-        let etcd = Etcd::start_with(bench, EtcdOptions::members(1))?;
-        client.fill(ours.addr(0), keys)?;
-        client.fill(etcd.addrs[0], keys)?;
-
-        Ok(Self {
-            bench,
-            client,
-            keys,
-            ours,
-            etcd,
-            size_mib: STORE_MIB,
-            rows: Vec::new(),
-        })
-    }
-
+impl Stores<'_> {
     fn stop(&mut self) -> Result<()> {
         let node = self.ours.node(0);
         self.ours.cluster.get_mut(node).terminate()?;
@@ -89,10 +50,7 @@ impl<'a> Stores<'a> {
     fn compare_running(&mut self) -> Result<()> {
         self.compare(
             ("`kv export`", |stores| stores.export(&[])),
-            ("`etcdctl snapshot save`", |stores| {
-                let began = Instant::now();
-                stores.etcd.save(&stores.snapshot()).map(|()| began.elapsed())
-            }),
+            ("`etcdctl snapshot save`", |stores| stores.save_etcd_snapshot()),
         )?;
         self.compare(
             ("`kv verify`", |stores| {
@@ -130,35 +88,10 @@ impl<'a> Stores<'a> {
         )?;
         self.compare(
             ("offline `grow` by 256 MiB", |stores| {
-                stores.size_mib += GROWTH_MIB;
-                let size = format!("--size={}M", stores.size_mib);
-                time(stores.command(&["grow"]).args([&size, "--voters-are-stopped"]))
+                stores.grow(&["--voters-are-stopped"])
             }),
-            ("`fallocate` and `sync`", |stores| {
-                stores.create_file(Command::new("fallocate").arg(format!("--length={GROWTH_MIB}M")))
-            }),
+            ("`fallocate` and `sync`", |stores| stores.allocate()),
         )
-    }
-
-    fn compare(&mut self, ours: Side<'_>, peer: Side<'_>) -> Result<()> {
-        let mut times = [Vec::new(), Vec::new()];
-        let mut rotation = Rotation::default();
-        for _ in 0..self.bench.rounds() {
-            for side in rotation.next_order(times.len()) {
-                let (_, measure) = [ours, peer][side];
-                times[side].push(measure(self)?);
-            }
-        }
-
-        self.rows.push(vec![
-            ours.0.to_owned(),
-            self.keys.count.to_string(),
-            spread(&times[0]),
-            peer.0.to_owned(),
-            spread(&times[1]),
-            number(median(&times[0]) / median(&times[1])),
-        ]);
-        Ok(())
     }
 
     fn export(&self, options: &[&str]) -> Result<Duration> {
@@ -177,24 +110,8 @@ impl<'a> Stores<'a> {
         Ok(elapsed)
     }
 
-    /// Times a command that creates the file named in its last argument, and the sync of that file.
-    fn create_file(&self, command: &mut Command) -> Result<Duration> {
-        let file = self.etcd.cluster.dir().join("plain");
-        let elapsed = time(command.arg(&file))? + time(Command::new("sync").arg(&file))?;
-        std::fs::remove_file(&file).during("removing a file")?;
-        Ok(elapsed)
-    }
-
-    fn command(&self, name: &[&str]) -> Command {
-        command_on(&self.ours.cluster, name)
-    }
-
     fn backup(&self) -> PathBuf {
         self.ours.cluster.dir().join("export.jsonl")
-    }
-
-    fn snapshot(&self) -> PathBuf {
-        self.etcd.cluster.dir().join("snapshot.db")
     }
 
     fn etcd_data(&self) -> PathBuf {
@@ -202,31 +119,6 @@ impl<'a> Stores<'a> {
     }
 }
 
-/// Formats the cluster's image without a fence, and starts one host with a gateway.
-fn serve_new_store(cluster: Cluster, format_options: &[&str]) -> Result<Gateways> {
-    let mut format = command_on(&cluster, &["format"]);
-    output(
-        format
-            .args(["--store", "--quorum-count=1", "--no-fence"])
-            .args(format_options),
-    )?;
-
-    let mut gateways = Gateways::with_seats(cluster);
-    gateways.add(Role::Both, &[])?;
-    Ok(gateways)
-}
-
-fn command_on(cluster: &Cluster, name: &[&str]) -> Command {
-    let mut command = cluster.tool().command(name);
-    command.arg(cluster.image());
-    command
-}
-
 fn etcdutl() -> Command {
     Command::new(etcd_program("etcdutl"))
-}
-
-fn time(command: &mut Command) -> Result<Duration> {
-    let began = Instant::now();
-    output(command).map(|_| began.elapsed())
 }
