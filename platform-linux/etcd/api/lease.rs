@@ -89,7 +89,8 @@ pub(super) async fn demand_keys(
     let mut attached = context
         .caller
         .store()
-        .keys_of(context.caller.requester(), lanes, lease);
+        .keys_of(context.caller.requester(), lanes, lease)
+        .skipping();
     loop {
         let keys = match Box::pin(attached.next()).await {
             Ok(None) | Err(Error::LeaseNotFound) => return Ok(()),

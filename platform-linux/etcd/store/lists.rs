@@ -1,7 +1,7 @@
 //! Lists the keys attached to a lease, for `LeaseTimeToLive` and permission checks, and the leases.
 //!
-//! Each page is a long list if the leader can send one, and a short one otherwise. A permission check can
-//! also skip whole permitted intervals.
+//! Each page is a long list if the leader can send one, and a short one otherwise. A permission check skips
+//! whole permitted intervals, so it asks for short lists for as long as it finds something to skip.
 
 use bytes::Bytes;
 use ostrakon_core::store::LongList;
@@ -20,6 +20,8 @@ pub(crate) struct LeaseKeys<'a> {
     lease: LeaseId,
     /// The cursor: keys up to and including it are done. `None` at the end.
     position: Option<Vec<u8>>,
+    /// Most keys of a long list would probably be skipped.
+    expects_skip: bool,
 }
 
 impl Store {
@@ -35,6 +37,7 @@ impl Store {
             lanes,
             lease,
             position: Some(Vec::new()),
+            expects_skip: false,
         }
     }
 
@@ -62,15 +65,25 @@ fn take_long_list(reply: &mut Reply) -> Result<Bytes> {
 }
 
 impl LeaseKeys<'_> {
+    /// For a caller that will use `skip_to`.
+    pub(crate) const fn skipping(mut self) -> Self {
+        self.expects_skip = true;
+        self
+    }
+
     /// The next batch of keys, possibly empty, or `None` at the end. Fails if the lease has expired.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>> {
         let Some(above) = self.position.take() else {
             return Ok(None);
         };
 
-        let (keys, has_more) = match self.read_long_list(&above).await {
-            Err(Error::Invalid(_)) => self.read_short_list(&above).await?,
-            page => page?,
+        let (keys, has_more) = if std::mem::take(&mut self.expects_skip) {
+            self.read_short_list(&above).await?
+        } else {
+            match self.read_long_list(&above).await {
+                Err(Error::Invalid(_)) => self.read_short_list(&above).await?,
+                page => page?,
+            }
         };
         self.position = has_more.then(|| keys.last().map_or(above, |last| last.to_vec()));
         Ok(Some(keys))
@@ -79,7 +92,11 @@ impl LeaseKeys<'_> {
     /// Skips ahead to `end`. A few keys just below it may still be returned.
     pub(crate) fn skip_to(&mut self, end: &[u8]) {
         if let Some(position) = &mut self.position {
-            *position = just_below(end, position.len().max(PADDED_BYTES)).max(std::mem::take(position));
+            let target = just_below(end, position.len().max(PADDED_BYTES));
+            if target > *position {
+                *position = target;
+                self.expects_skip = true;
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use crate::scenarios::{control, exists, grant, put, put_with};
 const LOCK: &[u8] = b"lock";
 
 fn large_world(seed: u64, machine: Machine, nodes: usize) -> World {
-    let layout = Layout::plan_large(4000, Some(40_000)).unwrap();
+    let layout = Layout::plan_large(4000, Some(48_000)).unwrap();
     let mut world = World::new(seed, layout, machine, nodes);
     for node in &mut world.nodes {
         node.client.application.takes_long_keys = true;
@@ -39,7 +39,7 @@ fn delete(world: &mut World, node: usize, key: &[u8]) {
 fn list_under_faults(world: &mut World, lease: LeaseId, rng: &mut Rng) -> (Vec<Vec<u8>>, usize) {
     let mut found = Vec::<Vec<u8>>::new();
     let mut pages = 0;
-    loop {
+    for _ in 0..200 {
         let above = found.last().map_or(&[][..], Vec::as_slice);
         let call = begin(world, 0, Extension::ManyKeysOf { lease, above });
         for _ in 0..rng.u32(..60) {
@@ -62,6 +62,7 @@ fn list_under_faults(world: &mut World, lease: LeaseId, rng: &mut Rng) -> (Vec<V
             return (found, pages);
         }
     }
+    panic!("the list did not end");
 }
 
 #[test]
@@ -113,7 +114,7 @@ fn long_list_has_many_leases_with_their_times() {
 
 #[test]
 fn long_list_is_refused_without_memory_or_lease() {
-    let mut world = crate::scenarios::world(420, Machine::SMALLEST);
+    let mut world = crate::scenarios::world(600, Machine::SMALLEST);
     assert!(world.layout.request_bytes() < 32 << 10);
     put(&mut world, b"k", b"");
     let refused = execute(&mut world, Extension::ManyLeases { above: LeaseId::NONE });
