@@ -114,8 +114,7 @@ fn long_list_has_many_leases_with_their_times() {
 
 #[test]
 fn long_list_is_refused_without_memory_or_lease() {
-    let mut world = crate::scenarios::world(600, Machine::SMALLEST);
-    assert!(world.layout.request_bytes() < 32 << 10);
+    let mut world = World::new(1, Layout::plan_for(1000, 8192).unwrap(), Machine::SMALLEST, 1);
     put(&mut world, b"k", b"");
     let refused = execute(&mut world, Extension::ManyLeases { above: LeaseId::NONE });
     assert_eq!(refused.result, Some(Err(Failure::Malformed)));

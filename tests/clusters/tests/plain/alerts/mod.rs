@@ -77,6 +77,8 @@ fn planned_operations_raise_no_critical_alert() {
     });
     let leader_restart = record(&pair, || {
         stop(&pair, &mut b, "b");
+        // Otherwise the restarted host could win the election.
+        until("a to lead", || has_value(&files(&pair)[0], "ostrakon_leads", 1));
         b = Node::start(pair.command("b", "run"));
         await_service(&pair, 0);
     });

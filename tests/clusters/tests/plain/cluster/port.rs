@@ -2,12 +2,13 @@
 //! port that is in use when a node starts.
 
 use std::io::ErrorKind;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 
 use ostrakon_harness::cluster::Options;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::failure::{Result, ensure};
 
+use super::watch::has_server;
 use crate::common::support::{leader, volume};
 
 /// Any user of a host can listen on a free port. That must not keep the host from serving.
@@ -24,15 +25,10 @@ fn standby_reserves_its_server_port() -> Result<()> {
     ensure(matches!(bind_result, Err(ErrorKind::AddrInUse)), || {
         format!("expected that nobody can listen there: {bind_result:?}")
     })?;
-    let peer = TcpStream::connect(addr).map_err(kind);
-    ensure(matches!(peer, Err(ErrorKind::ConnectionRefused)), || {
-        format!("expected that nobody listens there: {peer:?}")
-    })?;
+    ensure(!has_server(&addr), || "expected no server there".to_owned())?;
     let from = cluster.log().mark();
     cluster.kill(first)?;
     cluster.wait_connected(&[second], from)?;
     ensure(leader(&cluster)? == second, || "expected the second".to_owned())?;
-    TcpStream::connect(addr)
-        .during("connecting to the server")
-        .map(drop)
+    ensure(has_server(&addr), || "expected a server".to_owned())
 }

@@ -2,8 +2,9 @@
 //!
 //! It does not rely on the nodes' events. It reads the superblock, and connects to the port of every voter. A
 //! server listens from before its address is published until it has stopped or was fenced. So if two ports
-//! are open at once, there are two leaders.
+//! have a server at once, there are two leaders.
 
+use std::io::{ErrorKind, Read};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -20,6 +21,9 @@ const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Longest wait for a connection. On the loopback network, a port opens or refuses at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Longest wait for a server's first byte. A frozen server is fenced long before that.
+const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Result of a watch.
 #[derive(Default, Debug)]
@@ -113,31 +117,41 @@ fn check_no_rollback(before: &Status, now: &Status) -> Result<()> {
 /// Tries the first of two open ports again after the second. Otherwise a handover in between would look like
 /// two leaders.
 fn check_one_listener(ports: &[SocketAddr]) -> Result<()> {
-    let open: Vec<SocketAddr> = ports.iter().copied().filter(opens).collect();
-    let again = open.len() > 1 && opens(&open[0]);
+    let open: Vec<SocketAddr> = ports.iter().copied().filter(has_server).collect();
+    let again = open.len() > 1 && has_server(&open[0]);
     ensure(!again, || format!("servers listen at {open:?} at once"))
 }
 
-fn opens(port: &SocketAddr) -> bool {
-    TcpStream::connect_timeout(port, CONNECT_TIMEOUT).is_ok()
+/// A server begins with its challenge, unless it is frozen. A standby closes the connection without a byte.
+pub(super) fn has_server(port: &SocketAddr) -> bool {
+    let Ok(mut stream) = TcpStream::connect_timeout(port, CONNECT_TIMEOUT) else {
+        return false;
+    };
+
+    stream.set_read_timeout(Some(CHALLENGE_TIMEOUT)).unwrap();
+    match stream.read(&mut [0]) {
+        Ok(length) => length > 0,
+        Err(error) => error.kind() == ErrorKind::WouldBlock,
+    }
 }
 
 #[test]
-fn detects_two_listening_leaders() -> Result<()> {
-    use ostrakon_harness::failure::During;
+fn detects_two_servers_but_ignores_a_standby() {
+    use std::io::Write;
 
-    let open = |_| std::net::TcpListener::bind("127.0.0.1:0").during("opening a port");
-    let ports = (0..2).map(open).collect::<Result<Vec<_>>>()?;
-    let addrs = ports
-        .iter()
-        .map(|port| port.local_addr().during("asking for its address"));
-    let addrs = addrs.collect::<Result<Vec<_>>>()?;
-    ensure(check_one_listener(&addrs).is_err(), || {
-        "two open doors went unnoticed".to_owned()
-    })?;
-    drop(ports);
-    // A child of another test has copies of the sockets until it starts its program.
-    ostrakon_harness::wait::retry("the doors to close", || check_one_listener(&addrs))
+    let listen = |greeting: &'static [u8], connections| {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap();
+        thread::spawn(move || {
+            for stream in listener.incoming().take(connections) {
+                stream.unwrap().write_all(greeting).unwrap();
+            }
+        });
+        addr
+    };
+
+    assert!(check_one_listener(&[listen(b"x", 2), listen(b"x", 1)]).is_err());
+    assert!(check_one_listener(&[listen(b"x", 1), listen(b"", 1)]).is_ok());
 }
 
 #[test]
