@@ -62,13 +62,14 @@ impl Engine<'_> {
             .force(&mut self.disk.tree, context.layout.tree_capacity(), context.rules)
     }
 
-    /// Wakes watches and expiry scans, once the repaired tree's checkpoint has settled.
+    /// Wakes watches, waiters and expiry scans, once the repaired tree's checkpoint has settled.
     pub(super) fn resume_after_repair(&mut self) {
         // Settling took a durable checkpoint record and a leadership check, which is all that a response
         // waits for (S5).
         self.work.confirmed = self.counters.revision;
         self.work.dispatched = self.counters.revision;
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
+        self.wake_waiters(None);
         self.work.expiry.request_mount_scan();
         self.work.expiry.scan_leases_by(self.work.times.now);
     }
