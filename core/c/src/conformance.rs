@@ -89,6 +89,7 @@ pub unsafe extern "C" fn ostrakon_test_disk(
     if !test.is_aligned() {
         return ostrakon_error::Misaligned;
     }
+
     // SAFETY: not null, aligned, and valid as the caller promises.
     let test = unsafe { *test };
     // SAFETY: the caller guarantees the pointers.
@@ -97,6 +98,7 @@ pub unsafe extern "C" fn ostrakon_test_disk(
         Ok(Err(violation)) => violation_to_c(violation),
         Err(error) => return error,
     };
+
     if !found.is_null() {
         // SAFETY: the caller guarantees the pointers.
         return unsafe { write_out(found, violation) }.err().unwrap_or(error);
@@ -113,6 +115,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
     if !(1..=TRANSFER_BLOCKS_MAX).contains(&test.transfer_blocks) {
         return Err(ostrakon_error::ConfigTransferBlocks);
     }
+
     let bytes = test.transfer_blocks as usize * BLOCK_BYTES;
     // SAFETY: the caller guarantees the pointers.
     let (now, buffer) = unsafe { (|| Instant(now(test.context)), buffer(test.buffer, bytes, bytes)?) };
@@ -122,6 +125,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
         Duration(test.limit_us),
         test.seed,
     );
+
     while let Some((side, request)) = machine.poll_disk(now(), buffer) {
         let read = match request {
             DiskRequest::Read { count, .. } => Some(count as usize * BLOCK_BYTES),
@@ -131,6 +135,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
             // Otherwise a driver that reads nothing would pass with the data left by the last write.
             buffer.fill(0);
         }
+
         // SAFETY: the caller guarantees the pointers. The buffer is large enough for every request.
         let outcome = unsafe {
             carry_out(
@@ -146,6 +151,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
         };
         machine.handle_disk(now(), request.id(), outcome);
     }
+
     Ok(machine.result().unwrap_or(Ok(())))
 }
 

@@ -50,12 +50,14 @@ pub(crate) unsafe fn write_out<T>(to: *mut T, value: T) -> Outcome {
 /// null.
 pub(crate) unsafe fn read_callbacks<T: Copy>(functions: *const T, needed: &[usize]) -> Outcome<T> {
     check_pointer(functions)?;
+
     // SAFETY: not null, aligned, and as large as the caller promises. A function pointer has the
     // size of a `usize`.
     let function = |at: &usize| unsafe { functions.byte_add(*at).cast::<usize>().read() };
     if needed.iter().any(|at| function(at) == 0) {
         return Err(ostrakon_error::PlatformFunction);
     }
+
     // SAFETY: all required functions are set.
     Ok(unsafe { *functions })
 }
@@ -99,6 +101,7 @@ pub(crate) unsafe fn buffer<'a>(buffer: *mut u8, length: usize, needed: usize) -
     if length < needed {
         return Err(ostrakon_error::BufferTooSmall);
     }
+
     // Uninitialized memory is not a valid `[u8]`, so zero it first.
     // SAFETY: not null, at least `needed` bytes long, and valid as the caller promises.
     unsafe {
@@ -139,6 +142,7 @@ impl From<SocketAddr> for ostrakon_address {
                 (6, v6.scope_id())
             }
         };
+
         Self {
             ip,
             scope,
@@ -249,6 +253,7 @@ impl ostrakon_config {
         if !(1..=ostrakon_core::bounds::TRANSFER_BLOCKS_MAX).contains(&self.transfer_blocks) {
             return Err(ostrakon_error::ConfigTransferBlocks);
         }
+
         let config = Config {
             rid,
             host: HostId(self.host),
@@ -272,6 +277,7 @@ impl ostrakon_config {
         if !can_fence && self.lease_us == 0 {
             return Err(ostrakon_error::ConfigFence);
         }
+
         Ok(VoterConfig {
             server_addr,
             fence_param: FenceParam(self.fence_param),
@@ -327,6 +333,7 @@ impl From<DiskRequest> for ostrakon_disk_request {
             } => (ostrakon_disk_kind::Write, first.0, count, durable, limit),
             DiskRequest::Flush { limit, .. } => (ostrakon_disk_kind::Flush, 0, 0, false, limit),
         };
+
         Self {
             kind,
             id: request.id().0,

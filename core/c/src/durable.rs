@@ -195,6 +195,7 @@ fn lend<R>(buffer: &mut Buffer<'_>, callback: impl FnOnce(&mut ostrakon_buffer) 
         capacity,
     };
     let result = callback(&mut lent);
+
     // The buffer remembers an overflow, which fails the request.
     if buffer.resize(lent.length).is_err() {
         buffer.truncate(length);
@@ -211,12 +212,14 @@ impl Application for Callbacks {
     ) -> Result<(), Error> {
         let client = request.client.value();
         let body = request.body;
+
         let code = lend(state, |state| {
             // SAFETY: the callbacks take this context, and the buffers live for the call.
             lend(response, |response| unsafe {
                 (self.0.apply)(self.0.context, state, client, body.as_ptr(), body.len(), response)
             })
         });
+
         if code == 0 {
             Ok(())
         } else {
@@ -300,6 +303,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach_with_options(
         offset_of!(ostrakon_application, apply),
         offset_of!(ostrakon_application, reclaim),
     ];
+
     // SAFETY: the caller guarantees the pointers. The endpoints and the server's memory do not overlap.
     unsafe {
         enter(mount, |mount| {
@@ -307,6 +311,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach_with_options(
             let options = read_callbacks(options, &[])?;
             let endpoints: *mut Endpoints = memory.cast();
             check_pointer(application.name).and(check_pointer(endpoints))?;
+
             let name = CStr::from_ptr(application.name).to_str().unwrap_or_default();
             let spec = Spec::try_new(
                 name,
@@ -322,6 +327,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach_with_options(
             if application.reserved != 0 || options.reserved != 0 {
                 return Err(ostrakon_error::UnknownValue);
             }
+
             let has_caller =
                 mount.service().durable.is_some() || mount.service().caller.application.user.is_some();
             if has_caller || mount.super_view().is_some() {
@@ -329,6 +335,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach_with_options(
             } else if bytes < OSTRAKON_DURABLE_BASE_BYTES {
                 return Err(ostrakon_error::BufferTooSmall);
             }
+
             // C may pass uninitialized memory, which a slice must not cover.
             memory.cast::<u8>().write_bytes(0, bytes);
             let rest = convert::bytes_mut(endpoints.add(1).cast(), bytes - size_of::<Endpoints>())?;
@@ -417,6 +424,7 @@ pub unsafe extern "C" fn ostrakon_durable_receive(
             check_pointer(result)
                 .and(check_pointer(response))
                 .and(check_pointer(length))?;
+
             let received = client.take_response().ok_or(ostrakon_error::Nothing)?;
             write_out(result, received.err().map_or(0, Error::number))?;
             write_out(response, received.unwrap_or_default().as_ptr())?;

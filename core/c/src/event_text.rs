@@ -98,6 +98,7 @@ pub unsafe extern "C" fn ostrakon_event_text(
         let text = usize::try_from(code).ok().and_then(|code| texts.get(code));
         text.copied().unwrap_or(c"unknown").as_ptr()
     };
+
     // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
     unsafe {
         let _ = write_out(kind_text, find(&KIND_TEXTS, kind));
@@ -146,6 +147,7 @@ pub unsafe extern "C" fn ostrakon_event_describe(
             (*event).count,
         )
     });
+
     let by_count: &[&CStr] = if kind == ostrakon_event_kind::Other as u32 {
         &STATUS_TEXTS
     } else if detail == ostrakon_detail::OtherFault as u32 {
@@ -156,6 +158,7 @@ pub unsafe extern "C" fn ostrakon_event_describe(
         &[]
     };
     let empty = (detail == ostrakon_detail::None as u32).then_some(c"");
+
     // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
     unsafe {
         ostrakon_event_text(kind, detail, kind_text, detail_text);

@@ -48,6 +48,7 @@ fn checked_cast<T: Opaque>(memory: *mut T) -> Outcome<*mut Guarded<T>> {
         assert!(align_of::<Guarded<T>>() <= OSTRAKON_MOUNT_ALIGN);
         assert!(size_of::<Guarded<T>>() <= T::BASE_BYTES);
     }
+
     if memory.is_null() {
         return Err(ostrakon_error::NullPointer);
     }
@@ -103,12 +104,14 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     if needed.is_none_or(|needed| bytes < needed) {
         return Err(ostrakon_error::MemoryTooSmall.into());
     }
+
     // SAFETY: aligned, and large enough for a `Guarded<T>`. The magic is written last, so only a complete
     // body is accepted.
     unsafe {
         if kind(guarded) <= KIND_MAX {
             return Err(ostrakon_error::AlreadyStarted.into());
         }
+
         build(&raw mut (*guarded).body)?;
         (&raw mut (*guarded).entered).write(0);
         (&raw mut (*guarded).is_shared).write(false);
@@ -138,6 +141,7 @@ pub(crate) unsafe fn enter_body<T: Opaque, R>(
         if entered.read_volatile() != 0 {
             return Err(ostrakon_error::Reentered);
         }
+
         entered.write_volatile(1);
         let result = act(&mut (*guarded).body);
         entered.write_volatile(0);
@@ -156,6 +160,7 @@ pub(crate) unsafe fn release<T: Opaque>(memory: *mut T) -> ostrakon_error {
         Ok(false) => return ostrakon_error::NotEnded,
         Err(error) => return error,
     }
+
     // SAFETY: `enter_body` found a body here.
     unsafe { wipe(memory) };
     ostrakon_error::None

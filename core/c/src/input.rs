@@ -102,6 +102,7 @@ pub unsafe extern "C" fn ostrakon_handle_accept(
     if conn.is_null() {
         return ostrakon_error::NullPointer;
     }
+
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
@@ -172,6 +173,7 @@ pub unsafe extern "C" fn ostrakon_handle_bytes(
     if consumed.is_null() {
         return ostrakon_error::NullPointer;
     }
+
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
@@ -240,6 +242,7 @@ pub unsafe extern "C" fn ostrakon_submit(
     if length > OSTRAKON_REQUEST_BYTES {
         return ostrakon_error::BodyTooLong;
     }
+
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {

@@ -156,6 +156,7 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
         if config.voter.is_some() != (clients > 0) {
             return Err(ostrakon_error::ConfigClients.into());
         }
+
         let conns_count = if clients == 0 {
             0
         } else {
@@ -172,6 +173,7 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
             for index in 0..conns_count {
                 conns.add(index).write(ConnSlot::default());
             }
+
             let slots = Slots {
                 clients: first,
                 conns,
@@ -193,6 +195,7 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
         }
         Ok(())
     };
+
     // SAFETY: the caller guarantees the memory, and `build` writes every field of the body.
     unsafe { guard::start(memory, bytes, clients, build) }
 }

@@ -132,6 +132,7 @@ impl ostrakon_platform {
                         transfer_bytes: body.transfer_bytes,
                     },
                 });
+
                 *deadline = body.mount.next_deadline().map_or(u64::MAX, |at| at.0);
                 Ok(ended)
             })?
@@ -206,6 +207,7 @@ impl Platform for PlatformAdapter<'_> {
         if self.is_durable {
             return true;
         }
+
         // SAFETY: the function takes this context.
         let ask = |user: crate::ostrakon_store_user| unsafe { (user.has_room)(user.context, conn.0) };
         self.user.is_some_and(|user| ask(user) != 0)
@@ -253,6 +255,7 @@ pub unsafe extern "C" fn ostrakon_run(
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
         // SAFETY: the caller guarantees the pointers.
         unsafe { enter_body(mount, |_| ()) }?;
+
         // The first turn is due at once.
         let mut deadline = 0;
         loop {

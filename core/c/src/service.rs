@@ -86,6 +86,7 @@ impl ServiceCallbacks {
         if !service.is_aligned() {
             return Err(ostrakon_error::Misaligned);
         }
+
         // SAFETY: not null, aligned, and a service as the caller promises.
         let service = unsafe { *service };
         let (Some(started), Some(stopped), Some(handle), Some(client_gone)) = (
@@ -96,6 +97,7 @@ impl ServiceCallbacks {
         ) else {
             return Err(ostrakon_error::ServiceCallback);
         };
+
         Ok(Self(Some(CheckedCallbacks {
             context: service.context,
             started,
@@ -126,6 +128,7 @@ impl Service for ServiceCallbacks {
         let Some(service) = &self.0 else {
             return Reply::Unknown;
         };
+
         let c_request = ostrakon_request {
             client: request.client.value(),
             id: request.id.0,
@@ -135,6 +138,7 @@ impl Service for ServiceCallbacks {
             command: request.command.0,
             reserved: [0; 6],
         };
+
         let mut length = 0;
         let bytes = answer.as_mut_ptr();
         let capacity = answer.len();
@@ -175,6 +179,7 @@ pub unsafe extern "C" fn ostrakon_tolerate_late_writes(mount: *mut ostrakon_moun
             if mount.super_view().is_some() {
                 return Err(ostrakon_error::NotNow);
             }
+
             let service = mount.service();
             #[cfg(feature = "store")]
             let service = &mut service.service;

@@ -52,6 +52,7 @@ pub unsafe extern "C" fn ostrakon_format(
     if !volume.is_aligned() {
         return ostrakon_error::Misaligned;
     }
+
     // SAFETY: not null, aligned, and valid as the caller promises.
     let volume = unsafe { &*volume };
     let format = || {
@@ -76,6 +77,7 @@ impl ostrakon_new_volume {
         if !(1..=VOTERS_MAX).contains(&usize::from(self.quorum_count)) || self.clients_max > CLIENTS_LIMIT {
             return Err(ostrakon_error::VolumeGeometry);
         }
+
         let geometry = Geometry::plan(self.device_blocks, self.clients_max)
             .map_err(|_| ostrakon_error::VolumeGeometry)?;
         Ok(NewVolume {

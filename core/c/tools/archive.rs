@@ -53,6 +53,7 @@ fn read_options(mut args: impl Iterator<Item = OsString>) -> Option<Options> {
     let mut features = "panic-handler".to_owned();
     let mut output = None;
     let mut target_dir = env_or("CARGO_TARGET_DIR", "target");
+
     while let Some(word) = args.next() {
         match word.to_str() {
             Some("--target") => target = Some(args.next()?.into_string().ok()?),
@@ -67,6 +68,7 @@ fn read_options(mut args: impl Iterator<Item = OsString>) -> Option<Options> {
             }
         }
     }
+
     Some(Options {
         target,
         features,
@@ -86,9 +88,11 @@ fn build(options: &Options) -> Outcome {
         .into_iter()
         .flat_map(|target| ["--target", target])
         .collect();
+
     let profile_dir = (options.target_dir.join(target.unwrap_or_default())).join("firmware");
     let work = profile_dir.join("ostrakon-archive");
     fs::create_dir_all(&work).map_err(error_at(&work))?;
+
     // Builds with other features write the same files.
     let lock = File::create(work.join("lock")).map_err(error_at(&work))?;
     lock.lock().map_err(error_at(&work))?;
@@ -118,6 +122,7 @@ fn build(options: &Options) -> Outcome {
         // Replace cargo's output too, in case a build links it directly. Cargo keeps its own copy.
         fs::rename(hidden, &archive).map_err(error_at(&archive))?;
     }
+
     write_if_changed(&options.output, &fs::read(&archive).map_err(error_at(&archive))?)
 }
 
@@ -125,6 +130,7 @@ fn build(options: &Options) -> Outcome {
 fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outcome<PathBuf> {
     let object = work.join("ostrakon.o");
     let hidden = work.join("libostrakon_c.a");
+
     let mut link = tool("LD", "rust-lld", "ld.lld")?;
     if Path::new(link.get_program()).file_stem() == Some("rust-lld".as_ref()) {
         link.args(["-flavor", "gnu"]);
@@ -136,12 +142,14 @@ fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outc
 
     let member = fs::read(&object).map_err(error_at(&object))?;
     fs::write(&hidden, archive_of(&member)).map_err(error_at(&hidden))?;
+
     let mut copy = tool("OBJCOPY", "rust-objcopy", "llvm-objcopy")?;
     copy.args(["--wildcard", "--keep-global-symbol=ostrakon_*", "--strip-debug"])
         // A C linker with a plugin for LTO would try to read the bitcode.
         .args(["--remove-section=.llvmbc", "--remove-section=.llvmcmd"])
         .args(drops_stack_note.then_some("--remove-section=.note.GNU-stack"));
     run(copy.arg(&hidden)).map_err(|error| error + ". Set OSTRAKON_OBJCOPY to the target's objcopy")?;
+
     Ok(hidden)
 }
 
@@ -173,10 +181,12 @@ fn tool(name: &str, rust_tool: &str, llvm_tool: &str) -> Outcome<Command> {
         .into_iter()
         .chain(in_search)
         .find(|file| file.is_file());
+
     // In a cross build, the variable may also contain flags.
     let usual = env::var(name).unwrap_or_default();
     let usual = usual.split(" -").next().filter(|usual| !usual.is_empty());
     let usual = usual.map_or_else(|| name.to_lowercase(), |usual| usual.trim().to_owned());
+
     let chosen = env_or(&format!("OSTRAKON_{name}"), found.unwrap_or(usual.into()));
     let mut command = Command::new(&chosen);
     if chosen == path {

@@ -164,6 +164,7 @@ pub unsafe extern "C" fn ostrakon_elector_run(
     let run = || unsafe {
         let platform = read_callbacks(platform, &REQUIRED)?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
+
         let mut deadline = 0;
         loop {
             match platform.turn(elector, &mut deadline)? {

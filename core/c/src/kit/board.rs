@@ -165,11 +165,13 @@ impl ostrakon_board {
     ) -> KitOutcome<BoardKit<impl Clock + use<N>, N>> {
         // SAFETY: the caller guarantees the callbacks.
         let clock = unsafe { self.clock() }?;
+
         let blocks = self.disk_buffer_bytes / OSTRAKON_BLOCK_BYTES;
         let used =
             blocks.clamp(1, ostrakon_core::bounds::TRANSFER_BLOCKS_MAX as usize) * OSTRAKON_BLOCK_BYTES;
         // SAFETY: the caller guarantees the buffer.
         let buffer = unsafe { buffer(self.disk_buffer, self.disk_buffer_bytes, used) }?;
+
         let driver = DiskCalls {
             context: self.context,
             read: self.disk_read,

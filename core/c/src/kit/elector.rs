@@ -49,6 +49,7 @@ impl<C: Clock, D: Disk> Controller for ElectorKit<C, D> {
             }
             Ok(())
         };
+
         // SAFETY: the kit owns this memory.
         unsafe {
             guard::discard(self.elector)?;

@@ -48,6 +48,7 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
             Some(peer) => self.inner.kit.start_reformat(self.slot, peer, adjust),
             None => self.inner.kit.start_opener(self.slot, adjust),
         }?;
+
         // SAFETY: the caller guarantees the configuration.
         unsafe { self.inner.start(config) }?;
         self.opening = Some(opener);
@@ -66,6 +67,7 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
         if self.is_stopping {
             return Ok(ControlFlow::Break(Ok(Unmounted::NeverMounted)));
         }
+
         Ok(match self.inner.kit.poll_opener(opener) {
             ControlFlow::Continue(time) => ControlFlow::Continue(time),
             ControlFlow::Break(Err(error)) => ControlFlow::Break(Err(error.into())),
@@ -143,6 +145,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
         2 => Slot::Second,
         _ => return ostrakon_kit_error::Slot as i32,
     };
+
     // SAFETY: the caller guarantees the pointers.
     let make = || unsafe {
         let board = ostrakon_board::read(board)?;
@@ -194,6 +197,7 @@ pub unsafe extern "C" fn ostrakon_kit_reformat(
             if matches!(body.state, RunState::Running) {
                 return Err(ostrakon_kit_error::InUse.into());
             }
+
             *request = Some(read_peer(peer, length)?);
             Ok(())
         })

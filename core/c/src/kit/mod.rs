@@ -180,11 +180,13 @@ unsafe fn init<const END: usize, C: Controller + 'static>(
         assert!(CONTROLLER_OFFSET.is_multiple_of(OSTRAKON_MOUNT_ALIGN));
         assert!(END.is_multiple_of(OSTRAKON_MOUNT_ALIGN));
     }
+
     check_pointer(kit)?;
     let build = |body: *mut KitBody| -> KitOutcome {
         if bytes < needed {
             return Err(ostrakon_error::MemoryTooSmall.into());
         }
+
         // SAFETY: `guard::start` has checked the alignment, and all offsets lie within `needed`.
         unsafe {
             let rest = memory.byte_add(END);
@@ -201,6 +203,7 @@ unsafe fn init<const END: usize, C: Controller + 'static>(
         }
         Ok(())
     };
+
     // SAFETY: the caller guarantees the pointers, and `build` writes the whole body.
     unsafe {
         guard::start(memory.cast::<ostrakon_kit>(), bytes, 0, build)?;
@@ -278,6 +281,7 @@ pub unsafe extern "C" fn ostrakon_kit_start(kit: *mut ostrakon_kit, config: *con
             if !ostrakon_kit::has_ended(body) {
                 return Err(ostrakon_error::AlreadyStarted.into());
             }
+
             body.controller.start(config)?;
             body.state = RunState::Running;
             Ok(())

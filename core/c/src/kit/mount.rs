@@ -113,9 +113,11 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
     let make = || unsafe {
         let board = ostrakon_board::read(board)?;
         let link = ostrakon_link::read(link)?;
+
         let slots = (clients as usize).checked_mul(OSTRAKON_MOUNT_CLIENT_BYTES);
         let needed = slots.and_then(|slots| slots.checked_add(MOUNT_OFFSET + OSTRAKON_MOUNT_BASE_BYTES));
         let needed = needed.ok_or(ostrakon_error::MemoryTooSmall)?;
+
         init::<MOUNT_OFFSET, _>((memory, bytes), needed, &board, kit, |rest| {
             let buffers = memory.byte_add(BUFFERS_OFFSET).cast::<LinkMemory>();
             buffers.write(LinkMemory::EMPTY);

@@ -91,6 +91,7 @@ impl MemoryCalls {
             offset_of!(ostrakon_shared_memory, read),
             offset_of!(ostrakon_shared_memory, write),
         ];
+
         // SAFETY: the caller guarantees the pointer.
         let chip = unsafe { read_callbacks(chip, &REQUIRED) }?;
         let area = Area::new(chip.chip_bytes, chip.area_start..chip.area_end)?;
@@ -236,6 +237,7 @@ pub(super) unsafe fn read_diskless_board(board: *const ostrakon_board) -> Outcom
     extern "C" fn no_flush(_: *mut c_void, _: u64) -> u32 {
         FAILED
     }
+
     check_pointer(board)?;
     // SAFETY: the pointer is valid. The copy is not used as a board until `read` has checked it.
     unsafe {
@@ -275,6 +277,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
         if is_pin_board(board.follow) {
             chip.pin_board = NonNull::new(board.context.cast());
         }
+
         init::<ELECTOR_OFFSET, _>(
             (memory, bytes),
             OSTRAKON_KIT_SHARED_MEMORY_BYTES,

@@ -187,6 +187,7 @@ pub unsafe extern "C" fn ostrakon_store_begin(
             if client.is_busy(lane) {
                 return Err(ostrakon_error::NotNow);
             }
+
             client.application.lanes[usize::from(lane.0)] = bytes(request, length)?;
             client.begin(lane);
             Ok(())

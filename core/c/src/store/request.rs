@@ -189,6 +189,7 @@ impl ostrakon_store_compare {
         } else {
             choose(self.field, &numbers)?
         };
+
         Ok(Compare {
             // SAFETY: the caller guarantees the pointers.
             keys: unsafe { self.keys.read() }?,
@@ -212,6 +213,7 @@ impl ostrakon_store_op {
             detail,
             ..Range::of(keys)
         };
+
         Ok(
             match (choose(self.kind, &[Get, Put, Delete, GetKeys, Count])?, keys) {
                 (Get, _) => Op::Range(range(Detail::Values)),
@@ -341,10 +343,12 @@ pub unsafe extern "C" fn ostrakon_store_encode_txn(
         relation: Relation::Equal,
         field: Field::Version(0),
     };
+
     // SAFETY: the caller guarantees the pointers.
     let write = || unsafe {
         check_pointer(txn)?;
         let txn = &*txn;
+
         let mut compares = [any; _];
         let mut then = [Op::get(&[]); _];
         let mut otherwise = [Op::get(&[]); _];

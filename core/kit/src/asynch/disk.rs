@@ -295,12 +295,14 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
             _ => return,
         };
         self.state = state;
+
         let buffer = self.buffer.as_deref().unwrap_or_default();
         let now = clock.now();
         self.failures.record(clock, transferred.err());
         if request.end_attempt(now, &mut self.failures, transferred.err(), buffer, on_complete) {
             self.state = RequestState::waiting(request, now);
         }
+
         if let RequestState::Idle = self.state
             && let Some(probe) = self.guard.data_probe(now)
         {

@@ -145,6 +145,7 @@ pub unsafe extern "C" fn ostrakon_kv_get(
         if capacity > 0 {
             check_pointer(value)?;
         }
+
         let mut outcome: KitOutcome = Err(ostrakon_kv_error::NotFound.into());
         run_call(kit, &Call::Get(read_key(key)?), &mut |progress| {
             if let Progress::Next(Change::Put { value: found, .. }) = progress {
@@ -378,6 +379,7 @@ pub unsafe extern "C" fn ostrakon_kv_copy_change(
         write_out(change, ostrakon_kv_change::None)?;
         check_pointer(entry)?;
         let buffer = bytes_mut(buffer.cast(), capacity)?;
+
         enter(kit, |body| {
             let (kind, key, value) = take_change(body, watch)?;
             let copy = buffer
@@ -386,6 +388,7 @@ pub unsafe extern "C" fn ostrakon_kv_copy_change(
             copy.fill(0);
             copy[..key.len()].copy_from_slice(key);
             copy[key.len() + 1..][..value.len()].copy_from_slice(value);
+
             change.write(kind);
             entry.write(ostrakon_kv_entry::new(
                 &copy[..key.len()],
@@ -445,6 +448,7 @@ pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u
                     let ControlFlow::Continue(time) = body.turn()? else {
                         return Err(ostrakon_kv_error::Stopped.into());
                     };
+
                     let engine = engine(body)?;
                     let is_catching_up = engine.is_catching_up();
                     let must_not_sleep = is_catching_up
@@ -459,6 +463,7 @@ pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u
                     };
                     Ok((body.sleep, body.context, time_us, is_catching_up))
                 })?;
+
             if let Some(sleep) = sleep {
                 sleep(context, time_us);
             }

@@ -55,6 +55,7 @@ pub(super) fn damage_for_c(damage: Damage<'_>) -> ostrakon_kv_damage {
         Damage::Key(key) => (Kind::Key, 0, Some(key), None),
         _ => (Kind::Unlisted, 0, None, None),
     };
+
     let string = |key: Option<&[u8]>| key.map_or(ptr::null(), |key| key.as_ptr().cast());
     ostrakon_kv_damage {
         kind,
@@ -80,6 +81,7 @@ unsafe fn maintain(
             }
         })
     }?;
+
     if has_succeeded {
         Ok(())
     } else {

@@ -45,12 +45,13 @@ unsafe fn run_call(
     visit: &mut dyn FnMut(Progress<'_>),
 ) -> KitOutcome<bool> {
     let mut turn = |body: &mut KitBody| {
-        // Ignore the end of the run here: it also fails the call, so `collect` reports it.
+        // Ignore the end of the run here: it also fails the call, so `finish` reports it.
         let time = body
             .turn()
             .ok()
             .and_then(ControlFlow::continue_value)
             .unwrap_or_default();
+
         let sleep = body.sleep;
         let context = body.context;
         let engine = engine(body)?;
@@ -58,16 +59,19 @@ unsafe fn run_call(
             Some(_) if engine.has_progress(CALL) => None,
             sleep => sleep,
         };
+
         let Some(result) = engine.finish(visit) else {
             return Ok(ControlFlow::Continue((sleep, context, time)));
         };
         Ok(ControlFlow::Break(result?))
     };
+
     // SAFETY: the caller guarantees the pointer. The kit is not borrowed while C sleeps.
     unsafe {
         if let Some(tasks) = tasks::sharing(kit) {
             return tasks.run_call(call, visit);
         }
+
         enter(kit, |body| Ok(engine(body)?.begin(call)?))?;
         loop {
             match enter(kit, &mut turn)? {

@@ -49,6 +49,7 @@ pub unsafe extern "C" fn ostrakon_kv_pair_state(kit: *mut ostrakon_kit, pair: *m
                 is_standby_ready: 0,
             },
         )?;
+
         let state = enter(kit, |body| Ok(engine(body)?.pair_state()))?;
         (*pair).role = match state.role {
             Role::Active => ostrakon_kv_role::Active,

@@ -100,10 +100,12 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
 ) -> i32 {
     use ostrakon_kv_error::{Damaged, Mismatch, NotFound, WrongTask};
     use ostrakon_kv_request_kind as Kind;
+
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
         check_pointer(request)?;
         require(sharing(kit).is_none(), WrongTask)?;
+
         let ostrakon_kv_request {
             kind,
             key,
@@ -112,6 +114,7 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
             steps,
             count,
         } = *request;
+
         let begin = |call: Call<'_>, unmet: Option<ostrakon_kv_error>| -> KitOutcome {
             enter(kit, |body| {
                 engine(body)?.begin(&call)?;
@@ -120,6 +123,7 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
             })
         };
         let read_value = || -> Outcome<&[u8]> { bytes(value.cast(), length) };
+
         if kind == Kind::Get as u32 {
             begin(Call::Get(read_key(key)?), Some(NotFound))
         } else if kind == Kind::List as u32 {
@@ -190,6 +194,7 @@ pub unsafe extern "C" fn ostrakon_kv_result(
                     _ => {}
                 })
                 .ok_or(ostrakon_kv_error::Pending)?;
+
             *polled_call(body)? = None;
             let is_met = result?;
             call.unmet.map_or(Ok(()), |error| require(is_met, error))

@@ -217,6 +217,7 @@ unsafe fn voter_config(config: *const ostrakon_config, board: &ostrakon_board) -
         // SAFETY: the caller guarantees the pointer.
         unsafe { ostrakon_config::borrow(config) }?
     };
+
     Ok(ostrakon_config {
         voter: 1,
         can_fence: config.can_fence | u8::from(config.lease_us == 0),
@@ -241,17 +242,20 @@ unsafe fn start<N: NodeNetwork>(
         _ => return Err(ostrakon_kv_error::Slot.into()),
     });
     check_pointer(memory)?;
+
     // SAFETY: the caller guarantees the pointers. `init` checks the alignment, and that the memory
     // is unused, before its closure runs.
     unsafe {
         let memory = &*memory;
         let board = ostrakon_board::read(board)?;
         let sizes = memory.sizes().ok_or(ostrakon_kv_error::Memory)?;
+
         let mut config = voter_config(config, &board)?;
         if link.is_some() && config.server_addr.family == 0 {
             config.server_addr = ostrakon_address::from(options.server_addr());
         }
         let wanted = config.read()?;
+
         init::<TASKS_OFFSET, _>((memory.start, memory.bytes), memory.bytes, &board, kit, |_| {
             let network = network(memory.start.byte_add(BASE_BYTES), memory.network)?;
             let node = Node::with_config(
@@ -267,6 +271,7 @@ unsafe fn start<N: NodeNetwork>(
                 kit,
             })
         })?;
+
         enter(*kit, |body| {
             body.state = RunState::Running;
             Ok(())

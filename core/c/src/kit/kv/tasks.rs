@@ -89,6 +89,7 @@ impl Sharing for Tasks {
                 engine(body).is_ok_and(|engine| engine.announce(CALL))
             }) == Ok(true);
             (self.rtos.unlock)(self.rtos.node_mutex);
+
             if has_result {
                 (self.rtos.give)(self.rtos.result_semaphore);
             }
@@ -107,6 +108,7 @@ impl Sharing for Tasks {
             self.with_engine(|engine| engine.check(call))??;
             return Err(ostrakon_kv_error::WrongTask.into());
         }
+
         // SAFETY: the hooks are valid.
         let sleep = || unsafe { (self.sleep_one_tick)() };
         call_in_order(self, sleep, call, visit)
@@ -207,11 +209,13 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
         offset_of!(ostrakon_kv_rtos, take),
         offset_of!(ostrakon_kv_rtos, give),
     ];
+
     // SAFETY: the caller guarantees the pointers. A kit with an engine has space at `TASKS_OFFSET`, to
     // which nothing refers until the kit is shared.
     let share = || unsafe {
         let rtos = read_callbacks(rtos, &HOOKS).map_err(|_| ostrakon_kv_error::Rtos)?;
         let sleep_one_tick = sleep_one_tick.ok_or(ostrakon_kv_error::Rtos)?;
+
         let objects: [*mut c_void; 4] = [
             rtos.node_mutex,
             rtos.call_mutex,
@@ -227,6 +231,7 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
                 ostrakon_kv_error::Rtos,
             )
         })?;
+
         let shared: *mut SharedKit = kit.byte_add(TASKS_OFFSET).cast();
         (&raw mut (*shared).tasks).write(Tasks {
             kit,

@@ -154,6 +154,7 @@ impl Connection {
         if conn != ConnId::CLIENT && self.is_backed_up() {
             return false;
         }
+
         let free_space = &mut self.incoming[self.incoming_bytes..];
         let length = free_space.len();
         let mut count = 0;
@@ -162,6 +163,7 @@ impl Connection {
             let result = unsafe { (tcp.read)(tcp.context, self.socket, free_space.as_mut_ptr(), length) };
             count = self.byte_count(result, length);
         }
+
         let offered = self.incoming_bytes + count;
         let consumed = if offered > 0 {
             sink.bytes(now, conn, &mut self.incoming[..offered])
@@ -200,11 +202,13 @@ impl Sockets {
         check_pointer(tcp)?;
         // SAFETY: the caller guarantees the pointer.
         let tcp = unsafe { read_callbacks(tcp, &REQUIRED) }.map_err(|_| ostrakon_kv_error::TcpFunction)?;
+
         let first = memory.cast::<Connection>();
         let count = bytes.saturating_sub(MESSAGE_BYTES_MAX) / OSTRAKON_TCP_CONNECTION_BYTES;
         if count < CONNECTIONS_MIN {
             return Err(ostrakon_kv_error::Memory.into());
         }
+
         // SAFETY: the memory is aligned and holds both parts, for which zeros are valid.
         unsafe {
             memory.cast::<u8>().write_bytes(0, bytes);
@@ -237,11 +241,13 @@ impl Sockets {
                 self.due = self.due.min(now + RETRY);
                 return;
             }
+
             // SAFETY: see `Sockets`.
             connection.socket = unsafe { (self.tcp.accept)(self.tcp.context, listener) };
             if connection.socket < 0 {
                 return;
             }
+
             connection.state = sink
                 .accept(now)
                 .map_or(ConnState::Lingering(None), ConnState::Open);
@@ -313,6 +319,7 @@ impl Network for Sockets {
             connection.close(&self.tcp);
             return Err(Closed);
         };
+
         free_space.copy_from_slice(&self.message[..length]);
         connection.outgoing_bytes += length;
         connection.write(&self.tcp);
@@ -331,6 +338,7 @@ impl Network for Sockets {
                 due = due.min(now + RETRY);
             }
             connection.write(&self.tcp);
+
             if let ConnState::Lingering(until) = &mut connection.state
                 && (connection.outgoing_bytes == 0
                     || connection.has_failed
@@ -341,6 +349,7 @@ impl Network for Sockets {
                 due = now;
             }
         }
+
         (due != Instant::NEVER).then_some(due)
     }
 
@@ -350,6 +359,7 @@ impl Network for Sockets {
             let (ConnState::Connecting(conn) | ConnState::Open(conn)) = connection.state else {
                 continue;
             };
+
             if let ConnState::Connecting(_) = connection.state {
                 // SAFETY: see `Sockets`.
                 let state = unsafe { (self.tcp.is_connected)(self.tcp.context, connection.socket) };
@@ -361,11 +371,13 @@ impl Network for Sockets {
             } else if (0..READS_PER_TURN).all(|_| connection.read(&self.tcp, now, conn, sink)) {
                 self.due = now;
             }
+
             if connection.has_failed {
                 connection.close(&self.tcp);
                 sink.closed(now, conn);
             }
         }
+
         self.accept(now, sink);
 
         // SAFETY: see `Sockets`.

@@ -76,6 +76,7 @@ pub(super) unsafe fn read_transaction(
     if count > 0 {
         check_pointer(steps)?;
     }
+
     // SAFETY: the caller guarantees the steps.
     let step = move |index: usize| -> Outcome<Step<'static>> { unsafe { (*steps.add(index)).read() } };
     (0..count).try_for_each(|index| step(index).map(drop))?;

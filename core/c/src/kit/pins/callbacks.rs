@@ -76,6 +76,7 @@ unsafe extern "C" fn tell(state: *mut c_void, event: *const ostrakon_event) {
         if (*event).kind == ostrakon_event_kind::Unmounted && state.is_peer_suspended() {
             Gpio(&state.pins).release_peer();
         }
+
         if let Some(tell) = state.body.board.tell {
             tell(state.body.board.context, event);
         }
@@ -114,6 +115,7 @@ unsafe extern "C" fn follow(state: *mut c_void, now_us: u64, leadership: *const 
     unsafe {
         let state: &State = &*state.cast();
         let body = &state.body;
+
         let now_s = (now_us >> 20) as u32;
         if state.is_peer_suspended()
             && now_s >= body.reports_peer_from_s.get()
@@ -123,6 +125,7 @@ unsafe extern "C" fn follow(state: *mut c_void, now_us: u64, leadership: *const 
                 .set(now_s.saturating_add(REPORT_INTERVAL_S));
             warn(body.board.context, ostrakon_kit_error::PeerHangs as i32);
         }
+
         let is_leader = (*leadership).kind == ostrakon_leadership_kind::Lead;
         if state.body.is_leader.replace(is_leader) != is_leader {
             (state.pins.on_leadership)(state.pins.context, is_leader.into());

@@ -60,6 +60,7 @@ impl State {
             let Some(chip) = self.body.chip.get() else {
                 return failure(DiskError::Failed);
             };
+
             let bus = Bus {
                 has_failed: &self.body.has_transfer_failed,
                 context: self.pins.context,
@@ -113,11 +114,13 @@ unsafe fn init<P: Protocol>(
         let (Some(state), Some(transfer), ..0x80) = (state, transfer, address) else {
             return Err(ostrakon_kit_error::Fram.into());
         };
+
         state.body.chip.set(Some(Chip {
             transfer,
             bytes: (*chip).chip_bytes,
             address: address as u8,
         }));
+
         (*chip).context = pin_board.cast();
         (&raw mut (*chip).read).write(read::<P>);
         (&raw mut (*chip).write).write(write::<P>);

@@ -145,6 +145,7 @@ impl Bus {
             reply: reply.as_mut_ptr(),
             address: address.into(),
         };
+
         // SAFETY: see the module's comment.
         let result = unsafe { (self.transfer)(self.context, &transfer) };
         self.has_failed.set(result != 0);
@@ -178,6 +179,7 @@ impl i2c::I2c for Bus {
             [Read(reply)] => self.run(address, &[], &[], reply),
             _ => return Err(i2c::ErrorKind::Bus),
         };
+
         match result {
             0 => Ok(()),
             OSTRAKON_TRANSFER_NACK => Err(i2c::ErrorKind::NoAcknowledge(i2c::NoAcknowledgeSource::Unknown)),
@@ -203,6 +205,7 @@ impl spi::SpiDevice for Bus {
             [Write(command), Read(reply)] => self.run(0, command, &[], reply),
             _ => return Err(spi::ErrorKind::Other),
         };
+
         if result == 0 {
             Ok(())
         } else {

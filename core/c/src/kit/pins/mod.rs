@@ -149,6 +149,7 @@ unsafe fn read_pins(pins: *const ostrakon_pins) -> KitOutcome<ostrakon_pins> {
         offset_of!(ostrakon_pins, delay_us),
         offset_of!(ostrakon_pins, on_leadership),
     ];
+
     check_pointer(pins)?;
     // SAFETY: the caller guarantees the pointer.
     match unsafe { read_callbacks(pins, &REQUIRED) } {
@@ -173,12 +174,14 @@ unsafe fn read_board(board: *const ostrakon_board, slot: Slot) -> KitOutcome<ost
         {
             return Err(ostrakon_kit_error::PinBoard.into());
         }
+
         let mut copy = board.cast::<MaybeUninit<ostrakon_board>>().read();
         let copy: *mut ostrakon_board = copy.as_mut_ptr();
         (&raw mut (*copy).fence).write(callbacks::fence);
         (&raw mut (*copy).follow).write(callbacks::FOLLOW);
         (*copy).fence_param = fence_param(slot).0;
         (*copy).is_fence_immediate = 1;
+
         Ok(match (*board).sector_bytes {
             0 => read_diskless_board(copy)?,
             _ => ostrakon_board::read(copy)?,
@@ -213,6 +216,7 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
         };
         let inner = read_board(board, slot)?;
         inner.clock()?;
+
         let state: *mut State = pin_board.cast();
         (&raw mut (*state).pins).write(pins);
         (&raw mut (*state).body).write(Body {
@@ -226,6 +230,7 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
             board: inner,
         });
         (*state).own_address = state;
+
         board.write(callbacks::wrap(&inner, state));
         Ok(())
     };
