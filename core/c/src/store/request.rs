@@ -353,7 +353,9 @@ pub unsafe extern "C" fn ostrakon_store_encode_txn(
         let mut then = [Op::get(&[]); _];
         let mut otherwise = [Op::get(&[]); _];
         let request = Request::Txn {
-            compares: read_list(txn.compares, txn.compares_count, &mut compares, |one| one.read())?,
+            compares: read_list(txn.compares, txn.compares_count, &mut compares, |compare| {
+                compare.read()
+            })?,
             then: read_list(txn.then, txn.then_count, &mut then, |op| op.read())?,
             otherwise: read_list(txn.otherwise, txn.otherwise_count, &mut otherwise, |op| op.read())?,
         };
