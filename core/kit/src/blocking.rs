@@ -159,11 +159,13 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         let time_left = || request.time_left(clock);
         let shift = sector_shift(self.driver.sector_bytes());
         let bytes = request.prepare_buffer(self.buffer, self.driver.sectors() >> shift)?;
+
         // Retry an outstanding flush first. The peer can already read the unflushed write, so a power
         // failure must not undo it.
         if self.needs_flush {
             self.needs_flush = self.driver.flush(time_left()?).is_err();
         }
+
         let sector = request.first_block << shift;
         self.needs_flush |= request.action == DiskOp::WriteAndFlush;
         match request.action {
@@ -175,10 +177,12 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
             DiskOp::Write | DiskOp::WriteAndFlush => self.driver.write_before(sector, bytes, time_left)?,
             DiskOp::Flush => {}
         }
+
         if matches!(request.action, DiskOp::WriteAndFlush | DiskOp::Flush) {
             self.driver.flush(time_left()?)?;
             self.needs_flush = false;
         }
+
         time_left()?;
         Ok(bytes.len())
     }
@@ -292,10 +296,12 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
             Some(request) if request.not_before <= now => request.attempt(),
             _ => return,
         };
+
         let length = self
             .confirm_volume(clock, &request)
             .inspect_err(|_| self.driver.note_leadership(None))
             .and_then(|()| self.execute_guarded(clock, &request));
+
         let error = length.err();
         let now = clock.now();
         self.failures.record(&|| now, error);

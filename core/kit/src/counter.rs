@@ -42,6 +42,7 @@ impl<F: Fn() -> u64> CounterClock<F> {
         if hz < HZ_MIN {
             return Err(Error::CounterFrequency(hz));
         }
+
         Ok(Self {
             // Round up, so that `hz` ticks convert to a full second.
             scale: Cell::new((1_000_000_u64 << 32).div_ceil(u64::from(hz))),
@@ -71,6 +72,7 @@ impl<F: Fn() -> u64> Clock for CounterClock<F> {
             // Fail rather than assume a forward jump, which would shorten the wait for a peer's lease.
             self.scale.set(0);
         }
+
         self.ticks.set(ticks.wrapping_add(step));
         Instant(self.microseconds(self.ticks.get()))
     }

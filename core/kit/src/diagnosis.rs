@@ -47,6 +47,7 @@ impl Diagnosis {
             self.attempts = 0;
             self.uses_second_copy = true;
         }
+
         self.attempts = match self.attempts {
             0 => ATTEMPTS,
             1 => return Some(DiskError::Medium),

@@ -31,8 +31,10 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         let mut config = Config::elector(self.generate_rid(&mut random)?, self.board.fence_param());
         self.apply_defaults(&mut config);
         adjust(&mut config);
+
         let log_limit = self.disk.log_entries_max(&config)?;
         self.begin_elector_run(&config)?;
+
         let seed = u64::from_le_bytes(random[1]);
         let elector = Elector::new_in(place, self.clock.now(), config, seed);
         if let Some(entries) = log_limit {
@@ -101,6 +103,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         if let Some(outcome) = self.turn_elector(elector) {
             return ControlFlow::Break(outcome);
         }
+
         self.report_leader(elector);
         self.disk.scrub_between_turns(&self.clock, elector);
         ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))
@@ -127,9 +130,11 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         if let Some(fault) = self.disk.take_fault(clock) {
             elector.report_fault(fault);
         }
+
         if let Some(signal) = self.board.peer_signal() {
             elector.set_peer_signal(clock.now(), signal);
         }
+
         loop {
             let now = clock.now();
             match self.board.next_order(now) {
@@ -142,6 +147,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 None => break,
             }
         }
+
         // An elector writes nothing before it has read the superblock.
         if !self.is_volume_bound
             && let Some(view) = elector.super_view()

@@ -201,6 +201,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     /// Validates `config` against the clock, disk and board, and resets the disk for a new run.
     pub(crate) fn begin_run(&mut self, config: &Config) -> Result<(), Error> {
         config.check().map_err(Error::Config)?;
+
         // The longest gap between clock readings: a blocking write, plus any stall that the lease
         // watchdog tolerates. The counter must be able to measure it.
         let mut reading_gap_max = config.write_time_max;
@@ -215,6 +216,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
                 reading_gap_max = reading_gap_max + lease + voter.linger;
             }
         }
+
         if config.transfer_blocks > self.disk.transfer_blocks() {
             return Err(Error::Buffer);
         }
@@ -227,6 +229,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             span if span < reading_gap_max => return Err(Error::ClockWrapsTooSoon),
             _ => {}
         }
+
         #[cfg(feature = "shared-memory")]
         {
             self.has_lost_chip = false;
@@ -268,6 +271,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         if self.has_lost_chip {
             return Some(Err(Error::DiskLost));
         }
+
         match how {
             Some(how) => Some(Ok(how)),
             None => self.disk.is_lost(&self.clock).then_some(Err(Error::DiskLost)),
@@ -354,6 +358,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             let outcome = self.board.fence(self.clock.now(), request)?;
             return Some(self.outcome_on_disk(outcome));
         }
+
         // The victim has our own parameter, so it is normally an earlier run of this controller. Return
         // `Done` rather than `Drained`, because its last write may still be in flight. But if we saw it
         // alive, it is a peer with a duplicate parameter, and the fence must fail. So it must for any
@@ -361,6 +366,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         if !self.has_twin && self.last_seen_leader != Some(victim.ballot.rid) {
             return Some(self.outcome_on_disk(FenceOutcome::Done));
         }
+
         self.board.warn(Error::Twin);
         Some(FenceOutcome::Failed)
     }

@@ -79,6 +79,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
     ) -> Result<T, E> {
         let _step_down = OnDrop(|| self.with(Kit::final_step_down));
         let mut driver = self.with(|kit| kit.disk.driver.take()).ok_or(Error::DiskLost)?;
+
         let outcome = {
             let mut turns = pin!(turns);
             let mut port = pin!(port);
@@ -102,6 +103,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
             })
             .await
         };
+
         // If a driver call was cancelled, the device may still be busy, so the driver is not reused.
         self.with(|kit| kit.disk.driver = (!kit.disk.is_busy()).then_some(driver));
         outcome
@@ -168,6 +170,7 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
         mut sleep: impl AsyncFnMut(Duration),
     ) -> Result<Opened, StartError> {
         let shared: RunState<'_, '_, C, D, B, ()> = RunState::new(self);
+
         let turns = async {
             let outcome = loop {
                 match shared.with(|kit| kit.poll_opener(opener)) {
@@ -178,6 +181,7 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
             shared.drain_io(&mut sleep, |(), _| None).await?;
             outcome
         };
+
         shared.drive(turns, pending()).await
     }
 
@@ -199,6 +203,7 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
         mut sleep: impl AsyncFnMut(Duration),
     ) -> Result<Unmounted, Error> {
         let shared = RunState::new(self);
+
         let turns = async {
             let how = loop {
                 match shared.with(|kit| kit.poll_elector(elector)) {
@@ -209,6 +214,7 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
             shared.drain_io(&mut sleep, |(), _| None).await?;
             Ok(how)
         };
+
         shared.drive(turns, pending()).await
     }
 }

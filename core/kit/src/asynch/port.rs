@@ -133,6 +133,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
                 }
                 Err(error) => embedded_io::Error::kind(&error),
             };
+
             self.port(|port| port.error = Some(error));
             // After repeated errors, retry only once per event loop iteration. A broken port that fails
             // immediately would otherwise keep the task spinning.
@@ -147,6 +148,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         loop {
             wait_until(|| self.port(|port| !port.outgoing.is_empty())).await;
             self.port(|port| port.is_sending = true);
+
             let mut sent = Ok(());
             // The link retransmits any bytes that an error loses.
             while let length @ 1.. = self.port(|port| dequeue(&mut port.outgoing, &mut bytes)) {
@@ -158,6 +160,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
                     .await
                     .map_err(|error| embedded_io::Error::kind(&error)),
             );
+
             self.port(|port| {
                 port.is_sending = false;
                 port.error = port.error.or(sent.err());
@@ -207,6 +210,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     ) -> Result<Unmounted, Error> {
         let (mut receiver, mut sender) = self.network.port().halves.take().ok_or(Error::DiskLost)?;
         let shared = RunState::new(self);
+
         let turns = async {
             let how = loop {
                 match shared.with(&mut poll) {
@@ -214,6 +218,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
                     ControlFlow::Break(outcome) => break outcome?,
                 }
             };
+
             let end = shared.with(|kit| kit.now()) + LINGER;
             let port_until = |link: &mut Link<'_, AsyncPort<R, W>>, now: Instant| {
                 let port = link.port();
@@ -223,6 +228,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             shared.drain_io(&mut sleep, port_until).await?;
             Ok(how)
         };
+
         let port = async {
             let mut input = pin!(shared.receive(&mut receiver));
             let mut output = pin!(shared.send(&mut sender));
@@ -232,6 +238,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             })
             .await
         };
+
         let outcome = shared.drive(turns, port).await;
         let port = self.network.port();
         port.halves = Some((receiver, sender));

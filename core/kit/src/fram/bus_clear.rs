@@ -37,6 +37,7 @@ pub fn clear_i2c_bus(
     if !is_high(scl) || !is_high(sda) {
         return false;
     }
+
     // A falling SDA is a START while SCL is high. No step is skipped, so that both lines end up released.
     let mut works = drive(sda, Low, delay);
     for bit in 0..=MESSAGE_CLOCKS {

@@ -65,6 +65,7 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
         if !is_valid || !((self.clear_bus)() || self.may_hold_scl) {
             return Err(DiskError::Failed);
         }
+
         Ok(Part {
             address: self.address | bank as u8,
             offset: (offset as u16).to_be_bytes(),
@@ -97,11 +98,13 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
         while !bytes.is_empty() {
             let part = self.begin(offset, bytes.len())?;
             let (data, rest) = bytes.split_at(part.length);
+
             let sent = self.bus.write(part.address, part.encode(data, &mut message));
             // A HAL may return before its last byte is sent. This read keeps the bus held until then.
             let received = self.bus.read(part.address, &mut [0]);
             self.end(received)?;
             sent.map_err(classify)?;
+
             offset += part.length as u32;
             bytes = rest;
         }
@@ -130,6 +133,7 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
         while !bytes.is_empty() {
             let part = self.begin(offset, bytes.len())?;
             let (data, rest) = bytes.split_at(part.length);
+
             // embassy-rp's async write ends at the flag of any earlier STOP, with bytes still queued, and its
             // next call would discard them. So the read that waits for them is part of the same transaction.
             let message = part.encode(data, &mut message);
@@ -140,6 +144,7 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
             };
             self.end(received)?;
             sent.map_err(classify)?;
+
             offset += part.length as u32;
             bytes = rest;
         }

@@ -66,6 +66,7 @@ impl<S> SpiFram<S> {
         {
             return Err(DiskError::Failed);
         }
+
         let mut bytes = offset.to_be_bytes();
         let start: usize = (self.chip_bytes <= BANK_BYTES).into();
         bytes[start] = opcode;
@@ -103,6 +104,7 @@ impl<S: SpiDevice> SharedMemory for SpiFram<S> {
     fn read(&mut self, offset: u32, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
         let command = self.command(READ, offset, bytes.len())?;
         let device = &mut self.device;
+
         // A reset of either board may have left the latch set.
         device.write(&[WRITE_DISABLE]).map_err(transfer_failed)?;
         let mut protection = read_status(device, 0)?;
@@ -111,12 +113,14 @@ impl<S: SpiDevice> SharedMemory for SpiFram<S> {
             protection &= read_status(device, 0)?;
         }
         self.protection = protection;
+
         device
             .transaction(&mut [Write(command.as_bytes()), Read(bytes)])
             .map_err(transfer_failed)?;
         if !needs_probe(bytes) {
             return Ok(());
         }
+
         device.write(&[WRITE_ENABLE]).map_err(transfer_failed)?;
         let probed = read_status(device, protection | WRITE_LATCH);
         device.write(&[WRITE_DISABLE]).map_err(transfer_failed)?;
@@ -127,6 +131,7 @@ impl<S: SpiDevice> SharedMemory for SpiFram<S> {
         let command = self.command(WRITE, offset, bytes.len())?;
         let old = &mut [0; PRESENCE_BYTES][..bytes.len().min(PRESENCE_BYTES)];
         self.read(offset, old, limit)?;
+
         let device = &mut self.device;
         device.write(&[WRITE_ENABLE]).map_err(transfer_failed)?;
         device
@@ -163,12 +168,14 @@ impl<S: embedded_hal_async::spi::SpiDevice> crate::shared_memory::AsyncSharedMem
     async fn read(&mut self, offset: u32, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
         let command = self.command(READ, offset, bytes.len())?;
         let device = &mut self.device;
+
         device.write(&[WRITE_DISABLE]).await.map_err(transfer_failed)?;
         let mut protection = read_status_async(device, 0).await?;
         if protection != self.protection {
             protection &= read_status_async(device, 0).await?;
         }
         self.protection = protection;
+
         device
             .transaction(&mut [Write(command.as_bytes()), Read(bytes)])
             .await
@@ -176,6 +183,7 @@ impl<S: embedded_hal_async::spi::SpiDevice> crate::shared_memory::AsyncSharedMem
         if !needs_probe(bytes) {
             return Ok(());
         }
+
         device.write(&[WRITE_ENABLE]).await.map_err(transfer_failed)?;
         let probed = read_status_async(device, protection | WRITE_LATCH).await;
         device.write(&[WRITE_DISABLE]).await.map_err(transfer_failed)?;
@@ -186,6 +194,7 @@ impl<S: embedded_hal_async::spi::SpiDevice> crate::shared_memory::AsyncSharedMem
         let command = self.command(WRITE, offset, bytes.len())?;
         let old = &mut [0; PRESENCE_BYTES][..bytes.len().min(PRESENCE_BYTES)];
         crate::shared_memory::AsyncSharedMemory::read(self, offset, old, limit).await?;
+
         let device = &mut self.device;
         device.write(&[WRITE_ENABLE]).await.map_err(transfer_failed)?;
         device

@@ -60,6 +60,7 @@ pub fn call_in_order<H: CallerHooks>(
 ) -> Result<bool, H::Error> {
     // Refuse bad arguments at once, and not after the queue.
     let ticket = hooks.with_engine(|engine| engine.check(call).map(|()| engine.callers.join()))??;
+
     let mut sleeps: u8 = 0;
     loop {
         let may_overtake = sleeps == SLEEPS_MAX;
@@ -88,6 +89,7 @@ fn try_call<H: CallerHooks>(
     if hooks.with_engine(begin)?.transpose()?.is_none() {
         return Ok(None);
     }
+
     loop {
         hooks.wait_for_result();
         if let Some(result) = hooks.with_engine(|engine| engine.finish(visit))? {

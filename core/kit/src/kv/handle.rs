@@ -149,6 +149,7 @@ impl SharedEngine {
         visit: &mut dyn FnMut(Progress<'_>),
     ) -> Result<bool, Error> {
         self.with(|engine| engine.check(&call))?;
+
         let ticket = self.next_ticket.replace(self.next_ticket.get().wrapping_add(1));
         self.calls
             .borrow_mut()
@@ -156,6 +157,7 @@ impl SharedEngine {
             .map_err(|_| Error::Busy)?;
         let _return = OnDrop(|| self.return_ticket(ticket));
         poll_fn(|context| self.poll_ticket(ticket, context)).await;
+
         self.with_and_wake(|engine| engine.begin(&call))?;
         loop {
             self.until_progress(CALL).await;
@@ -409,12 +411,13 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         let shared = self.shared;
         let busy_polls = self.busy_polls;
         let has_turned = Cell::new(false);
+
         let sleep_until_call = async |time: Duration| {
             let mut sleep = pin!(sleep(time));
             poll_fn(|context| {
                 shared.runner.set(Some(context.waker().clone()));
                 if shared.is_turn_due.take()
-                    || shared.is_catching_up() && (busy_polls || time == Duration::ZERO)
+                    || (shared.is_catching_up() && (busy_polls || time == Duration::ZERO))
                 {
                     Poll::Ready(())
                 } else {
@@ -423,12 +426,14 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             })
             .await;
         };
+
         let run = self.kit.run_with_link(sleep_until_call, |kit| {
             has_turned.set(true);
             let polled = shared.with(|engine| engine.poll(kit));
             shared.wake_readers();
             polled
         });
+
         let mut run: Pin<&mut _> = pin!(run);
         poll_fn(|context| {
             loop {

@@ -66,6 +66,7 @@ impl Jobs {
             Call::Put(key, value) => (key, 1, value.len()),
             Call::CompareAndSwap(key, old, new) => (key, 1, length(old).max(length(new))),
         };
+
         if !(key_bytes_min..=KEY_BYTES_MAX).contains(&key.len()) {
             return Err(Error::KeyLength { found: key.len() });
         }
@@ -103,6 +104,7 @@ impl Jobs {
                 (Keys::One(key), Some((Relation::Equal, field)), new)
             }
         };
+
         let compare = condition.map(|(relation, field)| Compare {
             keys,
             relation,
@@ -152,6 +154,7 @@ pub(super) fn drive(
         let lane = Lane(index as u8);
         let job = &mut client.application.lanes[index];
         due = due.min(job.tick(now, timeout, may_send));
+
         let was_sent = job.is_sent();
         let begins = may_send && job.prepare(now);
         if !was_sent && client.is_busy(lane) {

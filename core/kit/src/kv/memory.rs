@@ -87,6 +87,7 @@ impl Sizes {
         if volume_bytes < 2 << 20 || volume_bytes > 1 << 30 || volume_bytes < 512 * value_bytes as u64 {
             return Err(VOLUME);
         }
+
         let Ok(plan) = VolumePlan::new(volume_bytes / BLOCK_BYTES as u64, CLIENTS as u32) else {
             return Err(VOLUME);
         };
@@ -96,6 +97,7 @@ impl Sizes {
         let Some(layout) = plan.layout() else {
             return Err(VOLUME);
         };
+
         // A job's buffer holds a read request, followed by the largest entry that the volume allows.
         let job_bytes = layout.request_bytes() + MESSAGE_BYTES_MAX;
         let pages = layout.cache_pages_min();
@@ -206,11 +208,13 @@ impl<
             );
             sizes
         };
+
         // One by one, because an array would be built on the stack, at 2 KiB per slot.
         let calls = memory.calls.write(heapless::Vec::new());
         for _ in 0..CALLS {
             let _ = calls.push(CallSlot::EMPTY);
         }
+
         Self {
             sizes,
             fixed: &mut memory.fixed,

@@ -58,6 +58,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
             calls,
             bytes,
         } = memory.into();
+
         if kit
             .disk
             .capacity_blocks()
@@ -69,6 +70,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         if crate::kit::is_empty(&kit.board.fence_param()) {
             return Err(crate::Error::FenceParam.into());
         }
+
         let (config, seed, ()) = kit.prepare_mount(Some(options.server_addr), adjust)?;
         let store_bytes = (sizes.pages + LOG_BLOCKS_MIN) * size_of::<Block>()
             + 2 * sizes.layout.map_bytes()
@@ -76,6 +78,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         let (store, bytes) = bytes.split_at_mut(store_bytes);
         let areas = Pool::new(store, frames, calls, fixed.seats.write([SeatSlot::EMPTY; _]));
         let jobs = Jobs::new(bytes, sizes.job_bytes, sizes.value_bytes);
+
         let places = (&mut fixed.engine, &mut fixed.mount);
         Ok(Self {
             engine: Engine::new_in(places, (options, sizes), (config, &seed), (areas, jobs)),

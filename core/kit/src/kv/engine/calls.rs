@@ -14,6 +14,7 @@ impl Engine {
         if self.has_call() {
             return Err(Error::Busy);
         }
+
         match *call {
             Call::Reformat(peer) => self.reformat_peer = Some(*peer),
             Call::Service(procedure) => self.servicing = Servicing::new(procedure),

@@ -215,6 +215,7 @@ impl Engine {
         fn build(place: &mut Option<StoreMount>, make: impl FnOnce() -> StoreMount) {
             forget(place.replace(make()));
         }
+
         build(self.mount, || {
             let service = StoreService {
                 maintenance: self.options.maintenance,
@@ -283,6 +284,7 @@ impl Engine {
         {
             return ControlFlow::Continue(pause);
         }
+
         // Jobs are driven before the turn to submit new calls, and after it to act on responses.
         self.drive_jobs(began);
         let turned = match self.phase {
@@ -293,6 +295,7 @@ impl Engine {
         let sleep = turned
             .inspect_err(|&error| self.end(Err(error)))
             .unwrap_or_default();
+
         let mut now = kit.now();
         // A write must not wait for the application, or it would need another swap probe. No request with a
         // short deadline may wait for a pause.
@@ -302,10 +305,12 @@ impl Engine {
             self.complete_disk(kit);
             now = kit.now();
         }
+
         if take(&mut kit.has_new_timeout) && now >= self.warns_at {
             self.warns_at = now + WARNING_INTERVAL;
             kit.board.warn(crate::Error::WriteTime);
         }
+
         match self.phase {
             Phase::Ended(outcome) => ControlFlow::Break(outcome),
             _ => {
@@ -332,6 +337,7 @@ impl Engine {
         }
         self.fail_unservable_jobs();
         let has_acted = self.drive_servicing();
+
         let mount = expect_mount(self.mount);
         let leader = mount.connected_to();
         let service = mount.service();
@@ -351,6 +357,7 @@ impl Engine {
         // The leader serves its own application, so it stays even if its peer cannot connect.
         mount.set_useful_alone(true);
         mount.scan_region();
+
         kit.listener.is_optional = true;
         if kit.listener.has_failed()
             && self.polled_at >= self.listens_at
@@ -359,6 +366,7 @@ impl Engine {
             self.listens_at = self.polled_at + LISTEN_INTERVAL;
             kit.retry_listen(voter.server_addr);
         }
+
         // On a link, an address only names a board, and by default its slot.
         if let Some((leader, Some(addr))) = mount.connected_to()
             && kit.network.is_point_to_point()
@@ -388,6 +396,7 @@ impl Engine {
                     .map_or(crate::Error::StoreDamaged, crate::Error::StoreFormat),
             });
         }
+
         match polled {
             ControlFlow::Continue(sleep) => return Ok(sleep),
             ControlFlow::Break(Ok(how)) if self.reopens_after(how) && !kit.has_unmount_order => {

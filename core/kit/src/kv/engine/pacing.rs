@@ -81,6 +81,7 @@ impl Pacer {
             }
             Pace::Busy => {}
         }
+
         let delay = now.since(self.due);
         if delay >= DELAY_MIN {
             self.pace = Pace::CatchingUp;
@@ -97,6 +98,7 @@ impl Pacer {
             self.turns_in_tick.saturating_add(1)
         };
         self.turn_ended_at = now;
+
         let may_catch_up = now < self.due && self.turns_in_tick < TURNS_PER_TICK_MAX;
         if sleep > Duration::ZERO && !awaits_disk {
             self.pace = Pace::Idle;
@@ -113,6 +115,7 @@ impl Pacer {
             }
             self.pace = Pace::Busy;
         }
+
         self.due = now + sleep;
         sleep
     }

@@ -46,6 +46,7 @@ impl Engine {
             (Phase::Mounted, _, Some((_, Some(_)))) => (Role::Standby, mount.could_lead(self.polled_at)),
             _ => (Role::Disconnected, false),
         };
+
         PairState {
             role,
             is_standby_ready: is_standby_ready && self.has_store(),

@@ -98,19 +98,23 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<(), crate::Error> {
         let seed = self.renew_identity(kit)?;
+
         for job in &mut self.jobs().lanes {
             job.interrupt();
         }
         let jobs = take(self.jobs());
         let areas = take(pool(self.mount));
+
         if let Some(volume) = self.volume.id {
             kit.bind_volume(volume);
             // A leader that waits still answers pings, so the wait adds to the failover time.
             kit.disk
                 .set_read_retry_time(self.config.silence_max.times(2).divided(3));
         }
+
         self.polled_at = kit.now();
         self.phase = Phase::Mounted;
+
         // A boot ID is compared only together with a host ID.
         let boot = self.config.boot;
         if self.volume.obstacle.is_some() && self.config.host.0 == 0 {
@@ -118,6 +122,7 @@ impl Engine {
         }
         self.build_mount(&seed, areas, jobs);
         self.config.boot = boot;
+
         if let Some(deadline) = &mut self.volume.follows_by {
             *deadline = self.polled_at + JOIN_TIME;
             expect_mount(self.mount).set_eagerness(Eagerness::Unwilling);
@@ -147,6 +152,7 @@ impl Engine {
         let Some(peer) = peer else {
             return self.begin_opening(kit, None);
         };
+
         // A call leaves a mounted volume only once.
         if before.is_leaving {
             self.reformat_peer = None;
@@ -154,6 +160,7 @@ impl Engine {
         self.volume.is_reformatting = true;
         self.jobs().lanes[CALL].begin_erasure();
         self.renew_identity(kit)?;
+
         let reformat = Reformat {
             peer,
             slot: self.options.slot,
@@ -197,6 +204,7 @@ impl Engine {
         if !kit.board.random(&mut id.0) {
             return Err(crate::Error::Entropy);
         }
+
         let mut opener = Opener::new(self.sizes.plan, self.options.slot, &self.config, id, key);
         if !self.options.formats_blank {
             opener.forbid_formatting();
@@ -219,6 +227,7 @@ impl Engine {
         if kit.clock.has_failed() {
             return Err(crate::Error::ClockLost);
         }
+
         let step = match (&mut self.phase, kit.disk.buffer()) {
             (Phase::Opening(Startup::Opener(opener)), Some(buffer)) => poll_opener(opener, now, buffer),
             (Phase::Opening(Startup::Examiner(examiner)), Some(buffer)) => match examiner.conclusion() {
@@ -229,6 +238,7 @@ impl Engine {
             (Phase::Closed { .. }, _) => return self.begin_attempt(kit).map(|()| Duration::ZERO),
             _ => Step::Wait(None),
         };
+
         match &step {
             &Step::Disk(request) => kit.submit(request),
             Step::Fence(request) => {
@@ -271,17 +281,20 @@ impl Engine {
             }
             Conclusion::Refuse(error) => error,
         };
+
         kit.board.warn(crate::Error::NoVolume);
         match error {
             Error::VolumeMismatch => kit.board.warn(crate::Error::StoreMismatch),
             Error::StoreFormat(format) => kit.board.warn(crate::Error::StoreFormat(format)),
             _ => {}
         }
+
         // The other errors may be transient, so a later call waits for the next attempt.
         self.volume.obstacle = Some(error).filter(|error| !matches!(error, Error::Volume(_)));
         self.phase = Phase::Closed {
             until: kit.now() + REOPEN_DELAY,
         };
+
         // A reformat that began during this attempt survives its failure, because the next one performs it.
         if self.volume.is_reformatting || self.reformat_peer.is_none() {
             self.abort_jobs(error);
@@ -301,6 +314,7 @@ impl Engine {
             .follows_by
             .is_some_and(|deadline| self.polled_at >= deadline)
             && expect_mount(self.mount).service().leader.is_none();
+
         let error = match self.phase {
             Phase::Closed { .. } => obstacle,
             Phase::Mounted if is_refused || is_alone => format.map(Error::StoreFormat).or(obstacle),
@@ -308,11 +322,13 @@ impl Engine {
             _ => None,
         };
         let Some(error) = error else { return };
+
         if is_refused {
             for watch in &mut self.jobs().lanes[CALL + 1..] {
                 watch.abort(error);
             }
         }
+
         // A factory reset creates a missing store.
         let allows_maintenance =
             matches!(self.phase, Phase::Mounted) && !is_alone && !matches!(error, Error::StoreFormat(_));
@@ -336,6 +352,7 @@ impl Engine {
         if kit.is_unmounting {
             return;
         }
+
         let mount = expect_mount(self.mount);
         let is_stranger = |leader: &LogEntry| ![peer, kit.board.fence_param()].contains(&leader.fence_param);
         self.volume.unfenceable = mount
@@ -346,6 +363,7 @@ impl Engine {
             Some(_) => mount.service().is_refused,
             None => self.volume.obstacle.is_some() || self.volume.unfenceable.is_some(),
         };
+
         if self.volume.is_leaving {
             mount.unmount(kit.now());
         }

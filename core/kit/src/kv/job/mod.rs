@@ -249,6 +249,7 @@ impl Job {
             entries_left,
             ..
         } = self.state;
+
         self.start(
             if self.is_watch() {
                 Operation::WatchLoad
@@ -288,6 +289,7 @@ impl Job {
         if !self.is_active() {
             return;
         }
+
         match self.state.operation {
             Operation::Write | Operation::WriteAgain | Operation::Verify | Operation::Rebuild
                 if !self.is_sent() => {}
@@ -330,10 +332,12 @@ impl Job {
         if !self.is_active() {
             return Instant::NEVER;
         }
+
         if let Stage::Pausing(pause) = self.state.stage {
             self.state.stage = Stage::Due;
             self.state.not_before = now + pause;
         }
+
         // Maintenance time depends on the disk, so only time without a leader counts towards the timeout.
         if self.is_maintenance() && is_connected {
             self.state.deadline = None;
@@ -346,6 +350,7 @@ impl Job {
         if now >= deadline {
             self.abort(Error::Unavailable);
         }
+
         if now < self.state.not_before {
             deadline.min(self.state.not_before)
         } else {
@@ -359,9 +364,11 @@ impl Job {
         if !is_due || self.has_progress() || now < self.state.not_before {
             return false;
         }
+
         self.is_settled &= !self.is_write();
         let is_at_barrier = self.is_at_barrier();
         let state = &mut self.state;
+
         let mut cursor = [0; store::KEY_BYTES_MAX];
         let mut end = [0; KEY_BYTES_MAX];
         let mut from: &[u8] = &[];
@@ -371,6 +378,7 @@ impl Job {
             cursor[..key.len()].copy_from_slice(key);
             from = &cursor[..key.len()];
         }
+
         let (subject, rest) = self.buffer.split_at_mut(state.subject_end);
         let prefix = &subject[..subject.len() - state.suffix_bytes];
         let first = if from.is_empty() { &*subject } else { from };
@@ -381,6 +389,7 @@ impl Job {
         } else {
             prefix_end(prefix, &mut end).map_or(Keys::From(first), |end| Keys::Between(first, end))
         };
+
         // A page starts with the previous page's last key, which still exists because both read the same
         // revision.
         let repeated = u32::from(!from.is_empty());
@@ -394,6 +403,7 @@ impl Job {
             limit: entries.min(page_entries as usize) as u64,
             ..Range::of(keys)
         })];
+
         let barrier: [Compare<'_>; 1] = [Compare {
             keys: Keys::One(if subject.is_empty() { &[0] } else { subject }),
             relation: Relation::Equal,
@@ -431,6 +441,7 @@ impl Job {
                 })),
             }
         };
+
         state.request_end = state.subject_end + request.as_ref().map_or(0, |request| encode(request, rest));
         // Skip what was already delivered.
         state.skip = state.queued + repeated;

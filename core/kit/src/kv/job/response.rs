@@ -27,6 +27,7 @@ impl Job {
         }
         self.is_settled |=
             self.is_write() && !self.is_maintenance() && matches!(piece, Piece::Outcome { .. });
+
         let state = &mut self.state;
         match (piece, state.operation) {
             (Piece::Outcome { succeeded: true, .. }, Operation::Compare) => {
@@ -88,6 +89,7 @@ impl Job {
             Some(Finding::Value(key)) => (RecordKind::LostKey, key, &[]),
             other => return state.unlisted_pending |= other.is_some(),
         };
+
         state.unlisted_pending |= !state
             .queue
             .push(&mut self.buffer[state.request_end..], kind, key, value);
@@ -208,6 +210,7 @@ impl Job {
         if take(&mut self.state.reset_pending) {
             return Ok(Progress::Next(Change::Reset));
         }
+
         if let Some(needed) = self
             .state
             .queue
@@ -221,6 +224,7 @@ impl Job {
         if !self.state.queue.is_empty() {
             return Ok(self.state.queue.pop(&self.buffer[self.state.request_end..]));
         }
+
         if take(&mut self.state.unlisted_pending) {
             return Ok(Progress::Found(Damage::Unlisted));
         }
@@ -230,6 +234,7 @@ impl Job {
         if take(&mut self.state.committed_pending) {
             return Ok(Progress::Next(Change::Committed));
         }
+
         let Stage::Ended(result) = self.state.stage else {
             return Ok(Progress::Pending);
         };
@@ -237,6 +242,7 @@ impl Job {
             self.start_over();
             self.state.stage = Stage::Pausing(ERROR_DELAY);
         }
+
         let succeeded = result?;
         if self.state.is_incomplete {
             return Err(Error::VolumeMismatch);

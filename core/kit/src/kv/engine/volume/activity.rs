@@ -122,6 +122,7 @@ impl Activity {
             0
         };
         let table_blocks = TABLE_BLOCKS * u64::from(client_table_fits(geometry));
+
         let runs = [
             run(geometry.reserved, head_blocks),
             run(geometry.region, REGION_BLOCKS as u64),
@@ -146,6 +147,7 @@ impl Activity {
         let sum = intact_header(bytes, at, checksum)
             .and(bytes.first_chunk())
             .map_or(0, |&sum| u32::from_le_bytes(sum));
+
         if let Some(index) = at.0.checked_sub(state.geometry.reserved.0) {
             self.store_head = self.store_head.rotate_left(1).wrapping_add(sum);
             if let Some(HeadEvidence::Checkpoint(term)) = HeadEvidence::of(bytes, index, state, checksum) {
@@ -153,6 +155,7 @@ impl Activity {
             }
             return;
         }
+
         self.election = self.election.wrapping_add(sum);
         if let Ok(RegionBlock::Written(head, _)) = &RegionBlock::decode(bytes, at, state.volume, checksum) {
             if head.own.is_some_and(|own| own.term == self.serving_term) {

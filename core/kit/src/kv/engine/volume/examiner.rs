@@ -181,6 +181,7 @@ impl Examiner {
         if now < self.paused_until {
             return Step::Wait(Some(self.paused_until));
         }
+
         let first = match (self.stage, &self.round.found) {
             (Stage::Supers(step), _) => Some(super_block(step % SUPER_PLACES)),
             // What is missing or unchanged proves something only if reads work (V5).
@@ -225,6 +226,7 @@ impl Examiner {
         self.issued = Some((first, is_control));
         self.issued_at = now;
         self.requests += 1;
+
         let id = IoId(self.requests);
         let count: u32 = 1;
         let limit = self.write_time_max;
@@ -253,6 +255,7 @@ impl Examiner {
             self.stage = fail(OpenError::FenceFailed);
             return Step::Wait(Some(now));
         };
+
         self.stage = Stage::AwaitFence {
             until: now + voter.fence_time_max,
         };
@@ -293,6 +296,7 @@ impl Examiner {
         let Some((at, is_control)) = self.issued.take() else {
             return;
         };
+
         let (bytes, error): (&[u8], Option<DiskError>) = match outcome {
             DiskOutcome::Read(bytes) => (bytes, None),
             DiskOutcome::Done => (&[], None),
@@ -302,6 +306,7 @@ impl Examiner {
         let unreadable = error
             .filter(|&error| error != DiskError::Medium)
             .map(|error| OpenError::Unreadable(at, error));
+
         self.stage = match (self.stage, self.round.found, unreadable) {
             (Stage::Ring | Stage::Erase(_), ..) => error.map_or_else(
                 || self.after_write(now),
@@ -356,6 +361,7 @@ impl Examiner {
         {
             round.other_version = Some(header);
         }
+
         match (round.found, round.other_version, &self.reformat) {
             // The other copy may be of a newer release.
             (_, _, Some(_)) if step == 0 => Stage::Supers(1),
@@ -406,6 +412,7 @@ impl Examiner {
         {
             return fail(error);
         }
+
         let is_blocked = |(volume, leader): (VolumeId, Ballot)| {
             volume == state.volume && !state.silent_up_to.covers(leader)
         };
@@ -432,6 +439,7 @@ impl Examiner {
         let verdict = self.verdict(state);
         let activity = self.round.activity;
         let first = self.first_round.get_or_insert((state.volume, verdict, activity));
+
         let is_in_use = activity.shows(User::StoreLeader, &first.2)
             || match verdict {
                 Verdict::Servable => false,
@@ -442,12 +450,13 @@ impl Examiner {
                 // By the last ring, a leader has evicted the clients that are gone.
                 _ => {
                     activity.shows(User::ForeignVoter, &first.2)
-                        || self.rings == RINGS && activity.shows(User::ForeignClient, &first.2)
+                        || (self.rings == RINGS && activity.shows(User::ForeignClient, &first.2))
                 }
             };
         if is_in_use || (first.0, first.1) != (state.volume, verdict) {
             return refuse(Error::VolumeMismatch);
         }
+
         self.rings += 1;
         let is_second = self.reformat.is_some_and(|reformat| reformat.slot != Slot::First);
         if self.is_peer_fenced {

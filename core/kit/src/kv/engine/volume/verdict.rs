@@ -98,6 +98,7 @@ impl Labels {
             && state.quorum_count <= QUORUM_MAX
             && !geometry.has_seats()
             && geometry.total_blocks() <= capacity.disk_blocks;
+
         match self {
             Self::Newer(format) => Verdict::Newer(Error::StoreFormat(format)),
             Self::NewerHeader(version) => Verdict::Newer(Error::Volume(OpenError::Version(version))),
