@@ -438,22 +438,22 @@ impl Examiner {
     fn after_scan(&mut self, now: Instant, place: usize, state: &SuperBlock) -> Stage {
         let verdict = self.verdict(state);
         let activity = self.round.activity;
-        let first = self.first_round.get_or_insert((state.volume, verdict, activity));
+        let baseline = self.first_round.get_or_insert((state.volume, verdict, activity));
 
-        let is_in_use = activity.shows(User::StoreLeader, &first.2)
+        let is_in_use = activity.shows(User::StoreLeader, &baseline.2)
             || match verdict {
                 Verdict::Servable => false,
                 // A peer with this declaration would not mount the volume, so any voter there may serve it.
                 Verdict::Mismatch if !self.capacity.joins_as_guest(&state.geometry) => {
-                    activity.shows(User::AnyVoter, &first.2)
+                    activity.shows(User::AnyVoter, &baseline.2)
                 }
                 // By the last ring, a leader has evicted the clients that are gone.
                 _ => {
-                    activity.shows(User::ForeignVoter, &first.2)
-                        || (self.rings == RINGS && activity.shows(User::ForeignClient, &first.2))
+                    activity.shows(User::ForeignVoter, &baseline.2)
+                        || (self.rings == RINGS && activity.shows(User::ForeignClient, &baseline.2))
                 }
             };
-        if is_in_use || (first.0, first.1) != (state.volume, verdict) {
+        if is_in_use || (baseline.0, baseline.1) != (state.volume, verdict) {
             return refuse(Error::VolumeMismatch);
         }
 
