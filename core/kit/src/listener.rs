@@ -66,6 +66,7 @@ impl<C, D, B: Board, N: Network> Kit<C, D, B, N> {
         if !listener.is_wanted {
             let _ = self.network.request(NetRequest::Unlisten);
         }
+
         if result.is_ok() {
             listener.attempt = Attempt::Succeeded;
         } else if listener.attempt != Attempt::FailedAndReported {

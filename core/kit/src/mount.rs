@@ -116,6 +116,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         let rid = self.generate_rid(&mut random)?;
         let mut config = self.mount_config(rid, server_addr);
         let service = adjust(&mut config);
+
         self.begin_mount(&config, &random)?;
         Ok(Mount::new_in(
             place,
@@ -158,6 +159,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         if cfg!(not(feature = "voter")) && config.voter.is_some() {
             return Err(Error::VoterFeature);
         }
+
         self.begin_run(config)?;
         self.has_reused_rid = false;
         #[cfg(feature = "kv")]
@@ -166,6 +168,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
             self.has_unmount_order = false;
             self.listener.is_wanted = false;
         }
+
         // Peers can observe the network's seed, so use the public rid and not the secret seed.
         self.network.restart(u64::from_le_bytes(random[0]));
         Ok(())
@@ -207,6 +210,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
             None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
             None => return None,
         };
+
         self.final_step_down();
         self.network.flush(self.clock.now());
         Some(outcome)
@@ -234,6 +238,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         if let Some(outcome) = self.turn_mount(mount) {
             return ControlFlow::Break(outcome);
         }
+
         let network = self.network.flush(self.clock.now());
         ControlFlow::Continue(self.time_to_sleep(mount.next_deadline(), network))
     }
@@ -246,8 +251,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         if self.network.is_point_to_point() {
             mount.set_useful_alone(true);
         }
+
         // Disk first: it may block, and the other input must be fresh when the next turn runs.
         self.complete_disk(|now, id, outcome| mount.handle_disk(now, id, outcome));
+
         // A mount writes nothing before it has read the superblock.
         if !self.is_volume_bound
             && let Some(view) = mount.super_view()
@@ -258,10 +265,12 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
             }
             self.bind_volume(view.state.volume);
         }
+
         let clock = &self.clock;
         if let Some(signal) = self.board.peer_signal() {
             mount.set_peer_signal(clock.now(), signal);
         }
+
         loop {
             let now = clock.now();
             let order = self.board.next_order(now);
@@ -286,6 +295,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                         // Only a leader gets a grace period, and not if the board itself reported the outage.
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
                         mount.set_reachable(now, health.is_reachable(has_grace));
+
                         if let Some((leader, _)) = mount.connected_to()
                             && mount.follows_twin()
                         {
@@ -318,6 +328,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         let Some(state) = state.filter(|&state| self.link.replace(state) != Some(state)) else {
             return;
         };
+
         self.board.link_changed(state);
         match state {
             LinkState::Up => {}
@@ -365,6 +376,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
         if let Event::Unmounting = event {
             self.kit.is_unmounting = true;
         }
+
         self.kit.clock.trace(crate::Trace::Event(&event));
         self.kit.board.tell(&event);
     }

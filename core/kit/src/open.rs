@@ -114,6 +114,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         if peer == self.board.fence_param() {
             return Err(Error::FenceParam);
         }
+
         // The opener erases its whole plan, which would take hours on a large card.
         Ok(self
             .new_opener(slot, ELECTOR_VOLUME_BLOCKS, adjust)?
@@ -131,6 +132,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         self.apply_defaults(&mut config);
         adjust(&mut config);
         self.begin_elector_run(&config)?;
+
         let plan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
         let mut id = VolumeId([0; _]);
         let mut key = VolumeKey([0; _]);
@@ -153,10 +155,12 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 Order::Reachable(_) => {}
             }
         }
+
         let now = clock.now();
         if let Some(Err(error)) = self.outcome(None) {
             return ControlFlow::Break(Err(error.into()));
         }
+
         match self
             .disk
             .buffer()

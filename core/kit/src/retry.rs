@@ -45,6 +45,7 @@ impl Retry {
             ..IMMEDIATE_ATTEMPTS => Duration::ZERO,
             _ => PAUSE,
         };
+
         // A medium error is the device's own verdict, and core works around the block.
         if effect == Effect::Harmless && error != DiskError::Medium && pause < time_left {
             Ok(pause)

@@ -97,6 +97,7 @@ impl PendingRequest {
             }
             DiskRequest::Flush { limit, .. } => (DiskOp::Flush, 0, 0, limit),
         };
+
         Self {
             id: request.id(),
             action,
@@ -163,6 +164,7 @@ impl PendingRequest {
         if self.is_early_probe {
             return false;
         }
+
         let effect = match self.action {
             DiskOp::Read => Effect::Harmless,
             _ => Effect::Unknown,
@@ -173,6 +175,7 @@ impl PendingRequest {
             Some(DiskError::TimedOut) => false,
             _ => self.diagnosis.control().is_some(),
         };
+
         if is_undecided {
             let time_left = self.retries_until.since(now);
             if !self.diagnosis.has_begun()
@@ -182,6 +185,7 @@ impl PendingRequest {
                 self.not_before = now + pause;
                 return true;
             }
+
             let Some(verdict) = self.diagnosis.advance(error.is_some()) else {
                 // W may cover only one transfer, so each attempt gets its own. A late read is harmless.
                 self.deadline = now + failures.write_time_max;
@@ -189,6 +193,7 @@ impl PendingRequest {
             };
             error = Some(verdict);
         }
+
         failures.suspects_bus = error == Some(DiskError::Failed) && !failures.has_probes;
         let bytes = buffer.get(..self.bytes()).unwrap_or_default();
         on_complete(self.id, self.outcome(error.map_or(Ok(bytes), Err)));
@@ -281,6 +286,7 @@ impl FailureTracker {
         // A medium error shows that the disk is still attached, so it counts as a success here.
         let has_failed = error.is_some_and(|error| error != DiskError::Medium);
         let now = if has_failed { clock.now() } else { Instant::NEVER };
+
         self.is_lost = has_failed && now >= self.lost_at;
         if !has_failed || self.lost_at == Instant::NEVER {
             self.lost_at = now + self.grace_period();

@@ -108,12 +108,14 @@ impl SwapGuard {
         {
             return None;
         }
+
         let left = Duration(self.retry_time_us.into()) - self.glitch_time(now);
         let start = now
             + self
                 .retry
                 .pause_after(DiskError::Failed, Effect::Harmless, left)
                 .ok()?;
+
         let mut probe = self.probe(start + self.write_time_max);
         probe.not_before = start;
         probe.is_early_probe = true;
@@ -158,9 +160,10 @@ impl SwapGuard {
         if !(cfg!(feature = "kv") && self.verifies_data) {
             return true;
         }
+
         let is_repeat = replace(&mut self.last_read, first_block as u32) == first_block as u32;
         self.repeats = self.repeats.wrapping_add(is_repeat.into());
-        if self.suspects_data || is_repeat && self.repeats.is_multiple_of(VERIFY_INTERVAL) {
+        if self.suspects_data || (is_repeat && self.repeats.is_multiple_of(VERIFY_INTERVAL)) {
             let block = bytes.get(..BLOCK_BYTES).unwrap_or_default();
             self.suspects_data = intact_header(block, BlockNo(first_block), checksum::compact).is_none();
         }
@@ -181,6 +184,7 @@ impl SwapGuard {
             DiskOp::Flush => false,
         });
         self.is_write_cleared = is_confirmed && request.is_early_probe;
+
         if is_confirmed {
             self.confirmed_until = now() + IDLE_TIME_MAX;
             self.glitch_since = Instant::NEVER;

@@ -83,6 +83,7 @@ impl<C, D, B, N> Node<C, D, B, N> {
         if !self.engine.has_call() {
             return Some(Err(Error::NoCall));
         }
+
         self.engine.finish(&mut |progress| match progress {
             Progress::Next(Change::Put { key, value }) => visit(Found::Entry(key, value)),
             Progress::Found(damage) => visit(Found::Damage(damage)),

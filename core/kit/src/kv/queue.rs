@@ -82,11 +82,13 @@ impl ResultQueue {
     ) -> Option<()> {
         let length = (value_bytes as usize).checked_add(RECORD_OVERHEAD_BYTES + key.len())?;
         let record = buffer[self.complete..].get_mut(..length)?;
+
         record.fill(0);
         record[0] = kind as u8;
         record[1..3].copy_from_slice(&(key.len() as u16).to_le_bytes());
         record[3..HEADER_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
         record[HEADER_BYTES..][..key.len()].copy_from_slice(key);
+
         self.end = self.complete + HEADER_BYTES + key.len() + 1;
         self.missing = value_bytes as usize;
         Some(())
@@ -98,6 +100,7 @@ impl ResultQueue {
         buffer[self.end..][..length].copy_from_slice(&bytes[..length]);
         self.end += length;
         self.missing -= length;
+
         if self.missing == 0 {
             self.last = self.complete;
             self.complete = self.end + 1;
@@ -146,6 +149,7 @@ impl ResultQueue {
         if self.is_empty() || buffer[self.next] != RecordKind::Oversized as u8 {
             return None;
         }
+
         let (key, length) = key_and_value(&buffer[self.next..]);
         self.pop(buffer);
         Some(

@@ -68,6 +68,7 @@ pub(super) fn copy_change<'a>(
         value_copy.copy_from_slice(value);
         Ok((key_copy, value_copy))
     };
+
     let Progress::Next(change) = progress else {
         return Ok(None);
     };

@@ -97,6 +97,7 @@ impl<'a, I: Iterator<Item = Step<'a>> + Clone> Update for Transaction<I> {
             return Err(Error::TooManySteps { found: steps });
         }
         self.0.clone().try_for_each(|step| step.check(jobs))?;
+
         let found = self.encode(&mut []);
         let max = jobs.lanes[CALL].request_bytes_max();
         if found > max {
@@ -127,6 +128,7 @@ impl Update for PutIfChanged<'_> {
             then: &[],
             otherwise: &[],
         };
+
         job.start_encoded(Operation::Compare, |buffer| {
             let put_bytes = encode(&Request::of(&[Op::put(self.0, self.1)]), buffer);
             (put_bytes, encode(&compare, &mut buffer[put_bytes..]))

@@ -224,6 +224,7 @@ impl<'a> Channel<'a> {
             self.retransmit_at = None;
             sink.connected(now, conn);
         }
+
         let Buffers { incoming, outgoing } = &mut *self.buffers;
         let newly_acked = usize::from(frame.received.wrapping_sub(self.acknowledged));
         if (1..=outgoing.len().min(WINDOW_BYTES)).contains(&newly_acked) {
@@ -233,6 +234,7 @@ impl<'a> Channel<'a> {
             self.progress_at = now;
             self.retransmit_at = (self.sent > 0).then(|| now + self.ack_timeout);
         }
+
         // Skip the bytes of a retransmission that we already have. For a frame after a gap, the
         // subtraction wraps to a large value, so the entire payload is skipped.
         let known = usize::from(self.received.wrapping_sub(frame.position));
@@ -242,6 +244,7 @@ impl<'a> Channel<'a> {
             self.received = self.received.wrapping_add(new.len() as u16);
         }
         self.frame_pending |= !frame.payload.is_empty();
+
         self.deliver(now, sink);
     }
 
@@ -253,6 +256,7 @@ impl<'a> Channel<'a> {
                 None => self.abort(),
             }
         }
+
         let State::Open(conn) = self.state else { return };
         // Backpressure: a server gets no input while its output is backed up. A client always does, or
         // the two ends could deadlock.
@@ -279,6 +283,7 @@ impl<'a> Channel<'a> {
         {
             self.begin(State::Connecting(conn), number);
         }
+
         if let Some(number) = self.pending_reset.take() {
             self.last_reset = number;
             return Some(
@@ -289,6 +294,7 @@ impl<'a> Channel<'a> {
                 .encode(),
             );
         }
+
         let kind = match self.state {
             State::Idle | State::AwaitingAccept => return None,
             State::Connecting(_) => FrameKind::Open,
@@ -300,6 +306,7 @@ impl<'a> Channel<'a> {
             self.retransmit_at = Some(now + self.ack_timeout);
             self.retransmissions = self.retransmissions.wrapping_add(1);
         }
+
         debug_assert!(
             self.sent <= WINDOW_BYTES.min(self.buffers.outgoing.len()),
             "bytes in flight fit the send window"
@@ -312,6 +319,7 @@ impl<'a> Channel<'a> {
         if payload.is_empty() && !self.frame_pending && now < self.sent_at + KEEPALIVE_INTERVAL {
             return None;
         }
+
         let wire = self.frame(kind, payload).encode();
         if kind == FrameKind::Open || !payload.is_empty() {
             self.retransmit_at = Some(now + self.ack_timeout);

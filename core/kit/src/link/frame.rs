@@ -61,8 +61,10 @@ impl<'a> Frame<'a> {
         plain[7..9].copy_from_slice(&self.received.to_le_bytes());
         let end = HEADER_BYTES + self.payload.len();
         plain[HEADER_BYTES..end].copy_from_slice(self.payload);
+
         let sum = checksum::compact(&plain[..end]);
         plain[end..][..CHECKSUM_BYTES].copy_from_slice(&sum.to_le_bytes());
+
         let mut wire = EncodedFrame::from_array([0; WIRE_BYTES_MAX]);
         let length = cobs::encode(&plain[..end + CHECKSUM_BYTES], &mut wire[1..]);
         wire.truncate(length + 2);
@@ -77,6 +79,7 @@ impl<'a> Frame<'a> {
         if checksum::compact(plain) != u32::from_le_bytes(*sum) || header[0] >> 4 != VERSION {
             return None;
         }
+
         let kinds = [FrameKind::Open, FrameKind::Data, FrameKind::Reset];
         Some(Self {
             kind: *kinds.get(usize::from(header[0] >> 1 & 7))?,

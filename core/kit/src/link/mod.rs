@@ -123,6 +123,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         if bits_per_second < BITS_PER_SECOND_MIN {
             return Err(Error::LineSpeed(bits_per_second));
         }
+
         let byte_time = Duration((BITS_PER_BYTE * 1_000_000).div_ceil(bits_per_second).into());
         let ack_timeout = RESPONSE_TIME + byte_time.times(ROUND_TRIP_BYTES as u64);
         let [client, server] = &mut memory.buffers;
@@ -180,6 +181,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             self.incoming.take_if(|wire| wire.push(byte).is_err());
             return;
         }
+
         let mut wire = self.incoming.replace(EncodedFrame::new());
         if wire.as_ref().is_some_and(|wire| wire.is_empty()) {
             return;
@@ -187,6 +189,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         let Some(frame) = wire.as_mut().and_then(|wire| Frame::decode(wire)) else {
             return increment(&mut self.counters.damaged_frames);
         };
+
         let to = match frame.from {
             Role::Client => Role::Server,
             Role::Server => Role::Client,
@@ -203,6 +206,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
                 self.monitor.record_response(now);
             }
         }
+
         // Deliver apparent echoes too: a peer that drew the same seed is indistinguishable from one.
         if !is_probe {
             self.channels[to as usize].handle_frame(now, &frame, self.is_listening, sink);
@@ -245,6 +249,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             increment(&mut self.counters.port_errors);
             0
         });
+
         self.outgoing.drain(..length.min(self.outgoing.len()));
         if length > 0 {
             if self.flush == Flush::Done {
@@ -350,6 +355,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
         if !is_written || self.flush == Flush::Due {
             return more.or_else(|| Some(self.retry_at(now)));
         }
+
         let [client, server] = &self.channels;
         let probe = Some(self.monitor.probe_at);
         earliest(&[more, probe, client.next_deadline(now), server.next_deadline(now)])

@@ -64,6 +64,7 @@ impl LinkMonitor {
         if now < self.probe_at {
             return;
         }
+
         self.probe_pending = true;
         self.probe_at = now + PROBE_INTERVAL;
         self.missed_intervals = self.missed_intervals.saturating_add(1);

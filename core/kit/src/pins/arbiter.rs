@@ -231,6 +231,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             let now = clock.now();
             self.blocked_for = self.blocked_for + now.since(core::mem::replace(counted_until, now));
         }
+
         let is_held = self.try_take()?;
         let hold_max = if self.is_stuck {
             self.hold_max.max(STUCK_HOLD_MAX)
@@ -252,10 +253,12 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             self.reset_hung_peer()?;
             self.blocked_for = Duration::ZERO;
         }
+
         let now = clock.now();
         if wait.counted_until.is_none() || self.blocked_for == Duration::ZERO {
             wait.counted_until = Some(now);
         }
+
         // One `hold_max` precedes the reset, and the second lets a slow reset take effect.
         let gives_up = self.is_stuck && now.since(wait.start) >= self.hold_max + self.hold_max;
         if gives_up || clock.has_failed() || now >= wait.deadline {
@@ -278,6 +281,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         // The peer is still in reset, so that a fast boot cannot look like a stuck line.
         let is_requested = self.peer.request.is_high().map_err(transfer_failed);
         self.is_stuck = (self.is_stuck || is_reset) && is_requested != Ok(false);
+
         if !is_reset || self.is_stuck {
             self.hangs = 0;
             self.transfers_left = 0;
@@ -288,6 +292,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
                 self.transfers_left += SUSPENSION_TRANSFERS;
             }
         }
+
         if !self.is_peer_suspended() {
             self.reset.release_peer();
         }
@@ -314,6 +319,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
                 .map(|()| false)
                 .map_err(transfer_failed);
         }
+
         self.is_stuck = false;
         self.own.request.set_high().map_err(transfer_failed)?;
         delay_at_least(&mut self.delay, SETTLE_US);

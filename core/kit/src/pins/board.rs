@@ -93,6 +93,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         } else {
             Slot::First
         };
+
         // The reset line cannot stop a third machine.
         let is_reset = request.victim.fence_param == fence_param(peer) && self.reset.reset_peer();
         Some(if is_reset {
@@ -111,6 +112,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
             self.reports_peer_from = now + REPORT_INTERVAL;
             self.warn(Error::PeerHangs);
         }
+
         let is_leader = matches!(leadership, Leadership::Lead { .. });
         if core::mem::replace(&mut self.is_leader, is_leader) != is_leader {
             (self.on_leadership)(is_leader);

@@ -90,6 +90,7 @@ impl<P: OutputPin + InputPin, D: DelayNs> ResetPeer for &ResetLine<P, D> {
             return false;
         };
         let (pin, delay) = &mut *parts;
+
         let is_driven = pin.set_low().is_ok();
         self.is_low.set(true);
         delay_at_least(delay, self.pulse_us);

@@ -129,6 +129,7 @@ impl<D: BlockDevice> Sdmmc<D> {
         } else {
             0
         };
+
         for _ in 0..BAD_READS_MIN {
             if self.read_command(first, blocks, time_left).is_ok() {
                 return Ok(());
@@ -178,6 +179,7 @@ impl<D: BlockDevice> Sdmmc<D> {
             for (to, from) in blocks.iter_mut().zip(part) {
                 to.contents = *from;
             }
+
             time_left()?;
             self.device
                 .write(blocks, BlockIdx(first))
@@ -298,6 +300,7 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         if bytes.len() > command_bytes {
             return Err(DiskError::Failed);
         }
+
         self.write_before(sector, bytes, || Ok(limit))
     }
 

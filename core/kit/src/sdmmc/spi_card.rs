@@ -68,6 +68,7 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> Sdmmc<SpiCard
             card: SdCard::new_with_options(CheckedSpi::new(spi), delay.clone(), options),
             delay,
         };
+
         card.initialize();
         if !card.is_initialized.get() {
             return Err(Error::NoDisk);

@@ -93,6 +93,7 @@ impl<M: AsyncSharedMemory> Bus for Async<M> {
         if core::mem::replace(&mut self.is_transferring, true) {
             return Err(DiskError::Failed);
         }
+
         let result = match direction {
             Direction::Read => self.memory.read(offset, bytes, limit).await,
             Direction::Write => self.memory.write(offset, bytes, limit).await,

@@ -135,6 +135,7 @@ impl<M: Bus> Chip<'_, M> {
             };
             let proof: Proof<'_> =
                 &move |bytes: &[u8], _| frame::is_proven(first, bytes) || longer(bytes).is_some();
+
             let mut length = self.first_read_bytes.into();
             // Each longer read starts over, because the peer may write between two transfers.
             loop {
@@ -151,6 +152,7 @@ impl<M: Bus> Chip<'_, M> {
                         return Ok(Some(at + PAYLOAD_AT..at + end));
                     }
                 }
+
                 let Some(next) = longer(bytes) else {
                     return Ok(None);
                 };
@@ -178,8 +180,10 @@ impl<M: Bus> Chip<'_, M> {
             if action == DiskOp::Flush {
                 return Ok(());
             }
+
             let (kind, first) = locate(at.0).ok_or(DiskError::Failed)?;
             let operation = &mut pending.operation;
+
             if let Some(claim) = swap.claim_to_check(clock.now()) {
                 let payload = self
                     .read_frames(clock, operation, (BlockKind::Super, claim.frame))
@@ -189,6 +193,7 @@ impl<M: Bus> Chip<'_, M> {
             if swap.is_swapped {
                 return Err(DiskError::Failed);
             }
+
             let mut current: Option<Range<usize>> = None;
             if action == DiskOp::Read || kind == BlockKind::Super {
                 current = self.read_frames(clock, operation, (kind, first)).await?;
@@ -207,11 +212,13 @@ impl<M: Bus> Chip<'_, M> {
                 }
                 return Ok(());
             }
+
             let (frames, frame_bytes) = kind.frames();
             let mut bytes: [u8; REGION_FRAME_BYTES] = [0; _];
             let length =
                 PAYLOAD_AT + pack(block, &mut bytes[PAYLOAD_AT..frame_bytes]).ok_or(DiskError::Failed)?;
             let bytes = &mut bytes[..length];
+
             // The frame that readers currently use is overwritten last. If it were torn first, they would
             // fall back to the other frame, which an earlier crash may have left corrupt or out of date.
             let spare = u8::from(matches!(
@@ -221,6 +228,7 @@ impl<M: Bus> Chip<'_, M> {
                     ..
                 })
             ));
+
             // A retry may undo a peer's write to a doorbell, on which safety does not depend, or to the one
             // region block that R2 allows this write to erase. Only the superblock needs more care.
             let mut claim = swap.claim;
@@ -247,6 +255,7 @@ impl<M: Bus> Chip<'_, M> {
                     }
                 }
             }
+
             for step in 0..frames {
                 let frame = first + (step ^ spare);
                 frame::finish(frame, bytes);

@@ -219,6 +219,7 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
         // does not differ, and so is not written.
         self.put_copy(1, header, record).await?;
         self.put_copy(0, header, record).await?;
+
         let doorbells = (DOORBELL_FRAME..HEADER_FRAME).map(|frame| (frame, DOORBELL_FRAME_BYTES));
         for (frame, length) in doorbells.chain([(MOVED_FRAME, REGION_FRAME_BYTES)]) {
             let mut unused = [0; REGION_FRAME_BYTES];

@@ -107,6 +107,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
             if matches!(self.progress, Progress::Submitted) {
                 self.progress = Progress::Paused(Instant(0));
             }
+
             while matches!(self.progress, Progress::Paused(until) if until <= clock.now()) {
                 // If this future is dropped, the request fails and is not repeated.
                 self.progress = Progress::Done(Err(DiskError::Failed));
@@ -119,6 +120,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
                     self.progress = Progress::Done(Ok(()));
                     return;
                 };
+
                 // Some protected chips fail each write instead of ignoring it. A restart would not help.
                 let cause = if pending.operation.is_refused() {
                     DiskError::Medium
@@ -126,6 +128,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
                     error
                 };
                 self.failures.record(clock, Some(cause));
+
                 // Once that is known, retrying each write for W would only make a candidate look dead.
                 let now = clock.now();
                 let error = if now < self.reports_refusal_from {
@@ -155,6 +158,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         {
             return Err(crate::Error::FenceParamLength(last as u32 + 1));
         }
+
         // Only fencing frees a full log, and frames have no space for the other fields.
         let is_supported = voter.can_fence
             && voter.lease.is_none()
@@ -169,6 +173,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         if self.swap.is_swapped {
             self.known_sequence = 0;
         }
+
         self.pending = None;
         self.swap = SwapDetector::NEW;
         self.has_reported_swap = false;
@@ -194,6 +199,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         if M::IS_BLOCKING {
             run_blocking(pin!(self.execute(clock)));
         }
+
         let Some(BlockRequest {
             request, operation, ..
         }) = &self.pending
@@ -211,6 +217,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
                 Progress::Paused(_) | Progress::Submitted => Err(DiskError::Failed),
             }
         };
+
         self.has_refused |= request.action != DiskOp::Read && result == Err(DiskError::Medium);
         on_complete(request.id, request.outcome(result.map(|()| &*self.block)));
         self.failures.record(clock, result.err());
@@ -232,12 +239,14 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         if self.swap.is_swapped && !core::mem::replace(&mut self.has_reported_swap, true) {
             return Some(Fault::DiskSwapped);
         }
+
         let status = self.chip.bus.status_bits();
         if core::mem::replace(&mut self.reported_status, status) != status
             && self.chip.area.is_protected_by(status)
         {
             return Some(Fault::BlockProtection { status });
         }
+
         (core::mem::take(&mut self.has_refused) && clock.now() >= self.reports_refusal_from).then(|| {
             self.reports_refusal_from = clock.now() + REPORT_INTERVAL;
             Fault::WriteProtected

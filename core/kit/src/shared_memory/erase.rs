@@ -22,6 +22,7 @@ pub(super) async fn erase(bus: impl Bus, area: Area, buffer: &mut [u8]) -> Resul
     let needed = TRANSFER_BYTES_MAX;
     let buffer = buffer.first_chunk_mut().ok_or(Error::BufferTooSmall { needed })?;
     let mut chip = Chip::new(bus, area, buffer);
+
     // The labels of both layouts, which mark the area as formatted, go first. After a crash the area then opens intact,
     // is refused as someone else's data, or is blank. It never opens half erased.
     let [first, last] = area.label_offsets();
@@ -29,6 +30,7 @@ pub(super) async fn erase(bus: impl Bus, area: Area, buffer: &mut [u8]) -> Resul
     let chunks = (area.start..area.end)
         .step_by(CHUNK_BYTES)
         .map(|offset| (offset, (area.end - offset).min(CHUNK_BYTES as u32) as usize));
+
     for (offset, length) in labels.into_iter().chain(chunks) {
         chip.write_unclocked(offset, &ZEROS[..length]).await?;
     }

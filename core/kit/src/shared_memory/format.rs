@@ -82,6 +82,7 @@ impl Scan {
     fn check(&mut self, area: &Area, first: u32, bytes: &[u8]) -> Result<(), Error> {
         let label = area.label();
         let [first_label, last_label] = area.label_offsets();
+
         for (index, &byte) in bytes.iter().enumerate().take(SCAN_STEP_BYTES) {
             let offset = first + index as u32;
             match area.reject_other_label(offset, &bytes[index..]) {
@@ -91,6 +92,7 @@ impl Scan {
             if offset < area.start || offset >= area.end {
                 continue;
             }
+
             let in_label = offset
                 .checked_sub(last_label)
                 .unwrap_or(offset.wrapping_sub(first_label));
@@ -102,6 +104,7 @@ impl Scan {
                 self.wrong_markers += u8::from(!is_written_as(byte, marker(frame)));
                 self.checked_markers += 1;
             }
+
             if formatted.is_none_or(|written| !is_written_as(byte, written))
                 && !(matches!(byte, 0 | 0xff) && *self.blank.get_or_insert(byte) == byte)
             {
@@ -118,6 +121,7 @@ impl<M: Bus> Chip<'_, M> {
             let mut blank_scans: u8 = 0;
             let mut foreign_before: Option<u32> = None;
             let mut scan = Scan::default();
+
             for _ in 0..=SCANS_MAX {
                 // The labels are read after each scan. The peer may have finished its format meanwhile, and
                 // begun an election, whose frames the scan took for foreign data.
@@ -127,6 +131,7 @@ impl<M: Bus> Chip<'_, M> {
                     scan = Scan::default();
                     blank_scans = 0;
                 }
+
                 // The advice for both errors is to erase or repair the chip, so two scans must agree.
                 let is_confirmed =
                     core::mem::replace(&mut foreign_before, scan.first_foreign) == scan.first_foreign;
@@ -141,6 +146,7 @@ impl<M: Bus> Chip<'_, M> {
                         return Ok(());
                     }
                 }
+
                 // If the chip is smaller than declared, its addresses wrap, and the second scan finds the
                 // first label at another offset too. That scan also finds the label of a peer that is
                 // formatting a different area, unless that peer finds ours. Either finding fails the format.
@@ -152,6 +158,7 @@ impl<M: Bus> Chip<'_, M> {
                     }
                     scanned => scanned?,
                 };
+
                 // A single blank scan does not overrule one that found data.
                 if scan.first_foreign.or(foreign_before).is_none() {
                     blank_scans += 1;
@@ -234,6 +241,7 @@ impl<M: Bus> Chip<'_, M> {
                     break;
                 }
             }
+
             let (_, count, layout) = best;
             self.area.layout = layout;
             Ok(count)
@@ -257,6 +265,7 @@ impl<M: Bus> Chip<'_, M> {
                 scan.check(&self.area, offset, self.received(length))?;
                 offset = offset.saturating_add(SCAN_STEP_BYTES as u32);
             }
+
             // A format writes no marker on a chip whose addresses wrap. Beside the markers, such a label is a stray write.
             match scan.first_alias {
                 Some(offset) if scan.wrong_markers > WRONG_MARKERS_MAX => Err(Error::Aliased { offset }),

@@ -43,6 +43,7 @@ pub(super) fn payload(frame: u8, bytes: &[u8]) -> Option<&[u8]> {
     if bytes.starts_with(&[0; MARKER_AT]) || bytes.starts_with(&[0xff; MARKER_AT]) {
         return Some(&[]);
     }
+
     let bytes = bytes.get(..claimed_length(bytes))?;
     // A late format can tear the marker of a frame that is in use, so the checksum covers the expected one.
     let mut buffer: [u8; TRANSFER_BYTES_MAX] = [0; _];

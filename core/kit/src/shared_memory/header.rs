@@ -46,6 +46,7 @@ impl Header {
         if payload.len() != HEADER_BYTES {
             return payload.is_empty().then_some(Self::UNUSED);
         }
+
         let header = Self {
             sequence: u64::from_le_bytes(*payload.first_chunk()?),
             length: read_u32(payload, 8),
@@ -95,6 +96,7 @@ impl Commit {
             let Some(header) = found.as_ref().or(self.header.as_ref()) else {
                 continue;
             };
+
             let sequence = newest.map(|newest| newest.sequence);
             if Some(header.sequence) > sequence {
                 self.is_in_copy[0] = false;

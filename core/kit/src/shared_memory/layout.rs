@@ -109,6 +109,7 @@ impl Area {
                 needed: end,
             });
         }
+
         Ok(Self {
             chip_bytes,
             start,
@@ -202,6 +203,7 @@ impl Area {
         label[8..12].copy_from_slice(&(self.layout as u32).to_le_bytes());
         label[12..16].copy_from_slice(&self.start.to_le_bytes());
         label[16..20].copy_from_slice(&self.end.to_le_bytes());
+
         let sum = checksum::compact(&label[..LABEL_CHECKSUM_AT]);
         label[LABEL_CHECKSUM_AT..].copy_from_slice(&sum.to_le_bytes());
         label
@@ -227,6 +229,7 @@ impl Area {
         {
             return Ok(());
         }
+
         let found = read_u32(bytes, 8);
         let start = read_u32(bytes, 12);
         let end = read_u32(bytes, 16);

@@ -16,6 +16,7 @@ pub(super) fn pack(block: &[u8], packed: &mut [u8]) -> Option<usize> {
         .iter()
         .rposition(|word| *word != [0; _])
         .map_or(0, |last| last + 1);
+
     let mut length: usize = 0;
     let mut group_map: usize = 0;
     let mut push = |packed: &mut [u8], byte: u8| -> Option<usize> {
@@ -23,6 +24,7 @@ pub(super) fn pack(block: &[u8], packed: &mut [u8]) -> Option<usize> {
         length += 1;
         Some(length - 1)
     };
+
     for (index, word) in words[..used].iter().enumerate() {
         if index % GROUP_WORDS == 0 {
             group_map = push(packed, 0)?;
@@ -30,6 +32,7 @@ pub(super) fn pack(block: &[u8], packed: &mut [u8]) -> Option<usize> {
         if *word == [0; _] {
             continue;
         }
+
         packed[group_map] |= 1 << (index % GROUP_WORDS);
         let word_map = push(packed, 0)?;
         for (bit, &byte) in word.iter().enumerate() {

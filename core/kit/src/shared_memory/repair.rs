@@ -71,6 +71,7 @@ fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
             }
         }
     }
+
     first_wrong > 0
         && (0..first_wrong + 1).any(|start| {
             let number = window[start + MARKER_AT] & !frame::marker(0);
@@ -138,6 +139,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 .block
                 .first_chunk_mut::<WINDOW_BYTES>()
                 .ok_or(DiskError::Failed)?;
+
             let mut at = 0;
             while at < WINDOW_BYTES {
                 // A stray write wraps at the end of the chip, so the window does too.
@@ -150,10 +152,12 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 window[at..][..length].copy_from_slice(&chip.buffer[..length]);
                 at += length;
             }
+
             let label = chip.area.label();
             if !holds_stray_frame(window, &label) {
                 return Ok(());
             }
+
             window[..LABEL_BYTES].copy_from_slice(&label);
             found.repair(offset, LABEL_BYTES);
             Ok(())
@@ -176,11 +180,13 @@ impl<M: Bus> MemoryDisk<'_, M> {
             let proof = &move |bytes: &[u8], _| frame::is_proven(frame, bytes);
             chip.read(clock, operation, (offset, SMALL_FRAME_BYTES), proof)
                 .await?;
+
             let bytes = &mut chip.buffer[..SMALL_FRAME_BYTES];
             let copy = usize::from(frame >= SUPER_FRAME + 2);
             if frame::payload(frame, bytes).is_some() || !elector.encode_claim(copy, self.block) {
                 return Ok(());
             }
+
             let length = PAYLOAD_AT + pack(self.block, &mut bytes[PAYLOAD_AT..]).ok_or(DiskError::Failed)?;
             frame::finish(frame, &mut bytes[..length]);
             self.block[..SMALL_FRAME_BYTES].copy_from_slice(bytes);
@@ -209,6 +215,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 let has_source = is_intact[0] || is_intact[1];
                 // The first copy that may lack the header.
                 let copy = usize::from(chip.commit.is_in_copy[0]);
+
                 if check.at < header.length {
                     let source = usize::from(check.source % 2);
                     let length = CHUNK_BYTES.min((header.length - check.at) as usize);
@@ -218,6 +225,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     chip.read(clock, operation, place, &|_: &[u8], reads: u8| reads > 1)
                         .await?;
                     chunk.copy_from_slice(&chip.buffer[..length]);
+
                     found.offset = chip.area.settings_offset(1 - from) + check.at;
                     let mut other = &*chunk;
                     if chip.differs(clock, operation, (found.offset, chunk)).await? {
@@ -230,6 +238,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                         }
                         check.differing_chunks |= bit;
                     }
+
                     check.hashes[source] = extend_hash(check.hashes[source], chunk);
                     check.hashes[1 - source] = extend_hash(check.hashes[1 - source], other);
                     check.at += CHUNK_BYTES as u32;
@@ -266,6 +275,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     ..SettingsCheck::NEW
                 };
             }
+
             check.has_written |= found.length > 0;
             found.is_last = chip.commit.header.is_none();
             Ok(())

@@ -105,6 +105,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 {
                     return;
                 }
+
                 // On a slow bus, a step may never fit. It then delays the elector as a chunk of a save does.
                 let is_retry = core::mem::take(&mut self.scrub.needs_more_time);
                 let deadline = if is_retry {
@@ -113,6 +114,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     idle_until
                 };
                 let operation = &mut Operation::until(deadline);
+
                 let found = &mut Finding::new();
                 let (part, result) = match self.scrub.step {
                     SETTINGS => (
@@ -134,9 +136,11 @@ impl<M: Bus> MemoryDisk<'_, M> {
                             .await,
                     ),
                 };
+
                 // After any other error, the next pass tries again.
                 self.scrub.needs_more_time = result == Err(DiskError::TimedOut) && !is_retry;
                 found.is_last &= !self.scrub.needs_more_time;
+
                 if found.length > 0 {
                     let operation = &mut Operation::until(clock.now() + self.write_time_max);
                     let place = (found.offset, &self.block[..found.length]);
@@ -153,6 +157,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 if found.is_repaired {
                     elector.report_fault(Fault::Repaired(part));
                 }
+
                 let scrub = &mut self.scrub;
                 if found.is_last {
                     scrub.settings.restart();
@@ -161,6 +166,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                         scrub.step = FIRST_LABEL;
                     }
                 }
+
                 // No clock reaches times at which these overflow, and saturating sums take more code.
                 let pause_us = clock
                     .now()
@@ -190,6 +196,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 .read_frames(clock, operation, (BlockKind::Region, frame))
                 .await?;
             found.is_repaired = self.scrub.note_vote_block(frame, payload.is_none());
+
             let now = clock.now();
             // A leader stops if the chip refuses two of its writes to the region.
             if frame == 0 && core::mem::take(&mut self.scrub.has_damage) && now >= self.reports_refusal_from {

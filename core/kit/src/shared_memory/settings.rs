@@ -87,6 +87,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 0
             };
             let settings = buffer.get(..needed).ok_or(Error::BufferTooSmall { needed })?;
+
             // A caller that has seen the record, or its corruption, may replace it.
             self.disk.known_sequence = newest.header.sequence;
             if !newest.is_intact {
@@ -95,6 +96,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             if newest.header.sequence == 0 {
                 return Ok(None);
             }
+
             if let Some(ballot) = ballot
                 && holds!(RepairChip)
             {
@@ -123,16 +125,19 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 return Err(Error::TooLong { found, capacity });
             }
             let ballot = self.leads_under(elector).ok_or(Error::NotLeader)?;
+
             let newest = self.read_newest(elector, &mut []).await?;
             // The caller has not seen the newest record, so its save could undo a change that the peer
             // made.
             if newest.header.sequence != self.disk.known_sequence {
                 return Err(Error::Stale);
             }
+
             let header = Header::new(newest.header.sequence + 1, settings);
             self.disk.used_bytes = self.disk.used_bytes.max(found as u16);
             self.write_copies(elector, ballot, &newest, (&header, settings))
                 .await?;
+
             self.disk.used_bytes = found as u16;
             self.disk.known_sequence = header.sequence;
             self.disk.chip.commit.header = Some(header);
@@ -191,6 +196,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             let frame = HEADER_FRAME + copy as u8;
             let header = header.encode(frame);
             let mut has_written = false;
+
             // A flipped address bit can send a chunk onto an earlier one. So the header follows only a pass
             // that has found every chunk right.
             for pass in 0..PASSES_MAX {
@@ -201,6 +207,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     settings.len()
                 };
                 let mut is_verified = !is_first_write;
+
                 let mut at = 0;
                 while at < length || is_verified {
                     self.run_due_turns(elector).await?;
@@ -209,6 +216,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     if self.leads_under(elector) != Some(ballot) {
                         return Err(Error::Deposed);
                     }
+
                     let is_header = at >= length;
                     let area = &self.disk.chip.area;
                     let (offset, bytes) = if is_header {
@@ -223,6 +231,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                             &rest[..CHUNK_BYTES.min(rest.len())],
                         )
                     };
+
                     // No turn runs between the retries, so the peer cannot take over without a fence.
                     let operation = &mut self.new_operation();
                     let chip = &mut self.disk.chip;
@@ -234,6 +243,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         has_written = true;
                         is_verified = false;
                     }
+
                     if is_header {
                         return Ok(has_written);
                     }
@@ -271,6 +281,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 let operation = &mut self.new_operation();
                 let mut all_reads = self.disk.chip.read_headers(&self.clock, operation).await?;
                 let Commit { header, is_in_copy } = self.disk.chip.commit;
+
                 // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of
                 // each.
                 let proof: Proof<'_> = &|_: &[u8], reads: u8| attempt == 0 || reads > 1;
@@ -281,6 +292,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     is_incomplete: false,
                 };
                 let record_bytes = newest.header.length as usize;
+
                 // Each copy is tried, and then their splice. Only the newest header's hash counts, even if an
                 // older copy is intact: a load must never go back in time. A save cannot tell which copy of a
                 // splice is complete, so a single misread must not lead there.
@@ -304,6 +316,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         };
                         let place = (area.settings_offset(from) + at as u32, length);
                         self.disk.chip.read(&self.clock, operation, place, proof).await?;
+
                         let chunk = self.disk.chip.received(length);
                         hash = extend_hash(hash, chunk);
                         if let Some(target) = buffer.get_mut(at..at + length) {
@@ -311,6 +324,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         }
                         at += length;
                     }
+
                     all_reads = extend_hash(all_reads, &hash.to_le_bytes());
                     if hash == newest.header.hash {
                         newest.copy = copy;
@@ -319,6 +333,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         return Ok(newest);
                     }
                 }
+
                 // A save changes a header before it touches the last intact copy. So the previous attempt did
                 // not fail because of a save, unless the headers have changed.
                 if failures.extend(all_reads) == FAILURES_TO_CORRUPTION {

@@ -209,6 +209,7 @@ impl<M: Bus> Chip<'_, M> {
                 let limit = operation.time_left(clock)?;
                 self.buffer[..bytes.len()].copy_from_slice(bytes);
                 let result = self.transfer(Direction::Write, offset, bytes.len(), limit).await;
+
                 // Even a failed write may have landed. A retry could then tear what the peer has already
                 // read.
                 self.read(clock, operation, (offset, bytes.len()), proof).await?;
@@ -217,6 +218,7 @@ impl<M: Bus> Chip<'_, M> {
                     operation.refusals = Streak::NEW;
                     return Ok(());
                 }
+
                 operation.refusals.extend(hash(found));
                 let error = match result {
                     Ok(()) | Err(DiskError::Medium) if operation.is_refused() => DiskError::Medium,

@@ -127,6 +127,7 @@ impl<'a, const SOCKETS: usize> SocketTable<'a, SOCKETS> {
             socket.set_ack_delay(None);
             sockets.add(socket)
         });
+
         Self {
             handles,
             roles: [SocketRole::Free; SOCKETS],
@@ -180,6 +181,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     fn reclaim(&mut self, cost_max: ReclaimCost) -> Option<usize> {
         let costs = (0..SOCKETS).filter_map(|index| Some((self.reclaim_cost(index)?, index)));
         let (_, index) = costs.min().filter(|&(cost, _)| cost <= cost_max)?;
+
         self.socket(index).abort();
         self.socket(index).set_timeout(None);
         self.table.roles[index] = SocketRole::Free;
@@ -205,9 +207,11 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             warn!("net: {addr} needs the feature `ipv6` of ostrakon-kit");
             return Err(Closed);
         };
+
         let index = self.reclaim(ReclaimCost::Output).ok_or(Closed)?;
         let port = PORTS_FROM + self.table.next_port;
         self.table.next_port = (self.table.next_port + 1) % PORTS;
+
         let context = interface.context();
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let to = IpEndpoint::new(ip, addr.port());
@@ -265,6 +269,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
                 break;
             }
         }
+
         let is_closed = !socket.is_active() || (!socket.may_recv() && socket.send_queue() == 0);
         if is_closed {
             self.close(index);
@@ -278,12 +283,14 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         let Some(endpoint) = self.table.listen else {
             return false;
         };
+
         // A socket in the middle of a TCP handshake does not count.
         let listens = |index: &usize| {
             let socket = self.sockets.get::<Socket<'_>>(self.table.handles[*index]);
             self.table.roles[*index] == SocketRole::Listening && socket.state() == State::Listen
         };
         let listening = (0..SOCKETS).filter(listens).count();
+
         let mut has_listener = listening > 0;
         for _ in listening..LISTENERS {
             let cost_max = if has_listener {
@@ -362,12 +369,14 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         let Some(index) = self.find(conn) else {
             return Ok(());
         };
+
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let message = self.table.message.get(..length).ok_or(Closed)?;
         let free_bytes = socket.send_capacity() - socket.send_queue();
         if !socket.may_send() || (free_bytes >= message.len() && socket.send_slice(message).is_ok()) {
             return Ok(());
         }
+
         warn!("net: send buffer full, closing {conn:?}");
         self.abort(conn);
         Err(Closed)

@@ -51,9 +51,11 @@ impl Ethernet {
         if !is_valid {
             return Err(Error::Address);
         }
+
         let mut config = Config::new(mac.into());
         config.random_seed = seed;
         let mut interface = Interface::new(config, device, super::time(now));
+
         let mut fits = true;
         interface
             .update_ip_addrs(|addrs| fits = addrs.push(IpCidr::new(self.ip.into(), self.prefix)).is_ok());

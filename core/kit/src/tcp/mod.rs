@@ -163,6 +163,7 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
         };
         let is_drained = |_: &usize| receive() == PollIngressSingleResult::None;
         self.due = (0..FRAMES_PER_POLL).find(is_drained).is_none().then_some(now);
+
         self.send_frames(now);
         self.table.with_sockets(&mut self.sockets).receive(now, sink);
         self.check_link(now);

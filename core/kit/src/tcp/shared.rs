@@ -139,6 +139,7 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> Network for SharedTcp<'a, S, SOCKET
             0 => TX_RETRY_INTERVAL,
             micros => Duration(micros),
         });
+
         // Polling also receives frames, and those raise no further interrupt. So run again at once if any
         // socket has changed.
         let after = self

@@ -57,11 +57,13 @@ impl<H: Hal, T: Transport> Virtio<H, T> {
         if transport.device_type() != DeviceType::Block {
             return Err(Error::NoDisk);
         }
+
         let mut driver = VirtIOBlk::new(transport).map_err(|_| Error::NoDisk)?;
         if driver.readonly() {
             return Err(Error::ReadOnlyDisk);
         }
         driver.enable_interrupts();
+
         let slots = memory.iter_mut().take(REQUESTS_MAX).map(|memory| Slot {
             buffer: memory.blocks.as_flattened_mut(),
             head: memory.head.write(Default::default()),
@@ -98,10 +100,12 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
         let Ok(sector) = usize::try_from(transfer.first * SECTORS_IN_BLOCK) else {
             return false;
         };
+
         let slot = &mut self.slots[slot];
         assert!(slot.in_flight.is_none(), "the device has returned the buffer");
         let (header, response) = &mut *slot.head;
         let bytes = &mut slot.buffer[..transfer.bytes];
+
         let token = if transfer.is_read {
             // SAFETY: the memory is static, and `in_flight` prevents access until `next_completed`.
             unsafe { self.driver.read_blocks_nb(sector, header, bytes, response) }
@@ -117,11 +121,13 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
         // Acknowledge first, so that a later completion raises a new interrupt.
         self.driver.ack_interrupt();
         let token = self.driver.peek_used()?;
+
         // An unknown token blocks the queue. The requests then time out, and the disk is lost.
         let holds = |slot: &Slot| slot.in_flight.is_some_and(|(slot_token, _)| slot_token == token);
         let index = self.slots.iter().position(holds)?;
         let slot = &mut self.slots[index];
         let (_, transfer) = slot.in_flight.take()?;
+
         let (header, response) = &mut *slot.head;
         let bytes = &mut slot.buffer[..transfer.bytes];
         let ended = if transfer.is_read {
@@ -131,6 +137,7 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
             // SAFETY: as for reading.
             unsafe { self.driver.complete_write_blocks(token, header, bytes, response) }
         };
+
         if let Err(error) = ended {
             log::warn!("disk: a request for block {} failed: {error}", transfer.first);
         }

@@ -102,6 +102,7 @@ impl<D: Device> Requests<D> {
         let Some(slot) = self.free_slot() else {
             return log::warn!("disk: dropped a request without a buffer");
         };
+
         let id = request.id();
         self.slots[slot] = match request {
             DiskRequest::Flush { .. } => Slot::Completed(id, Ok(())),
@@ -138,6 +139,7 @@ impl<D: Device> Requests<D> {
                 on_complete(id, self.outcome(now, slot, transfer, succeeded));
             }
         }
+
         for slot in &mut self.slots {
             match *slot {
                 Slot::Completed(id, result) => {
