@@ -83,6 +83,7 @@ impl Follower {
         else {
             return None;
         };
+
         self.stage = Stage::Paired(invitation, witness);
         self.history = Some(history);
         Some(())
@@ -107,6 +108,7 @@ impl Follower {
             let end = first + u64::from(count);
             replica.read(now, io, local_ticket, first..end, ReadPolicy::SkipKnownBad);
         };
+
         let reply_kind = match (self.session_request, self.stage, operation) {
             // C6: only an accepted invitation allows I/O. Before its header is durable, a crash would leave
             // overwritten blocks on a replica that may still lead.
@@ -150,6 +152,7 @@ impl Follower {
             }
             _ => return None,
         };
+
         assert!(
             !replica.is_standalone() || !io.rules().hold(Rule::AloneRefuses),
             "C1: a standalone replica follows no leader"
@@ -163,6 +166,7 @@ impl Follower {
         let Some((leader_ticket, reply_kind)) = self.transfers.remove(&ticket) else {
             return;
         };
+
         let blocks = |count| result.unwrap_or_else(|_| Blocks::unreadable(count));
         let reply_data = match reply_kind {
             // A failed write or flush never gets here: it closes the replica, which ends the session.
@@ -184,6 +188,7 @@ impl Follower {
         let Some(header) = replica.settled_header() else {
             return;
         };
+
         match self.stage {
             // The out-of-date header is durable. If the reply came first, a crash could bring back a paired
             // header, and this replica could lead while the other is standalone.
@@ -208,6 +213,7 @@ impl Follower {
                     _ => witness.inherited.witness() == leader_witness,
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(leader_witness, is_proven));
+
                 if !is_paired {
                     // `Occasion::Pair` flushes first. Otherwise a power failure could leave a paired
                     // replica without the blocks that the resync copied (C8).

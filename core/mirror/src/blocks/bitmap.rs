@@ -47,6 +47,7 @@ impl Codec {
             shared_checkpoint: shared_checkpoint.checked_sub(1),
             marks: (0..REGIONS_MAX as Region).filter(is_marked).collect(),
         };
+
         // Encoding it again checks every byte. A torn bitmap may lack marks, so it is rejected as a whole,
         // and the next resync compares everything.
         (self.bitmap(id, &bitmap) == *block).then_some((id, bitmap))

@@ -122,6 +122,7 @@ fn encode(history: &History, out: &mut [u8]) {
     ];
     let ancestors = (history.ancestors.iter())
         .flat_map(|ancestor| [ancestor.id.get(), ancestor.kind as u64, ancestor.end]);
+
     for (bytes, word) in out.chunks_mut(8).zip(tip.into_iter().chain(ancestors)) {
         bytes.copy_from_slice(&word.to_le_bytes());
     }
@@ -144,6 +145,7 @@ fn decode(bytes: &[u8]) -> Option<History> {
             end,
         })
     };
+
     Some(History {
         tip: BranchId::new(tip)?,
         rank: decode_rank(state, epoch)?,
@@ -204,6 +206,7 @@ impl Codec {
         if !label.names_histories {
             return ReplicaHistories::default();
         }
+
         let intact = |(at, bytes): (BlockNo, &[u8])| {
             let [own, rival] = decode_both(bytes);
             Some(ReplicaHistories { own, rival })

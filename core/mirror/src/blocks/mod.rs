@@ -190,7 +190,8 @@ pub struct CopyLabel {
     pub has_diverged: bool,
     /// The replica's size in blocks after online growth, or 0 if it has the size in the superblock (C15).
     pub extent: u64,
-    /// Whether the [`history_blocks`] of this sequence number are valid (C10).
+    /// Whether the [`history_blocks`] of this sequence number are valid. They decide whether a resync may
+    /// overwrite this replica (C10).
     pub names_histories: bool,
     /// The operator has confirmed the next start of this standalone replica (C19). A voter of any release
     /// clears this with its first label.
@@ -256,6 +257,7 @@ pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Lab
         };
         Some((identity, Codec { identity, checksum }.read_label(at, bytes)?))
     });
+
     // A crash between the writes of the two copies leaves them different. The higher sequence number wins.
     found.min_by_key(|(_, label)| match label {
         Label::Copy(replica) => u64::MAX - replica.seq,
@@ -280,6 +282,7 @@ impl Codec {
             &mirror,
         ]
         .concat();
+
         block[4..][..header.len()].copy_from_slice(&header);
         for (bytes, field) in block[HEADER_BYTES..].chunks_mut(8).zip(fields) {
             bytes.copy_from_slice(&field.to_le_bytes());
@@ -320,6 +323,7 @@ impl Codec {
                     + u64::from(names_histories) * HISTORIES_FLAG
                     + u64::from(is_confirmed) * CONFIRMED_FLAG;
                 let resync_state = u64::from(RESYNC_VERSION) | flags | encode_id(undo) << UNDO_ID_SHIFT;
+
                 let seat = seat.map_or(0, |seat| seat.index() + 1);
                 let replica_state = header.standing as u64;
                 let pair = encode_id(header.pair);
@@ -352,6 +356,7 @@ impl Codec {
         if let Some([id, ..]) = self.read(Kind::WitnessLabel, at, bytes) {
             return Some(Label::Witness(WitnessId::new(id)));
         }
+
         let [
             seq,
             seat,
@@ -367,6 +372,7 @@ impl Codec {
             bitmap,
             extent,
         ] = self.read(Kind::ReplicaLabel, at, bytes)?;
+
         let is_known_version = u16::from(resync_state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
             seq: checked_counter(seq)?,

@@ -47,6 +47,7 @@ impl Codec {
         if is_whole(&old, at, &self.identity.volume, self.checksum) {
             return Some(old);
         }
+
         let is_empty =
             super::fields_of(bytes)?[0] == id.get() && self.read(Kind::UndoEmpty, at, bytes).is_some();
         is_empty.then_some([0; BLOCK_BYTES])

@@ -181,6 +181,7 @@ impl History {
         };
         // Release 0.9.0 exports an abandoned branch only if the history lacks a record of it.
         let end = if self.is_corrupt() { 0 } else { end };
+
         let mut next = Self {
             tip,
             rank,
@@ -244,6 +245,7 @@ impl History {
             .ancestors
             .iter()
             .filter(|ancestor| ancestor.kind != BranchKind::Abandoned);
+
         for (id, end) in contained
             .map(|ancestor| (ancestor.id, ancestor.end))
             .chain([(other.tip, tip_end)])
@@ -265,6 +267,7 @@ impl History {
         if self.is_corrupt() {
             return;
         }
+
         // The peer of a standalone replica is still in their last pairing.
         let last_pairing = self
             .ancestors
@@ -312,6 +315,7 @@ impl History {
         if self.tip == other.tip {
             return reaches(self.position.logged, committed);
         }
+
         (self
             .ancestors
             .iter()
@@ -332,6 +336,7 @@ impl History {
                 && ancestor.kind != BranchKind::Abandoned
                 && ancestor.end >= other.position.logged
         };
+
         // Without the witness, a promotion cannot list what it lacks. And corruption at the end of the log looks
         // like a write that was never acknowledged.
         let was_promoted = self.has_abandoned(other.tip)
@@ -377,7 +382,7 @@ impl History {
         let has_just_migrated = self.count(BranchKind::Paired) == 1
             && self.count(BranchKind::Abandoned) == 0
             && self.ancestors[0].kind == BranchKind::Paired;
-        has_just_migrated && other.rank.epoch < self.rank.epoch
+        (has_just_migrated && other.rank.epoch < self.rank.epoch)
             || self.depth.saturating_sub(other.depth) > BranchKind::Standalone.retained() as u64
     }
 }
