@@ -365,9 +365,9 @@ impl Codec {
             pair,
             witness,
             is_consistent,
-            a,
-            b,
-            c,
+            port,
+            ip_high,
+            ip_low,
             resync_state,
             bitmap,
             extent,
@@ -387,7 +387,7 @@ impl Codec {
                 witness: WitnessId::new(witness),
             },
             is_consistent: choose(is_consistent, [false, true])?,
-            peer: decode_addr([a, b, c]),
+            peer: decode_addr([port, ip_high, ip_low]),
             bitmap: if is_known_version {
                 BitmapId::new(bitmap)
             } else {
@@ -429,15 +429,15 @@ impl Codec {
             epoch,
             highest_state,
             highest_epoch,
-            a,
-            b,
-            c,
+            port,
+            ip_high,
+            ip_low,
             version,
             ..,
         ] = self.read(Kind::StatusRecord, status_record_block(seat), bytes)?;
         Some(StatusRecord {
             stamp,
-            addr: decode_addr([a, b, c])?,
+            addr: decode_addr([port, ip_high, ip_low])?,
             own: decode_rank(replica_state, epoch),
             newest: decode_rank(highest_state, highest_epoch)?,
             names_histories: version == u64::from(HISTORY_VERSION),
