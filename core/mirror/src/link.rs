@@ -163,6 +163,7 @@ impl Link {
             return;
         };
         connection.received_at = now;
+
         if let Body::Status(status, update, undo_policy) = body {
             connection.peer_undo_policy = Some(*undo_policy);
             connection.peer = Some(*status);

@@ -105,6 +105,7 @@ impl Node {
         let Some(header) = self.replica.header() else {
             return false;
         };
+
         let rules = self.io.rules();
         let was_split_brain = self.replica.has_diverged();
         if self.replica.history().is_none() {
@@ -125,7 +126,8 @@ impl Node {
         let rival = verdict.rival.or(self.replica.diverged_peer.as_ref());
         verdict.is_superseded
             || rank::is_abandoned(own, &self.witness.view, self.io.settings.seat)
-            || self.io.rules().hold(Rule::KeepLeader) && rival.is_some_and(|rival| own.is_given_up_by(rival))
+            || (self.io.rules().hold(Rule::KeepLeader)
+                && rival.is_some_and(|rival| own.is_given_up_by(rival)))
     }
 
     /// C19: whether the witness or the peer would have shown by now that this replica was replaced.
@@ -183,7 +185,7 @@ impl Node {
             .replica
             .header()
             .is_some_and(|header| self.is_contested(&header));
-        self.is_split_brain() || is_contested && self.witness.id().is_some()
+        self.is_split_brain() || (is_contested && self.witness.id().is_some())
     }
 
     /// Whether the resync target, local or remote, could be promoted.
@@ -300,11 +302,13 @@ impl Node {
         if self.is_contested(&header) {
             return Some(Obstacle::Unconfirmed);
         }
+
         if header.standing == Standing::Alone {
             // C19: the other replica may have been promoted while this host was down.
             let is_confirmed = self.replica.is_confirmed || !self.io.rules().hold(Rule::ConfirmStart);
             return (!is_confirmed || !self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed);
         }
+
         // The replica is paired, so it must first exclude its peer: by consent (C5), or else by a claim (C4).
         if self.could_consent(&header) {
             None
@@ -350,6 +354,7 @@ impl Node {
         } else {
             Redundancy::One(stall.unwrap_or(Degraded::Peer))
         };
+
         let is_unnamed = header
             .is_some_and(|header| header.standing == Standing::Paired && header.witness != self.witness.id());
         Report {

@@ -93,7 +93,7 @@ pub(crate) fn relation_to_status_record(own: &History, view: &WitnessView, seat:
     {
         // A higher rank in the same epoch: the peer has gone standalone from this pairing.
         Some(theirs) if theirs > own.rank && theirs.epoch == own.rank.epoch => Relation::Superseded,
-        Some(theirs) if theirs > own.rank || theirs == own.rank && theirs.is_alone => Relation::Diverged,
+        Some(theirs) if theirs > own.rank || (theirs == own.rank && theirs.is_alone) => Relation::Diverged,
         _ => Relation::Covers,
     }
 }

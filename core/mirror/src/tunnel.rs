@@ -97,6 +97,7 @@ impl Tunnel {
             key: &self.key,
             server: self.identity.fingerprint(),
         };
+
         let mut consumed = 0;
         loop {
             let rest = &mut bytes[consumed..];
@@ -117,6 +118,7 @@ impl Tunnel {
             if length == 0 {
                 return Ok(consumed);
             }
+
             consumed += length;
             if let Some(frame) = frame {
                 let (used, payload) = frame[LENGTH_BYTES..].split_first_chunk().ok_or(Broken)?;
@@ -141,6 +143,7 @@ impl Tunnel {
         let Some(bytes) = rest.get(..length) else {
             return Ok(None);
         };
+
         self.taken += PREFIX_BYTES + length;
         Message::decode(bytes).map(Some).map_err(|refusal| {
             self.refusal = Some(refusal);
@@ -169,6 +172,7 @@ impl Tunnel {
             wire.extend_from_slice(&frame[..length.unwrap_or(0)]);
             return Ok(());
         }
+
         for payload in self.outgoing.chunks(PAYLOAD_BYTES_MAX) {
             frame[..FRAME_BYTES].fill(0);
             frame[LENGTH_BYTES..FRAME_HEADER_BYTES].copy_from_slice(&(payload.len() as u16).to_le_bytes());
@@ -192,6 +196,7 @@ impl Tunnel {
             key: &self.key,
             server: identity.fingerprint(),
         };
+
         match &mut self.side {
             Side::Initiator(initiator) => initiator.hello(&secret, identity, entropy, out),
             Side::Responder(responder) => responder.challenge(entropy, out).or_else(|| {

@@ -143,7 +143,7 @@ impl WitnessView {
                             .verdict(Rules::ALL, seat, (&header, own), None)
                             .is_split_after(has_diverged)
                 }
-                None => is_tied || has_diverged && header.rank() >= self.newest(),
+                None => is_tied || (has_diverged && header.rank() >= self.newest()),
             }
         })
     }
@@ -162,6 +162,7 @@ impl WitnessView {
             let Some(served) = self.of(of).and_then(|histories| histories.served.as_ref()) else {
                 continue;
             };
+
             // A diverged history on the witness proves split brain if it has a higher rank. Otherwise:
             // - In this seat, it is that of a disk which this one has replaced. It counts if this one's
             //   newest branch is standalone, unless it may be an ancestor that is no longer retained.
@@ -174,10 +175,11 @@ impl WitnessView {
                     served.rank == own.rank && peer.is_none()
                 };
             let relation = own.relation(rules, served);
-            if relation != Relation::Diverged || is_competing && could_lead {
+            if relation != Relation::Diverged || (is_competing && could_lead) {
                 verdict.note(relation, (of != seat).then_some(served));
             }
         }
+
         match peer {
             Some(peer) => verdict.note(peer.seen_from(rules, header, own), peer.history),
             None if could_lead => {
@@ -185,6 +187,7 @@ impl WitnessView {
             }
             None => {}
         }
+
         verdict.is_split &= rules.hold(Rule::HaltOnSplit);
         verdict
     }
@@ -206,7 +209,7 @@ impl<'a> Verdict<'a> {
     /// Whether there is split brain, if the replica has recorded it and has not met its peer since. Only
     /// a promotion of the other replica ends it then.
     pub const fn is_split_after(&self, was_recorded: bool) -> bool {
-        self.is_split || was_recorded && !self.is_superseded
+        self.is_split || (was_recorded && !self.is_superseded)
     }
 
     fn note(&mut self, relation: Relation, theirs: Option<&'a History>) {

@@ -99,6 +99,7 @@ impl Checkpoints {
         if core::mem::discriminant(&ours) != core::mem::discriminant(&theirs) {
             return None;
         }
+
         match self.sort_key(ours)?.cmp(&self.sort_key(theirs)?) {
             Ordering::Greater => Some(Newer::Ours),
             Ordering::Equal => None,

@@ -144,6 +144,7 @@ impl LogTracker {
         let Some(codec) = tracker.codec else {
             return Ok(tracker);
         };
+
         let codec = codec.following_roots(&mut read)?;
         let mut newest: Option<Root> = None;
         for at in codec.root_blocks() {
@@ -151,6 +152,7 @@ impl LogTracker {
             newest =
                 checkpoints.max_by_key(|checkpoint| (checkpoint.name.generation.number, checkpoint.name.seq));
         }
+
         if let Some(checkpoint) = newest {
             tracker.observe_checkpoint(&checkpoint);
             tracker.scan_log(&codec, &checkpoint, read)?;
@@ -186,6 +188,7 @@ impl LogTracker {
                 }
             }
         }
+
         self.has_gap |= end < checkpoint.log_until;
         self.end.next_block = end;
         Ok(())

@@ -32,6 +32,7 @@ impl Leader {
         if node.given_up_at.is_some() {
             return false;
         }
+
         let standalone = node.replica.history().filter(|history| history.rank.is_alone);
         let Some((branch, coarse_revision)) =
             standalone.map(|history| (history.tip, history.position.coarse_revision()))
@@ -40,6 +41,7 @@ impl Leader {
         };
         let has_expired =
             node.witness.has_branch_expired(now, branch) && node.io.rules().hold(Rule::BranchLease);
+
         // Wait briefly for a working witness. It should receive a new branch, so that a promotion can
         // abandon it. It also shows a leader that was paused whether a promotion has done so.
         self.witness_wait.take_if(|wait| {
@@ -52,10 +54,12 @@ impl Leader {
             until: now + SLOW_AFTER,
         });
         let has_waited = now >= wait.until || !node.witness.is_usable(now);
+
         let seat = node.io.settings.seat;
         if !has_expired {
             return has_waited || node.witness.shows_open_branch(seat, branch, coarse_revision);
         }
+
         let only_reads = self.tasks.only_read();
         if has_waited
             && !only_reads

@@ -175,12 +175,14 @@ impl Leader {
             } => (blocks(first, count), TaskKind::Write(id, bytes, durable)),
             DiskRequest::Flush { id, .. } => (0..0, TaskKind::Flush(id)),
         };
+
         if matches!(kind, TaskKind::Write(..)) {
             self.has_written = true;
             if let Some(Session { sync: Some(sync), .. }) = &mut self.session {
                 sync.note_write(now, io.regions.covering(&blocks));
             }
         }
+
         self.requested_at = now;
         self.tasks.add(now, io, blocks, kind);
     }
@@ -236,6 +238,7 @@ impl Leader {
         };
         let id = io.ticket();
         io.send(Body::Command(id, Command::Open(session_request, policy)));
+
         self.peer_undo = PeerUndo::Untried;
         self.session = Some(Session {
             id,
@@ -259,6 +262,7 @@ impl Leader {
         };
         self.tasks.handle_session_end();
         self.claim_at = now + claim_delay.max(CLAIM_DELAY);
+
         match session.stage {
             SessionStage::AwaitingConsent => self.request_consent_at = now + ATTEMPT_TIMEOUT,
             SessionStage::Consented => {}
@@ -292,6 +296,7 @@ impl Leader {
             SessionStage::AwaitingConsent | SessionStage::Consented
         );
         self.forget_session(now, claim_delay);
+
         if !was_consent_session {
             self.invitation_backoff = self
                 .invitation_backoff
@@ -313,6 +318,7 @@ impl Leader {
         let Some(session) = self.session.as_mut().filter(|session| session.id == id) else {
             return Some(());
         };
+
         match (reply, session.stage) {
             (Reply::End, stage) => {
                 if matches!(stage, SessionStage::Resyncing(_)) {
@@ -345,16 +351,19 @@ impl Leader {
         if self.tasks.has_peer_timed_out(now, &node.io) {
             self.abort_session(now, node, Stall::Peer);
         }
+
         // The replica may have consented to its peer while this leadership began, or have lost writes (C2).
         if (node.replica.settled_header()).is_some_and(|header| !node.io.rules().may_lead(&header)) {
             return Err(MustResign);
         }
+
         if self.stage == RoleStage::Beginning && node.replica.settled_header().is_some() {
             node.replica.cancel_queued_writes();
             node.replica.scan_log(&node.io);
             self.has_scanned_log = true;
             self.stage = RoleStage::Scanning;
         }
+
         if matches!(self.stage, RoleStage::Beginning | RoleStage::Scanning) {
             let Some(header) = node.replica.settled_header() else {
                 return Ok(());
@@ -368,11 +377,13 @@ impl Leader {
             node.replica.forget_versions();
             self.stage = RoleStage::GoingStandalone;
         }
+
         // C2: no request runs until the replica is durably standalone. Until then, the peer may have taken
         // over, and may have newer data.
         if node.replica.settled_header().is_some() && node.replica.is_standalone() {
             self.stage = RoleStage::Serving;
         }
+
         // Retire finished comparisons first, so that `poll_sync` can replace them in the same call.
         self.poll_tasks(now, node);
         if let Some(header) = node.replica.settled_header() {
@@ -382,6 +393,7 @@ impl Leader {
                 None => self.try_standalone(now, node, header)?,
             }
         }
+
         self.poll_sync(now, node);
         self.poll_tasks(now, node);
         Ok(())
@@ -395,6 +407,7 @@ impl Leader {
         if !self.is_serving() || !self.poll_branch(now, node) {
             return;
         }
+
         let mut context = Context {
             now,
             peer: self.peer(),
@@ -405,6 +418,7 @@ impl Leader {
         if self.tasks.poll(&mut context).is_err() {
             self.abort_session(now, node, Stall::OwnDisk);
         }
+
         if self.is_store_running && !self.tasks.has_store_writes() && node.replica.settled_header().is_some()
         {
             node.replica.note_acknowledged();
@@ -420,10 +434,12 @@ impl Leader {
         else {
             return;
         };
+
         // The peer would refuse the blocks that it has yet to allocate.
         if node.peer_extent() < node.replica.extent() {
             return;
         }
+
         let is_store_busy = now.since(self.requested_at) < STORE_IDLE_TIME;
         match stage {
             SessionStage::Resyncing(_) => {
@@ -449,6 +465,7 @@ impl Leader {
         let Some(session) = &mut self.session else { return };
         let age = now.since(session.since);
         let witness = node.witness.id();
+
         match session.stage {
             // C5: the peer is durably out of date, so it can no longer lead. A crash before the new header
             // is durable leaves this replica paired, and it can ask again.
@@ -482,6 +499,7 @@ impl Leader {
                     }
                     _ => NextStep::Wait,
                 };
+
                 match next_step {
                     NextStep::Wait => {}
                     NextStep::Close => self.close(now, &mut node.io),
@@ -508,6 +526,7 @@ impl Leader {
                 let command = Command::Pair(header.witness, history);
                 node.io.send(Body::Command(session.id, command));
                 session.stage = SessionStage::Paired(invitation);
+
                 self.progress = Progress::default();
                 for &block in &node.replica.corrupt {
                     self.repair_rejected(now, &mut node.io, BlockNo(block));
@@ -531,6 +550,7 @@ impl Leader {
                 .is_some_and(|header| header.standing != Standing::Alone)
                 && (!peer.is_slow || node.replica.is_slow())
         });
+
         // Invitations normally wait for `has_recovered`. A store that needs the peer's blocks to recover
         // would wait forever.
         let cannot_open = !self.has_written && now.since(self.since) > STORE_OPEN_TIMEOUT;
@@ -541,6 +561,7 @@ impl Leader {
             // The undo file may work again when the peer returns.
             self.peer_undo = PeerUndo::Untried;
         }
+
         // The peer checks the invitation against the last status that it has received (C10).
         if may_pair
             && node.covers_peer(&header)
@@ -553,12 +574,14 @@ impl Leader {
             // A removed replica may have left a higher rank on the witness, to which a replica without a history yields.
             let epoch = header.epoch.max(node.highest_rank.epoch);
             let invitation = node.io.rules().invitation(&Head { epoch, ..header }, random);
+
             let theirs = node.link.peer().and_then(|peer| peer.header).unwrap_or_default();
             let lineage = match self.last_invitation {
                 // The peer's header is from an unfinished resync, and no longer shows its lineage.
                 Some((pair, lineage)) if theirs.pair == Some(pair) && header.pair != Some(pair) => lineage,
                 _ => Lineage::of_heads(&header, &theirs),
             };
+
             self.last_invitation = Some((invitation.pair, lineage));
             self.open(now, &mut node.io, SessionRequest::Invite(invitation), policy);
         }

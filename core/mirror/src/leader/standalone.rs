@@ -66,6 +66,7 @@ impl Leader {
         } else {
             None
         };
+
         match (self.claim_state(), consent_pair) {
             // The claim stays on the witness. So the peer cannot win this epoch, even if this host crashes
             // before its new header is durable.

@@ -63,6 +63,7 @@ impl Scan {
                 self.cursor += 1;
             }
         }
+
         let chunk = self.current.start..self.current.end.min(self.current.start + CHUNK_BLOCKS);
         self.current.start = chunk.end;
         Some(chunk)
@@ -105,6 +106,7 @@ impl Synchronizer {
         let rules = io.rules();
         let all = io.regions.all();
         let shared = rules.shared_point(ours.points, theirs.points);
+
         // C11: marks only tell what has changed since a sync point. Without a shared one, any region may
         // differ.
         let is_due = |region: &Region| {
@@ -120,6 +122,7 @@ impl Synchronizer {
             .iter()
             .flat_map(|&at| io.regions.covering(&(at..at + 1)));
         let due: Regions = all.clone().filter(is_due).chain(corrupt).collect();
+
         // With a fixed start, frequent elections would keep the scrub from the end of a large store.
         let cursor = (io.random_id().get() % u64::from(all.end.max(1))) as Region;
         Self {
@@ -180,6 +183,7 @@ impl Synchronizer {
         {
             tasks.add(now, io, chunk, TaskKind::Compare);
         }
+
         if now >= self.point_at && !tasks.has_sync_point() {
             // Regions not yet compared stay marked. Otherwise a resync that resumes from this point would
             // skip them, and pair two replicas that differ (C11).
@@ -198,10 +202,11 @@ impl Synchronizer {
 
     pub(super) fn poll_in_sync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: usize) {
         let has_many_marks = marks > IDLE_MARKS_MAX.min(io.regions.all().len() / 8);
-        if (self.points_due > 0 || has_many_marks && now >= self.point_at) && !tasks.has_sync_point() {
+        if (self.points_due > 0 || (has_many_marks && now >= self.point_at)) && !tasks.has_sync_point() {
             self.points_due = self.points_due.saturating_sub(1);
             self.set_point(now, io, tasks, Regions::new());
         }
+
         if now >= self.scrub_at && tasks.comparisons().next().is_none() {
             self.continue_scrub(now, io, tasks);
         }
@@ -212,6 +217,7 @@ impl Synchronizer {
         let blocks = io.regions.store();
         let chunks = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
         self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / (2 * chunks)));
+
         if now >= self.pass_at {
             self.scrub.due = io.regions.all().collect();
             self.pass_at = now + period;
@@ -219,6 +225,7 @@ impl Synchronizer {
         if let Some((mut batch, _)) = self.written.take_if(|(_, at)| now.since(*at) >= SCRUB_BATCH_TIME) {
             self.batch.due.append(&mut batch);
         }
+
         self.is_batch_next = !self.batch.is_empty() && (!self.is_batch_next || self.scrub.is_empty());
         let scan = if self.is_batch_next {
             &mut self.batch

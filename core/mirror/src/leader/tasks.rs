@@ -79,6 +79,7 @@ impl Tasks {
             task.request_id().is_some() && task.is_waiting() && now.since(task.since) > peer_timeout
         };
         let is_urgent = self.0.values().any(is_blocked);
+
         self.0
             .values()
             .filter(|task| task.waits_only_for_peer())
@@ -101,9 +102,10 @@ impl Tasks {
                 false
             })
         });
-        if outcome.is_err() || context.peer.is_none() && !context.replica.is_standalone() {
+        if outcome.is_err() || (context.peer.is_none() && !context.replica.is_standalone()) {
             return outcome;
         }
+
         let rules = context.io.rules();
         let waiting = self.0.iter().filter(|(_, task)| task.is_waiting());
         let may_begin = |(&ticket, task): (&Ticket, &Task)| {
@@ -116,6 +118,7 @@ impl Tasks {
             // blocks.
             (!self.0.range(..ticket).any(blocks)).then_some(ticket)
         };
+
         for ticket in waiting.filter_map(may_begin).collect::<Vec<_>>() {
             self.0.entry(ticket).and_modify(|task| task.begin(context));
         }

@@ -38,16 +38,19 @@ impl Mirror {
     pub(super) fn demote_stale_replica(&mut self, now: Instant) {
         self.node.update_highest_rank();
         self.note_given_up(now);
+
         let Some(header) = self.node.replica.settled_header() else {
             return;
         };
         let Some(history) = self.node.replica.history() else {
             return self.demote_by_rank(now, header);
         };
+
         let has_old_proof = rank::is_abandoned(history, &self.node.witness.view, self.node.io.settings.seat);
-        if header.standing == Standing::Behind || !has_old_proof && !self.node.verdict().is_superseded {
+        if header.standing == Standing::Behind || (!has_old_proof && !self.node.verdict().is_superseded) {
             return;
         }
+
         match self.late_writes(now, &header, history) {
             LateWrites::Unknown => {}
             // The promotion does not cover a new branch, so the hosts report split brain (C17).
@@ -80,6 +83,7 @@ impl Mirror {
         } else if witness.has_missed_writes(own) && io.rules().hold(Rule::LateWrites) {
             return LateWrites::Possible;
         }
+
         // Heartbeats prove nothing on a witness that the promotion has not watched, such as a clone.
         let has_lease = self.leader().is_some_and(|leader| leader.is_serving())
             && !witness.has_branch_expired(now, own.tip);
@@ -87,6 +91,7 @@ impl Mirror {
         if !has_lease || on_witness.is_superseded {
             return LateWrites::None;
         }
+
         if witness.suspects_promotion() {
             return LateWrites::Unknown;
         }
@@ -141,7 +146,7 @@ impl Mirror {
         }
     }
 
-    /// C18: for a replica without a history.
+    /// Demotes a replica that has no history, and so is ordered by rank alone (C18).
     fn demote_by_rank(&mut self, now: Instant, header: Head) {
         if self.node.is_protected(&header) {
             let peer = self.node.peer_header().and_then(|peer| peer.rank());
@@ -167,6 +172,7 @@ impl Mirror {
         if node.replica.header().is_none() {
             return;
         }
+
         let is_split_brain = node.is_split_brain();
         if !is_split_brain {
             node.replica.diverged_peer = None;
@@ -182,6 +188,7 @@ impl Mirror {
                 ..diverged_peer.clone()
             });
         }
+
         // The position of a running leader changes with each write. The periodic label write covers that.
         let is_peer_history_due = node.replica.has_unrecorded_diverged_peer()
             && !node.link.peer().is_some_and(|peer| peer.is_serving);

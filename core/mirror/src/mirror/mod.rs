@@ -190,11 +190,13 @@ impl Mirror {
         if self.node.link.is_connected() && !self.node.is_peer_shutting_down() {
             self.node.resync_failures.add(now, Stall::Link);
         }
+
         match &mut self.role {
             Role::Leader(leader) => leader.forget_session(now, Duration::ZERO),
             Role::Follower(_) | Role::Idle => self.role = Role::Idle,
         }
         self.pending_session = None;
+
         self.node.link.end(now);
         self.shadow.link_ended(&mut self.node.io);
         // Queued messages must not be sent on the next connection.
@@ -239,6 +241,7 @@ impl Mirror {
         if matches!(body, Body::ShadowWrite(_)) {
             self.shadow.sharing = self.sharing();
         }
+
         let Node {
             io,
             replica,
@@ -247,6 +250,7 @@ impl Mirror {
             ..
         } = &mut self.node;
         link.note_message(now, Some(&body).filter(|body| body.is_valid())?);
+
         match (body, &mut self.role) {
             (Body::ShadowWrite(write), _) => self.shadow.handle_peer_write(io, link, &write)?,
             (Body::ShadowAck(ticket), _) => self.shadow.handle_peer_ack(io, ticket),
@@ -289,6 +293,7 @@ impl Mirror {
         };
         leader.has_recovered |= matches!(notice, Notice::Recovered { .. } | Notice::Stuck { .. });
         leader.is_store_running |= matches!(notice, Notice::Recovered { .. });
+
         if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice
             && block != Failure::NO_FREE_PAGE
         {
@@ -302,6 +307,7 @@ impl Mirror {
         if self.node.replica.header().is_none() {
             self.end_role(now);
         }
+
         while let Some(completion) = self.node.replica.next_completion() {
             match &mut self.role {
                 Role::Leader(leader) => leader.handle_completion(now, completion),
@@ -335,10 +341,12 @@ impl Mirror {
         let ballot = mount.acting_ballot(now);
         self.node.is_network_down = is_network_down;
         self.poll(now, ballot);
+
         // Holding the replica implies holding the seat, and the status records prove that the witness is
         // shared.
         mount.skip_seat_wait();
         mount.trust_disk();
+
         let is_eligible = self.node.obstacle(now).is_none() && !self.node.defers_to_longer_log(now);
         if is_eligible && let Some(header) = self.node.replica.header() {
             mount.raise_term(self.node.io.rules().term_floor(&header));
@@ -350,6 +358,7 @@ impl Mirror {
                 Eagerness::Unwilling
             });
         }
+
         // A ballot gets only one attempt at the leader role. If that role was refused or has ended, or the
         // peer's disk is faster, the node resigns, once per ballot.
         let has_role = matches!(self.role, Role::Leader(_)) && !self.node.is_slower_than_peer();
@@ -370,15 +379,18 @@ impl Mirror {
             }
             self.disconnect(now);
         }
+
         self.node.replica.poll(now, &mut self.node.io);
         self.demote_stale_replica(now);
         self.close_removed_replica();
         self.record_split_brain();
         self.resign_given_up_leader(now);
         self.confirm_start();
+
         let export = self.node.needed_export();
         self.node.export.poll(now, &mut self.node.io, export);
         self.dispatch_completions(now);
+
         self.open_session(now);
         self.dispatch_requests(now, ballot);
         let node = &mut self.node;
@@ -393,6 +405,7 @@ impl Mirror {
             // C1: a write of a role that has ended must not start later.
             Role::Idle => node.replica.cancel_queued_writes(),
         }
+
         self.poll_components(now);
     }
 
@@ -417,6 +430,7 @@ impl Mirror {
         if header.is_none() && self.node.replica.header().is_some() {
             return;
         }
+
         // A resync would destroy what the export saves (C21). Wait for it, or refuse below if it fails.
         let is_unsaved = self.node.export.blocks_resync();
         if is_unsaved && !self.node.export.has_failed() {
@@ -425,6 +439,7 @@ impl Mirror {
         let Some((session, session_request, policy)) = self.pending_session.take() else {
             return;
         };
+
         let own = match &self.role {
             Role::Leader(leader) => Some((leader.ballot.term.0, leader.ballot.rid.value())),
             Role::Follower(_) | Role::Idle => None,
@@ -454,6 +469,7 @@ impl Mirror {
         let Some(next) = next else {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
+
         // C1: a leader here stops first, so that its writes cannot mix with the peer's. The follower
         // replies only once the new header is durable.
         self.end_role(now);
@@ -472,6 +488,7 @@ impl Mirror {
         if matches!(&self.role, Role::Leader(leader) if Some(leader.ballot) != ballot) {
             self.end_role(now);
         }
+
         if let Some(ballot) = ballot
             && !self.new_requests.is_empty()
             && self.used_ballot != Some(ballot)
@@ -482,6 +499,7 @@ impl Mirror {
                 self.role = Role::Leader(Box::new(Leader::new(now, ballot)));
             }
         }
+
         for (request, bytes) in self.new_requests.drain(..) {
             match &mut self.role {
                 Role::Leader(leader) => leader.submit(now, &mut self.node.io, request, bytes),
@@ -516,6 +534,7 @@ impl Mirror {
             }
             _ => Activity::Idle,
         };
+
         if is_in_sync {
             self.node.resync_failures.clear();
         }
@@ -523,6 +542,7 @@ impl Mirror {
         self.node.has_served &= self.node.replica.state() != Some(Standing::Behind);
         self.shadow.sharing = self.sharing();
         let declines_resync = self.node.export.has_failed();
+
         let Node {
             io,
             replica,
@@ -532,6 +552,7 @@ impl Mirror {
         } = &mut self.node;
         replica.peer = peer;
         replica.poll(now, io);
+
         let header = replica.header();
         let peer_record = link.peer().and_then(|peer| peer.record);
         witness.poll(
@@ -549,7 +570,9 @@ impl Mirror {
             },
             replica.history(),
         );
+
         self.shadow.poll(now, io, (replica, witness, link), is_serving);
+
         let status = Status {
             addr: io.settings.addr,
             header,

@@ -35,6 +35,7 @@ impl Mirror {
             Shutdown::FinishingResync { since, until } => (since, until),
             Shutdown::Announced { .. } => return true,
         };
+
         let is_source = self.leader().is_some() || self.node.replica.is_standalone();
         // Stopping the source of an unfinished resync would leave no replica that can lead. So it waits
         // while the resync runs, or may be about to start.
@@ -48,6 +49,7 @@ impl Mirror {
                 Redundancy::One(_) | Redundancy::Two => now,
             }
         };
+
         self.node.is_shutting_down = now >= until.min(since + RESYNC_TIME_MAX);
         self.shutdown = if self.node.is_shutting_down {
             Shutdown::Announced { since: now }

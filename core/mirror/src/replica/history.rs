@@ -83,6 +83,7 @@ impl Replica {
         reason: Occasion,
     ) {
         self.write_header(io, header, reason);
+
         // A resync target has not seen the part of the log that was equal already, so it takes the leader's
         // position.
         if let Some(history) = &history {
@@ -91,6 +92,7 @@ impl Replica {
                 self.log.end_resync(history.position);
             }
         }
+
         self.pending_histories.own = if io.rules().hold(Rule::Ancestry) {
             history
         } else {

@@ -103,6 +103,7 @@ impl IntentBitmap {
         else {
             return;
         };
+
         let next = &mut self.next;
         let kept = if next.points.contains(&point.previous) {
             point.previous
@@ -119,6 +120,7 @@ impl IntentBitmap {
         } else if kept == next.points[1] {
             next.marks = core::mem::take(&mut self.recent);
         }
+
         next.marks.extend(&marks);
         next.points = [kept, Some(point.id)];
         self.recent = marks;
@@ -132,6 +134,7 @@ impl IntentBitmap {
             return None;
         }
         let id = self.id?;
+
         // A mark that this write clears stops counting now, because the write may land at any moment. Data
         // that relied on the mark would be unmarked after a crash.
         self.durable.retain(|region| self.next.marks.contains(region));
@@ -152,7 +155,7 @@ impl IntentBitmap {
         self.is_dirty |= core::mem::replace(&mut self.is_paired, is_paired) != is_paired;
         // Going standalone keeps them shared until the next checkpoint record is written.
         self.are_checkpoints_shared =
-            is_paired || self.are_checkpoints_shared && replica_state == Standing::Alone;
+            is_paired || (self.are_checkpoints_shared && replica_state == Standing::Alone);
         if is_paired {
             self.next.shared_checkpoint = self
                 .last_checkpoint_written

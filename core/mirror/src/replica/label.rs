@@ -78,6 +78,7 @@ impl Replica {
         // In an out-of-date header, a new pair id means that this replica accepts an invitation, so a
         // resync is about to overwrite it. The leader's header gets that id later, with the pairing.
         let has_new_pair_id = header.pair.is_some() && header.pair != label.head.pair;
+
         if is_out_of_date && label.head.standing == Standing::Alone {
             // Its history is abandoned, so no sync point relates it to the peer's.
             self.intent = IntentBitmap::empty(io.random_id());
@@ -89,6 +90,7 @@ impl Replica {
             own: self.histories.own.clone(),
             rival: self.diverged_peer.clone(),
         };
+
         // Only a consistent replica is worth saving. A resumed resync keeps its first undo file (C12).
         let starts_undo = has_new_pair_id && io.rules().starts_undo(label.is_consistent);
         let next = CopyLabel {
@@ -97,7 +99,7 @@ impl Replica {
             // A paired or standalone replica is a point-in-time image of the store. Becoming out of date
             // changes no block, so the flag keeps its value. An invitation clears it, because the resync
             // mixes old and new blocks. Until the pairing, a promotion then needs the undo file (C12).
-            is_consistent: !is_out_of_date || label.is_consistent && !has_new_pair_id,
+            is_consistent: !is_out_of_date || (label.is_consistent && !has_new_pair_id),
             // Normalized, because the next check compares this label with what it reads back.
             peer: blocks::normalize_addr(self.peer),
             seat: Some(io.settings.seat),
@@ -151,13 +153,15 @@ impl Replica {
         if self.update.is_some() || self.device == DeviceState::Closed || self.scan.is_some() {
             return;
         }
+
         // Queued writes wait until the label drops a failed undo file (C12), and online growth waits until
         // it records the new size (C15).
         if let Some(header) = self.settled_header()
-            && (self.undo.has_failed && self.undo_id().is_some() || self.allocated > self.extent())
+            && ((self.undo.has_failed && self.undo_id().is_some()) || self.allocated > self.extent())
         {
             self.write_header(io, header, Occasion::Other);
         }
+
         let step = match self.pending_label {
             Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_writes_in_flight()) => return,
             // The removal in flight could delete the new undo file.
@@ -183,6 +187,7 @@ impl Replica {
             self.update.is_none(),
             "a label step starts after the previous one has completed"
         );
+
         let before = self.transfers.len();
         match (step, self.pending_label) {
             (Step::Flush, _) => self.track(now, io.flush(Device::Copy), IoPurpose::LabelStep),
@@ -224,6 +229,7 @@ impl Replica {
                 }
             }
         }
+
         self.update = Some(LabelUpdate {
             step,
             in_flight: self.transfers.len() - before,
@@ -260,6 +266,7 @@ impl Replica {
                     self.log.reset();
                     self.durable_end = self.log.end;
                 }
+
                 if let Some((before, after)) = before.zip(self.label)
                     && before.head.standing != Standing::Paired
                     && after.head.standing == Standing::Paired
@@ -267,6 +274,7 @@ impl Replica {
                     self.has_paired = true;
                     self.has_lost_writes = false;
                 }
+
                 self.histories = core::mem::take(&mut self.pending_histories);
                 self.update_position();
                 self.device = DeviceState::Ready;
@@ -276,6 +284,7 @@ impl Replica {
                 self.probed_at = Some(now);
                 self.written_at = Some(now);
                 self.intent.set_replica_state(self.state().unwrap_or_default());
+
                 // Only after the label has dropped it. In the opposite order, a crash would leave a replica
                 // that is still marked inconsistent, and cannot be rolled back (C12).
                 self.remove_unused_undo(now, io);
@@ -284,6 +293,7 @@ impl Replica {
             (_, None, Some(found)) => {
                 self.label = Some(found);
                 self.peer = self.peer.or(found.peer);
+
                 // C11: whoever writes without marking first clears the bitmap's id in the label. An empty
                 // bitmap has no sync point, so the next resync compares everything.
                 self.intent = match io.settings.codec.read_bitmap(bitmap) {
@@ -297,6 +307,7 @@ impl Replica {
                     let random = io.random_id();
                     self.histories = io.settings.codec.read_replica_histories(&found, copies, random);
                 }
+
                 // C19: a standalone replica may have been replaced while it was closed. Any other replica
                 // goes standalone only through the witness or its peer.
                 self.is_confirmed = found.head.standing != Standing::Alone

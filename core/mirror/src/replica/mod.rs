@@ -114,7 +114,7 @@ pub(crate) struct Replica {
     completions: VecDeque<Completion>,
     pub(crate) intent: IntentBitmap,
     undo: Undo,
-    /// That of the latest session.
+    /// The undo policy of the latest session.
     pub(crate) undo_policy: UndoPolicy,
     /// Blocks whose reads fail slowly, and when that was found.
     slow_bad_blocks: BTreeMap<u64, Instant>,
@@ -322,6 +322,7 @@ impl Replica {
             DiskOutcome::Done => Ok(&[]),
             DiskOutcome::Failed(error) => Err(error),
         };
+
         let is_slow = now.since(begun) > SLOW_AFTER;
         let shows_disk_speed = match &purpose {
             IoPurpose::Read(read) => bytes.is_ok() || !read.tolerates_bad_blocks(),
@@ -331,6 +332,7 @@ impl Replica {
         if is_slow && shows_disk_speed {
             self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
         }
+
         match (purpose, bytes) {
             (IoPurpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
             // On a timeout, reopen the replica and keep the undo file: it holds the only consistent state.

@@ -100,6 +100,7 @@ impl Replica {
             },
             _ => Step::All,
         };
+
         let read = Read {
             reader,
             blocks,
@@ -202,6 +203,7 @@ impl Replica {
         if read.found.bytes.is_empty() {
             read.found = Blocks::unreadable(read.count());
         }
+
         let is_due =
             |at: &u64| read.policy != ReadPolicy::SkipKnownBad || !self.slow_bad_blocks.contains_key(at);
         match (from..read.blocks.end).find(is_due) {
@@ -224,6 +226,7 @@ impl Replica {
                 self.intent.checkpoint_read(seq);
             }
         }
+
         match read.reader {
             Reader::Role(ticket) => self.completions.push_back((ticket, result)),
             Reader::Undo { key, is_repeated } => self.old_blocks_read(now, io, key, is_repeated, result),

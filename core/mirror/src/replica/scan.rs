@@ -68,6 +68,7 @@ impl Replica {
         let (Ok(blocks), Some(scan)) = (result, &mut self.scan) else {
             return self.fail(io, ReplicaTrouble::Fails);
         };
+
         let bytes = (0..blocks.count()).map(|index| blocks.get(index).unwrap_or_default().to_vec());
         scan.blocks.extend((first..).zip(bytes));
         self.continue_scan(now, io);
@@ -78,6 +79,7 @@ impl Replica {
         let (Some(scan), Some(label)) = (&self.scan, self.label) else {
             return;
         };
+
         let state = io.settings.state;
         let checksum = io.settings.codec.checksum;
         let end = state.geometry.total_blocks().max(label.extent);
@@ -117,7 +119,7 @@ impl Replica {
         let is_paired = self
             .label
             .is_some_and(|label| label.head.standing == Standing::Paired);
-        let is_short = is_paired && log.has_gap
+        let is_short = (is_paired && log.has_gap)
             || log.position.falls_short_of(self.known_position())
             || log.end.falls_short_of(self.durable_end);
         is_short && !self.is_out_of_date() && io.rules().hold(Rule::LogEnd)

@@ -92,6 +92,7 @@ impl Replica {
                 IoPurpose::Undo(UndoStep::Verify(id)),
             );
         }
+
         let header = io.settings.codec.undo_header(id).to_vec();
         self.track(
             now,
@@ -154,6 +155,7 @@ impl Replica {
         let Ok(old) = old else {
             return self.fail(io, ReplicaTrouble::Fails);
         };
+
         let is_corrupt =
             |(at, block): (u64, &[u8])| block != [0; BLOCK_BYTES] && !io.settings.is_intact(at, block);
         // A corrupt block is saved as empty, so one misread would lose it. Read it a second time first.
@@ -164,6 +166,7 @@ impl Replica {
             };
             return self.begin_read(now, io, reader, blocks, ReadPolicy::SkipKnownBad);
         }
+
         // An earlier write, perhaps before a crash, may have saved and overwritten these blocks. `old` is
         // then already resync data, and must not replace their entries.
         let id = io.read(Device::Undo, BlockNo(blocks.start), old.count() as u32);
@@ -213,6 +216,7 @@ impl Replica {
         let Some((undo, blocks)) = self.unsaved(key) else {
             return;
         };
+
         let codec = io.settings.codec;
         let first = BlockNo(blocks.start);
         for ((at, block), entry) in blocks
@@ -229,6 +233,7 @@ impl Replica {
                 codec.undo_entry(undo, at, *block)
             };
         }
+
         self.track(
             now,
             io.write(Device::Undo, first, old.bytes, true),

@@ -40,12 +40,14 @@ impl Replica {
         self.corrupt.retain(|block| !blocks.contains(block));
         self.mismatched.retain(|block| !blocks.contains(block));
         self.intent.mark(io.regions.covering(&blocks));
+
         self.note_generations(io, first, &bytes);
         self.observe_write(io, first, &bytes);
         if let Some(seq) = newest_checkpoint_in(io, first, &bytes) {
             self.newest_checkpoint = self.newest_checkpoint.max(seq);
             self.intent.checkpoint_written(seq);
         }
+
         let key = io.ticket();
         let is_saved = self.begin_saving(now, io, key, &blocks);
         self.queue.insert(
@@ -84,6 +86,7 @@ impl Replica {
             let unfinished = issued.chain(self.queue.values().map(|write| &write.blocks));
             marks.extend(unfinished.flat_map(|blocks| io.regions.covering(blocks)));
         }
+
         // The point is recorded only after the flush. Otherwise a power failure could lose cached writes
         // from before it, which a resync from this point would not compare (C11).
         self.intent.begin_point(ticket, point, marks);
@@ -117,6 +120,7 @@ impl Replica {
                 IoPurpose::Bitmap,
             );
         }
+
         for (key, write) in core::mem::take(&mut self.queue) {
             // C11: the mark is durable before the data is written. A crash between them costs one needless
             // comparison. In the opposite order, the replicas could differ in a region that no resync

@@ -327,7 +327,7 @@ impl Rules {
         });
         !needs_peer
             || confirmation == Confirmation::Given
-            || confirmation == Confirmation::Unasked && is_standalone
+            || (confirmation == Confirmation::Unasked && is_standalone)
     }
 
     /// C3: whether the peer makes a write durable before acknowledging it.
@@ -363,7 +363,7 @@ impl Rules {
         });
         // The peer reuses its slots, so a later epoch may have overwritten its claim of this one.
         let is_claimed =
-            found.epoch == header.epoch || found.epoch > header.epoch && self.hold(Rule::OrHigher);
+            found.epoch == header.epoch || (found.epoch > header.epoch && self.hold(Rule::OrHigher));
         self.may_claim_at(header, found.witness) && !(is_read_enabled && is_claimed)
     }
 
@@ -493,7 +493,7 @@ impl Rules {
     /// C11: whether a resync compares a region, by the marks since the shared point. The peer's marks count
     /// too, because it may hold unacknowledged writes that the leader never got.
     pub const fn must_compare(self, we_marked: bool, they_marked: bool) -> bool {
-        we_marked || they_marked && self.hold(Rule::BothBitmaps)
+        we_marked || (they_marked && self.hold(Rule::BothBitmaps))
     }
 
     /// C12: whether an invitation begins a new undo file. After an interrupted resync, only the existing
@@ -535,7 +535,7 @@ impl Rules {
     /// corrupt the leader's store.
     pub fn may_take(self, lineage: Lineage, is_leap_ahead: bool) -> bool {
         lineage == Lineage::Shared
-            || lineage == Lineage::SamePairing && !is_leap_ahead
+            || (lineage == Lineage::SamePairing && !is_leap_ahead)
             || !self.hold(Rule::OwnHistory)
     }
 

@@ -127,6 +127,7 @@ impl Shadow {
                 bytes[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(block);
                 Ok::<(), core::convert::Infallible>(())
             });
+
         Self {
             bytes,
             write_count: 0,
@@ -156,7 +157,7 @@ impl Shadow {
     fn is_valid_range(io: &Io, blocks: &Range<u64>) -> bool {
         let geometry = &io.settings.state.geometry;
         let is_superblock = SUPER_COPIES.contains(&BlockNo(blocks.start)) && blocks.end == blocks.start + 1;
-        is_superblock || geometry.doorbell.0 <= blocks.start && blocks.end <= geometry.reserved.0
+        is_superblock || (geometry.doorbell.0 <= blocks.start && blocks.end <= geometry.reserved.0)
     }
 
     fn get(&self, blocks: &Range<u64>) -> Vec<u8> {
@@ -188,6 +189,7 @@ impl Shadow {
         if self.sharing != Sharing::Guarded || !SUPER_COPIES.contains(&BlockNo(at)) {
             return None;
         }
+
         let leader = |bytes: &[u8]| {
             let state = SuperBlock::decode(bytes, BlockNo(at), None, io.settings.codec.checksum);
             Some(state.ok()?.server)
@@ -240,6 +242,7 @@ impl Shadow {
         if !matches!(request, DiskRequest::Flush { .. }) && !Self::is_valid_range(io, &blocks) {
             return io.complete(request.id(), Err(DiskError::Failed));
         }
+
         let is_on_witness = self.witness_state.is_in_use() && self.sharing != Sharing::Closed;
         let transfer = match request {
             DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
@@ -258,7 +261,8 @@ impl Shadow {
                 if !is_on_witness {
                     self.dirty_for_witness.extend(blocks);
                 }
-                if self.trusts_peer(link) || self.sharing == Sharing::Outbound && self.is_sent_to_peer {
+
+                if self.trusts_peer(link) || (self.sharing == Sharing::Outbound && self.is_sent_to_peer) {
                     let ticket = (!is_on_witness).then(|| io.ticket());
                     io.send(Body::ShadowWrite(ShadowWrite {
                         ticket,
@@ -276,6 +280,7 @@ impl Shadow {
                 is_on_witness.then(|| io.write(Device::Witness, place(first), bytes.to_vec(), durable))
             }
         };
+
         let Some(transfer) = transfer else {
             return self.complete(io, &request);
         };
@@ -332,12 +337,14 @@ impl Shadow {
                 witness.mark_slow(now);
             }
         }
+
         let Some(waiting) = self.awaiting_witness.remove(&id) else {
             return;
         };
         if has_failed {
             return self.fall_back(now, io, witness, &waiting);
         }
+
         witness.record_latency(now.since(waiting.since));
         if let DiskOutcome::Read(bytes) = outcome {
             for (at, block) in blocks_of(&waiting.request).zip(bytes.chunks(BLOCK_BYTES)) {
@@ -358,6 +365,7 @@ impl Shadow {
         if !Self::is_valid_range(io, &blocks) || !write.bytes.len().is_multiple_of(BLOCK_BYTES) {
             return None;
         }
+
         for (at, block) in blocks.zip(write.bytes.chunks(BLOCK_BYTES)) {
             if self.trusts_peer(link) {
                 self.adopt_from_peer(io, at, block);
@@ -368,6 +376,7 @@ impl Shadow {
                 self.withheld.insert(at, block.to_vec());
             }
         }
+
         if let Some(ticket) = write.ticket {
             io.send(Body::ShadowAck(ticket));
         }
@@ -418,11 +427,13 @@ impl Shadow {
         for waiting in overdue.into_values() {
             self.fall_back(now, io, witness, &waiting);
         }
+
         self.poll_peer(io, link, is_serving);
         if self.witness != witness.id() {
             self.witness_state.leave();
         }
         self.catch_up(io, witness, link, is_serving);
+
         let is_usable = witness.is_usable(now)
             && link.peer().is_none_or(|peer| peer.can_use_witness)
             && self.sharing != Sharing::Closed
@@ -433,6 +444,7 @@ impl Shadow {
         } else {
             self.witness_state.leave();
         }
+
         if replica.can_write_in_background()
             && let Some(blocks) = take_run(&mut self.dirty_for_replica)
         {
@@ -446,6 +458,7 @@ impl Shadow {
                 self.adopt_from_peer(io, at, &block);
             }
         }
+
         let may_send = link.is_up() && self.sharing != Sharing::Closed;
         if is_serving && may_send && !self.is_sent_to_peer {
             self.send_to_peer(io);
@@ -481,10 +494,12 @@ impl Shadow {
             self.witness_state.lose_track();
             return;
         }
+
         if self.witness_state.is_stale() && (is_serving || updates_for_peer) {
             self.dirty_for_witness = Self::all(io);
             self.witness_state.rewrite_all();
         }
+
         if self.backlog_write.is_none()
             && !self.awaits_probe(witness)
             && let Some(blocks) = take_run(&mut self.dirty_for_witness)

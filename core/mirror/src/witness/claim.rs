@@ -63,6 +63,7 @@ impl Claim {
         if id != self.transfer || self.outcome.is_some() {
             return;
         }
+
         let settings = io.settings;
         let peer_block = peer_slot(io, &self.header);
         match (self.step, outcome) {
@@ -98,6 +99,7 @@ impl Claim {
             settings.rules.slot(epoch, SLOTS),
         );
         let block = settings.codec.slot(at, Slot { witness, epoch });
+
         self.step = Step::WriteOwnSlot;
         self.transfer = io.write(Device::Witness, at, block.to_vec(), true);
     }

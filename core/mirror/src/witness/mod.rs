@@ -240,10 +240,12 @@ impl Witness {
         let Some(probe) = self.probe.take_if(|probe| probe.transfer == id) else {
             return;
         };
+
         self.record_latency(now.since(probe.since));
         if now.since(probe.since) > SLOW_AFTER {
             self.slow_until = now + SLOW_COOLDOWN;
         }
+
         let next = match (probe.step, outcome) {
             (Step::Metadata, DiskOutcome::Read(bytes)) => self.read_metadata(now, io, bytes, probe.expected),
             (Step::Slot(witness, header), DiskOutcome::Read(bytes)) => {
@@ -260,6 +262,7 @@ impl Witness {
             }
             _ => Next::Done(Err(WitnessTrouble::Fails)),
         };
+
         match next {
             Next::Step(step, transfer) => {
                 let since = now;
@@ -277,6 +280,7 @@ impl Witness {
                 if state.is_err() {
                     self.written = None;
                 }
+
                 let interval = match state {
                     Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
                     _ => PROBE_INTERVAL,
@@ -300,6 +304,7 @@ impl Witness {
             return Next::Done(Err(WitnessTrouble::Invalid));
         };
         self.view = codec.read_witness(|at: BlockNo| nth_block(bytes, (at.0 - LABELS[0].0) as usize));
+
         let theirs = self.view.status_record(other(io.settings.seat));
         // C8: a clone has the same id, but lacks the record that the peer has written since it was made.
         // The peer reported its stamp before this read began, so a shared witness has that record or a
@@ -311,6 +316,7 @@ impl Witness {
         if self.state != Ok(witness) {
             self.peer_claimed_epoch = None;
         }
+
         match self
             .input
             .header
@@ -336,6 +342,7 @@ impl Witness {
         let Some(found) = found.filter(|found| found.witness == witness) else {
             return Next::Done(Err(WitnessTrouble::Invalid));
         };
+
         let rules = io.rules();
         // This only keeps the host from attempting a claim that it would lose. Safety does not depend on
         // it, because a claim reads the slot itself.

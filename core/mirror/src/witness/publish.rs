@@ -69,6 +69,7 @@ impl Witness {
         if rank::must_keep_status_record(header, self.history.as_ref(), &self.view, seat) {
             return Next::Done(Ok(witness));
         }
+
         // A promotion may have rewritten this seat's status record, as *proof* that it abandoned the
         // published history (C18). A newer history beside that record would look abandoned too. So this probe
         // replaces only the record, and a later one writes the histories.
@@ -77,6 +78,7 @@ impl Witness {
             Some(histories) if io.rules().hold(Rule::Ancestry) && !has_proof => histories,
             _ => return self.write_status_record(now, io, witness),
         };
+
         // A write that fails may still land, so the lease starts with the attempt.
         if let Some(branch) = self.input.open_branch()
             && self.lease.is_none_or(|lease| lease.branch != branch)
@@ -87,6 +89,7 @@ impl Witness {
                 logged: self.history.as_ref().map_or(0, |own| own.position.logged),
             });
         }
+
         let block = io.settings.codec.seat_histories(seat, &histories).to_vec();
         self.publishing = Some(histories);
         Next::Step(
@@ -107,8 +110,9 @@ impl Witness {
                 next.served.clone_from(&next.present);
             }
         }
+
         let could_serve = self.input.header.is_some_and(|header| header.rank().is_some());
-        (could_serve && !self.input.is_in_sync || found != Some(&next)).then(|| SeatHistories {
+        ((could_serve && !self.input.is_in_sync) || found != Some(&next)).then(|| SeatHistories {
             stamp: next.stamp.wrapping_add(1),
             ..next
         })
@@ -126,6 +130,7 @@ impl Witness {
         {
             lease.logged = own.position.logged;
         }
+
         self.view.histories[seat.index() as usize] = self.publishing.take();
         if let Some(lease) = self.lease.as_mut().filter(|lease| now < lease.until) {
             // The lease counts from the start of the write, the earliest time at which a promotion could
@@ -150,12 +155,14 @@ impl Witness {
             names_histories: io.rules().hold(Rule::Ancestry)
                 && (self.view.of(seat).is_some() || !rank::has_proof(&self.view, seat)),
         };
+
         let is_fresh = self
             .written
             .is_some_and(|(_, at)| now.since(at) < STATUS_RECORD_INTERVAL);
         if is_fresh && self.view.status_record(seat) == Some(record) {
             return Next::Done(Ok(witness));
         }
+
         self.stamp = self.stamp.wrapping_add(1);
         record.stamp = self.stamp;
         let block = io.settings.codec.status_record(seat, &record).to_vec();

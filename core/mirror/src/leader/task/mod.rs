@@ -174,17 +174,19 @@ impl Task {
         let first = self.blocks.start;
         let count = self.count();
         let is_current = context.replica.is_standalone()
-            || context.peer.is_some_and(|peer| peer.is_in_sync)
-                && context.replica.state() > Some(Standing::Behind);
+            || (context.peer.is_some_and(|peer| peer.is_in_sync)
+                && context.replica.state() > Some(Standing::Behind));
         assert!(
             is_current || context.io.rules() != Rules::ALL,
             "C2: a leader works only on a standalone replica, or on both"
         );
+
         let is_forwarded = context
             .peer
             .is_some_and(|peer| context.io.rules().forwards(peer.is_in_sync));
         self.stage = Stage::Completing;
         self.since = context.now;
+
         let operation = match &mut self.kind {
             &mut TaskKind::Write(_, ref mut bytes, durable) => {
                 let bytes = core::mem::take(bytes);
@@ -226,6 +228,7 @@ impl Task {
                 return self.command(context, Operation::SyncPoint(point));
             }
         };
+
         if is_forwarded {
             self.confirmation = Confirmation::Awaited;
             self.command(context, operation);
@@ -256,6 +259,7 @@ impl Task {
         if !is_expected {
             return None;
         }
+
         self.peer_pending = self.peer_pending.checked_sub(1)?;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Given;
@@ -268,7 +272,7 @@ impl Task {
     /// lock its blocks until its local writes complete.
     pub(super) fn handle_session_end(&mut self) -> bool {
         let is_kept =
-            self.request_id().is_some() || self.stage == Stage::Completing && self.local_pending > 0;
+            self.request_id().is_some() || (self.stage == Stage::Completing && self.local_pending > 0);
         self.peer_pending = 0;
         // The peer may never have executed the request, so it now waits until the replica is standalone
         // (C3).
@@ -319,12 +323,14 @@ impl Task {
         {
             return false;
         }
+
         assert!(
             self.confirmation == Confirmation::Given
                 || context.replica.is_standalone()
                 || context.io.rules() != Rules::ALL,
             "C3: a request is acknowledged by both replicas, or by a standalone one"
         );
+
         let outcome = if access == Access::Write {
             Ok(None)
         } else {

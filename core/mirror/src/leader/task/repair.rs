@@ -92,7 +92,7 @@ impl Task {
         let at = self.blocks.start + index as u64;
         let replica = &context.replica;
         !self.is_rejected(context, index)
-            && (replica.mismatched.contains(&at) || !peer.is_in_sync && replica.fails_slowly(at))
+            && (replica.mismatched.contains(&at) || (!peer.is_in_sync && replica.fails_slowly(at)))
     }
 
     /// Finds the blocks that need repair. Sends them if the local ones clearly win, and otherwise fetches
@@ -100,26 +100,27 @@ impl Task {
     pub(super) fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
         let all = 0..self.count() as usize;
         let io = &*context.io;
-        let to_repair =
-            match &self.theirs {
-                OperationResult::Digests(theirs, _) => {
-                    let ours = self
-                        .ours
-                        .as_ref()
-                        .map_or(vec![None; all.end], |ours| ours.hashes(peer.seed));
-                    // An unreadable block of an unrelated peer may become readable later.
-                    let is_trusted = io.rules().may_take(peer.lineage, false);
-                    mask_of(all.filter(|&index| {
-                        ours[index] != theirs[index] || theirs[index].is_none() && !is_trusted
-                    }))
-                }
-                _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
-            };
+        let to_repair = match &self.theirs {
+            OperationResult::Digests(theirs, _) => {
+                let ours = self
+                    .ours
+                    .as_ref()
+                    .map_or(vec![None; all.end], |ours| ours.hashes(peer.seed));
+                // An unreadable block of an unrelated peer may become readable later.
+                let is_trusted = io.rules().may_take(peer.lineage, false);
+                mask_of(all.filter(|&index| {
+                    ours[index] != theirs[index] || (theirs[index].is_none() && !is_trusted)
+                }))
+            }
+            _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
+        };
+
         if let (true, Ok(ours)) = (self.is_comparison(), &self.ours) {
             let is_rechecked =
                 |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
             context.replica.mismatched.retain(|at| !is_rechecked(at));
         }
+
         let does_local_win = |index: usize| {
             let theirs = match &self.theirs {
                 OperationResult::Digests(_, versions) => versions[index],
@@ -130,10 +131,11 @@ impl Task {
                 && self.arbitrate(context, peer, index, theirs) == Repair::Give
         };
         // Most comparisons of a resync need none of the peer's bytes.
-        if to_repair == 0 || !peer.is_in_sync && indices(to_repair).all(does_local_win) {
+        if to_repair == 0 || (!peer.is_in_sync && indices(to_repair).all(does_local_win)) {
             self.stage = Stage::Completing;
             return self.copy_to_peer(context, to_repair, false);
         }
+
         let first = self.blocks.start;
         let count = self.count();
         self.stage = Stage::Fetching(to_repair);
@@ -151,6 +153,7 @@ impl Task {
         else {
             return self.stage = Stage::Completing;
         };
+
         let io = &*context.io;
         let rules = context.io.rules();
         let mut from_peer: Mask = 0;
@@ -158,6 +161,7 @@ impl Task {
         let mut unresolved: Mask = 0;
         let mut repaired: u64 = 0;
         let mut has_refused = false;
+
         for index in indices(to_repair) {
             let ours = self.own_condition(io, index);
             let other = self.condition(io, Some(&theirs), index);
@@ -171,10 +175,12 @@ impl Task {
             } else {
                 self.arbitrate(context, peer, index, theirs.version(index))
             };
+
             let is_leap_ahead =
                 other == Condition::Intact && context.replica.is_leap_ahead(theirs.version(index));
             let confined = rules.confine(repair, peer.lineage, is_leap_ahead);
             has_refused |= repair == Repair::Take && confined != repair;
+
             match confined {
                 // The versions are inconclusive, but the store has rejected the local block (C13).
                 Repair::Leave
@@ -204,6 +210,7 @@ impl Task {
                 Repair::Give | Repair::Leave => {}
             }
         }
+
         // A misread block must neither be replaced, nor reach the peer.
         let has_corrupt = indices(to_repair).any(|index| self.own_condition(io, index) == Condition::Invalid);
         if (from_peer != 0 || has_refused || has_corrupt)
@@ -214,14 +221,17 @@ impl Task {
             self.theirs = OperationResult::Blocks(theirs);
             return self.read(context);
         }
+
         debug_assert!(from_peer & to_peer == 0, "a block is repaired in one direction");
         let free = MISMATCHED_MAX - context.replica.mismatched.len();
         let unresolved = indices(unresolved).map(|index| self.blocks.start + index as u64);
         context.replica.mismatched.extend(unresolved.take(free));
         *context.repaired_blocks += repaired;
+
         self.stage = Stage::Completing;
         // A resync's writes need not be durable yet: the peer flushes before it records the pairing (C8).
         self.copy_to_peer(context, to_peer, peer.is_in_sync);
+
         // The peer is in sync before the label says so.
         let was_paired = context
             .replica
@@ -230,7 +240,7 @@ impl Task {
         assert!(
             from_peer == 0
                 || peer.is_in_sync
-                || was_paired && peer.lineage != Lineage::Unrelated
+                || (was_paired && peer.lineage != Lineage::Unrelated)
                 || rules != Rules::ALL,
             "C16: a leader takes no block from a replica that may hold another history"
         );
@@ -265,6 +275,7 @@ impl Task {
             }
             ours.unreadable &= !mask;
         }
+
         for run in runs(mask) {
             let bytes = theirs.bytes[run.start * BLOCK_BYTES..run.end * BLOCK_BYTES].to_vec();
             self.write(context, self.blocks.start + run.start as u64, bytes, true);
