@@ -25,10 +25,12 @@ pub fn compact(bytes: &[u8]) -> u32 {
         }
         table
     };
+
     // The result is the same, and a search of shared memory would spend 40 % of its time below.
     if cfg!(ostrakon_sim) {
         return portable(bytes);
     }
+
     let shift = |sum: u32| (sum >> 4) ^ TABLE[sum as usize & 15];
     let add = |sum, &byte| shift(shift(sum ^ u32::from(byte)));
     bytes.iter().fold(ONES, add) ^ ONES

@@ -100,10 +100,12 @@ impl Client {
                 .since(self.connection.last_response_at)
                 .min(late + self.config.silence_max.divided(8));
         }
+
         if self.is_due(Timer::Ping, now) {
             self.connection.last_ping_at = now;
             self.connection.ping_due = true;
         }
+
         self.connection.is_suspected = self.is_due(Timer::Suspect, now);
         if self.is_due(Timer::Disconnect, now) {
             self.disconnect(now, Parting::Silent);
@@ -131,6 +133,7 @@ impl Client {
         let identity = KeyPair::get_or_generate(&mut self.identity, &mut self.entropy);
         let taken = self.connection.channel.take(&secret, identity, bytes);
         let (heard, length) = taken.map_err(|Broken| Violation)?;
+
         match heard {
             Heard::Nothing => {}
             Heard::Challenge => self.connection.is_challenged = true,
@@ -160,6 +163,7 @@ impl Client {
         if Offer::OURS.agree(offer).is_some() {
             return;
         }
+
         self.request_close();
         if self.reconnect.refused(Status::WrongVersion).is_some() {
             self.emit(Event::Fault(Fault::ServerSpeaks(offer)));
@@ -225,6 +229,7 @@ impl Client {
                 {
                     self.emit(Event::Fault(Fault::RidInUse));
                 }
+
                 self.disconnect(now, Parting::Broke);
                 self.handle_eviction(now);
                 return Ok(());
@@ -235,6 +240,7 @@ impl Client {
                 self.admission.greeting_pending &= !no_record;
                 self.admission.refused_locally = to.addr.is_none();
                 self.request_close();
+
                 let fault = self.reconnect.refused(status);
                 if no_record || status == Status::WrongVersion {
                     self.reset_connection();
@@ -248,6 +254,7 @@ impl Client {
                 return Ok(());
             }
         }
+
         let Ok(welcome) = &Welcome::decode(message.body) else {
             return Err(Violation);
         };
@@ -256,11 +263,13 @@ impl Client {
         if welcome.server != to.server || view.state.server.is_some_and(|named| named > welcome.server) {
             return Err(Violation);
         }
+
         self.admission.greeting_pending = false;
         if self.connection.greeted_leaving && !welcome.known {
             self.end_without_record();
             return Ok(());
         }
+
         self.connection.last_response_at = now;
         self.phase = ConnPhase::Connected { to };
         self.requests.send_again();
@@ -268,6 +277,7 @@ impl Client {
             server: welcome.server,
             addr: to.addr,
         });
+
         let wants_slot = self.config.voter.is_some() && self.leaving.is_none();
         if let Some(event) = self.admission.welcomed(*welcome, wants_slot) {
             self.emit(event);
@@ -313,6 +323,7 @@ impl Client {
                 .channel
                 .hello(&secret, identity, &mut self.entropy, buffer);
         }
+
         let length = self.next_message(view.state.volume, buffer)?;
         let encrypted = self.connection.channel.encrypt(buffer, length);
         if encrypted.is_none() {
@@ -336,6 +347,7 @@ impl Client {
         self.connection.greeted_leaving = leaving;
         // A greeting makes a record unless the node wants to leave.
         self.admission.greeting_pending |= !leaving;
+
         let greeting = Greeting {
             volume,
             format: VERSION,
@@ -366,6 +378,7 @@ impl Client {
             };
             return message.encode(buffer);
         }
+
         if core::mem::take(&mut self.connection.pong_due) {
             return self.frame(Command::PING, true, RequestId(0), &[]).encode(buffer);
         }

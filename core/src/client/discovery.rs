@@ -61,6 +61,7 @@ impl Discovery {
                 addr: None,
             });
         }
+
         let server = view.live_server().filter(|server| server.rid != own)?;
         let addr = view.state.server_addr?;
         Some(Target {

@@ -101,6 +101,7 @@ impl Client {
         if self.leaving.is_some_and(|leaving| leaving.evicted) {
             return;
         }
+
         self.emit(Event::Evicted);
         self.requests.abandon();
         self.leave(now, true);

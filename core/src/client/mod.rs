@@ -177,6 +177,7 @@ impl Client {
         self.discovery.awaits_reading = false;
         self.discovery.shared_at = now;
         self.apply_view(now, view);
+
         // Switch to a successor, even if the current server still responds.
         if let Some(to) = self.target()
             && view.live_server().is_some_and(|server| server > to.server)
@@ -192,6 +193,7 @@ impl Client {
         if self.ended.is_some() {
             return;
         }
+
         self.reconnect.faults.readable();
         if self.released_by(view) {
             self.finish_unmount(Unmounted::Barrier);
@@ -208,6 +210,7 @@ impl Client {
         if Ballot::same(&self.discovery.local, &server) || self.ended.is_some() {
             return;
         }
+
         self.discovery.local = server;
         self.admission.refused_locally = false;
         // Any present connection goes to the wrong server now.
@@ -264,6 +267,7 @@ impl Client {
             // The election has shared another read meanwhile.
             return;
         }
+
         if self.phase != ConnPhase::Seeking {
             // The client still has a connection, and was only checking for a successor.
             if let Ok(Some(view)) = result {
@@ -271,6 +275,7 @@ impl Client {
             }
             return;
         }
+
         match result {
             Ok(Some(view)) => {
                 self.apply_view(now, view);
@@ -313,6 +318,7 @@ impl Client {
         if core::mem::take(closing) {
             return;
         }
+
         if self.target().is_some_and(|to| to.conn == conn) && !self.pending_net.connect {
             self.connection_lost(now, Parting::Broke);
         }
@@ -349,6 +355,7 @@ impl Client {
             if !listening || self.target().is_none_or(|to| to.conn != conn) {
                 return bytes.len();
             }
+
             match self.handle_first_message(now, view, &mut bytes[used..], stream) {
                 Ok(0) => return used,
                 Ok(length) => used += length,
@@ -392,6 +399,7 @@ impl Client {
         if core::mem::take(&mut self.pending_net.connect) {
             return;
         }
+
         #[cfg(feature = "store")]
         {
             self.pending_net.has_given_up =
@@ -426,10 +434,12 @@ impl Client {
         let Some(&Target { server, addr, .. }) = self.target() else {
             return;
         };
+
         self.note_auth_failure(false);
         let greeting = matches!(self.phase, ConnPhase::Greeting { .. });
         self.admission.handshake_rejected =
             greeting && self.connection.is_challenged && !self.connection.channel.is_open();
+
         let was_connected = matches!(self.phase, ConnPhase::Connected { .. });
         self.reset_connection();
         if was_connected {
@@ -451,10 +461,12 @@ impl Client {
         if self.ended.is_some() {
             return;
         }
+
         self.poll_leaving(now, view);
         if self.ended.is_some() {
             return;
         }
+
         let late = self.is_due(Timer::Join, now);
         match self.phase {
             ConnPhase::Seeking => self.poll_seeking(now, view),
@@ -486,6 +498,7 @@ impl Client {
         if core::mem::take(&mut self.pending_net.close_local) {
             return Some(NetRequest::Close(ConnId::LOCAL));
         }
+
         if !self.pending_net.connect {
             return None;
         }

@@ -236,6 +236,7 @@ impl Client {
         if !self.is_due(Timer::Retry, now) {
             return;
         }
+
         let fresh =
             self.discovery.is_fresh(now) || self.reconnect.has_read() || self.reconnect.trusts_old_view();
         let view = match view {
@@ -247,15 +248,18 @@ impl Client {
                 return;
             }
         };
+
         if !self.reconnect.has_read() {
             self.reconnect.begin(now);
         }
+
         self.reconnect.tried = self.discovery.target(view, self.config.rid);
         let target = self.reconnect.tried.as_ref();
         let Some(to) = target.filter(|to| !self.reconnect.has_just_failed(now, to.server)) else {
             self.reconnect.found_nobody(now);
             return;
         };
+
         self.pending_net.connect = true;
         let is_first_reconnect = self.config.voter.is_none()
             && self.reconnect.failures == 0

@@ -27,11 +27,13 @@ impl Client {
         if !core::mem::replace(&mut self.connection.has_stream, true) {
             caller.begin_stream();
         }
+
         let mut body: FrameBuffer = [0; _];
         let length = caller.give(&mut body)?;
         let length = self
             .frame(Command::STREAM, false, RequestId(0), &body[..length])
             .encode(buffer)?;
+
         let encrypted = self.connection.channel.encrypt(buffer, length);
         if encrypted.is_none() {
             self.disconnect(now, Parting::Broke);

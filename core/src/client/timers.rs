@@ -41,6 +41,7 @@ impl Client {
             u32::from(ping_ms) * 1_000 * u32::from(VOTER_PINGS_PER_SILENCE) * u32::from(is_voter);
         let silence_max = self.config.silence_max.max(Duration(server_limit_us.into()));
         let silent_from = connection.last_response_at + connection.paused;
+
         match (&self.phase, timer) {
             (ConnPhase::Seeking, Timer::Retry) => self.reconnect.next_try,
             (ConnPhase::Connecting { until, .. } | ConnPhase::Greeting { until, .. }, Timer::Join) => *until,
