@@ -467,17 +467,17 @@ impl Client {
             return;
         }
 
-        let late = self.is_due(Timer::Join, now);
+        let is_join_overdue = self.is_due(Timer::Join, now);
         match self.phase {
             ConnPhase::Seeking => self.poll_seeking(now, view),
             ConnPhase::Greeting {
                 to,
                 checks: checks_done,
                 ..
-            } if late && checks_done < WELCOME_CHECKS_MAX => {
+            } if is_join_overdue && checks_done < WELCOME_CHECKS_MAX => {
                 self.check_for_successor(now, to, checks_done + 1);
             }
-            ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } if late => {
+            ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } if is_join_overdue => {
                 self.disconnect(now, Parting::Broke);
             }
             ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } => {}
