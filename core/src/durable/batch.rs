@@ -38,13 +38,14 @@ impl Batch<'_> {
         let Origin::Copy { label, is_imported } = origin else {
             return false;
         };
+
         let view = View {
             has_table: label.is_fenced(),
             ..self.image.view()
         };
         let count = self.spec.fenced_clients;
-        is_imported && self.spec.label.is_fenced()
-            || view.entry_count() > count && view.unconfirmed() <= count.into()
+        (is_imported && self.spec.label.is_fenced())
+            || (view.entry_count() > count && view.unconfirmed() <= count.into())
     }
 
     /// Makes a loaded image this build's own.
@@ -55,16 +56,19 @@ impl Batch<'_> {
             self.image.set_table(own.has_fenced_clients());
             return Ok(());
         };
+
         let found = Label(label);
         if found != own && !found.precedes(&own) {
             return Err(Problem::OtherApplication);
         }
+
         self.image.has_table = found.has_fenced_clients();
         // A build without fenced clients would free what those in the table hold.
         if !own.has_fenced_clients() && self.image.view().unconfirmed() > 0 {
             return Err(Problem::OtherApplication);
         }
         self.image.view().validate(self.spec, clients)?;
+
         let mut state = copy_state(&self.image, self.state);
         if found != own
             && self.application.upgrade(&mut state, found.version()).is_err()
@@ -75,17 +79,20 @@ impl Batch<'_> {
         if is_imported && state.result.is_ok() {
             self.application.restored(&mut state);
         }
+
         while self.image.view().entry_count() > self.spec.fenced_clients
             && let Some((index, client)) = self.image.view().first_confirmed()
         {
             self.application.reclaim(&mut state, client);
             self.image.remove_entry(index);
         }
+
         match state.result {
             Ok(()) => {}
             Err(Error::Unavailable(Problem::RestoreUnsupported)) => return Err(Problem::RestoreUnsupported),
             Err(_) => return Err(Problem::LimitsTooSmall),
         }
+
         self.image.set_table(own.has_fenced_clients());
         self.image.set_state(&state);
         Ok(())
@@ -107,11 +114,13 @@ impl Batch<'_> {
         let mut state = copy_state(&self.image, self.state);
         self.application.reclaim(&mut state, client);
         state.result.map_err(|_| Problem::LimitsTooSmall)?;
+
         self.image.remove_session(client);
         if let Some((index, _)) = self.image.view().entry(client) {
             self.image.remove_entry(index);
             self.deadlines.note_removal(index);
         }
+
         self.image.set_state(&state);
         self.note_change();
         Ok(())
@@ -165,7 +174,7 @@ impl Batch<'_> {
             // ID has left the result.
             Some(last)
                 if last.head.sequence > slot.sequence
-                    || last.head.sequence == slot.sequence && is_confirmation =>
+                    || (last.head.sequence == slot.sequence && is_confirmation) =>
             {
                 slot.sequence = PROBE.into();
                 slot.set(SlotState::COMMITTING, 0, &[]);
@@ -194,6 +203,7 @@ impl Batch<'_> {
             refuse(slot, Error::RequestTooLarge);
             return Ok(());
         };
+
         if entry.stage != FenceStage::Registered as u8 {
             slot.set(SlotState::COMMITTING, 0, &[]);
             // Even without a change, the commit proves that this leader's table is current.
@@ -202,11 +212,13 @@ impl Batch<'_> {
             let is_drained = entry.stage == RELEASED && !safety::waits_after_close();
             return self.confirm(now, Rid::new(entry.client.get()).unwrap_or(sender), is_drained);
         }
+
         entry.client = sender.value().into();
         let Some(client) = entry.decode().filter(|client| self.application.admits(client)) else {
             refuse(slot, Error::NotFenceable);
             return Ok(());
         };
+
         // This precedes the check for space, which it frees. After a wait, the other boot may be the later one.
         while slot.flags & Slot::HAS_WAITED == 0
             && let Some(earlier) = self.of_earlier_boot(&client)
@@ -233,6 +245,7 @@ impl Batch<'_> {
                 return;
             }
         }
+
         slot.set(SlotState::COMMITTING, 0, &[]);
         self.store_response(slot);
     }
@@ -259,6 +272,7 @@ impl Batch<'_> {
             }
             Err(error) => refuse(slot, error.restricted_to_application()),
         }
+
         // Reads and errors are committed too. That proves that this leader is not fenced, so they are current.
         self.store_response(slot);
     }

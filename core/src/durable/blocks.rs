@@ -97,6 +97,7 @@ pub(super) fn encode(
         label,
         commit,
     };
+
     block.fill(0);
     wire::join(block, header.as_bytes(), payload);
     let (crc, covered) = block.split_at_mut(size_of::<U32>());
@@ -107,6 +108,7 @@ pub(super) fn decode(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Chec
     let (Ok((header, payload)), BLOCK_BYTES) = (Header::ref_from_prefix(block), block.len()) else {
         return Content::Corrupt;
     };
+
     if header.magic != MAGIC {
         let is_erased = matches!(block[0], 0 | 0xff) && block[1..] == block[..BLOCK_BYTES - 1];
         match intact_header(block, at, checksum) {

@@ -108,6 +108,7 @@ impl Client {
         } else if marker == TABLE_MARKER && !self.spec.label.is_fenced() {
             return Err(Error::WrongApplication);
         }
+
         self.marker = marker;
         self.keep(request);
         self.state = CallState::Unsent;
@@ -183,6 +184,7 @@ impl Caller for Client {
         if head.marker != MARKER || body.len() > MESSAGE_BYTES_MAX {
             return Err(BadFrame);
         }
+
         let result = decode_result(head.result.get()).ok_or(BadFrame)?;
         let sequence = head.sequence.get();
         if sequence == PROBE && result.is_ok() {
@@ -199,7 +201,7 @@ impl Caller for Client {
             }
             Err(Error::Unavailable(problem)) if problem.is_local() => self.problem = Some(problem),
             result => {
-                self.has_session = result.is_ok() || self.has_session && result != Err(Error::Evicted);
+                self.has_session = result.is_ok() || (self.has_session && result != Err(Error::Evicted));
                 self.state = CallState::Done(result);
                 self.keep(body);
             }

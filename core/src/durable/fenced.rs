@@ -118,6 +118,7 @@ impl FencedClient {
     #[doc(hidden)]
     pub fn shares_host_with(&self, voter: &LogEntry) -> bool {
         let is_same_boot = self.host == voter.host && self.boot == voter.boot && self.boot.0 != [0; 16];
-        is_same_boot || self.address == voter.addr.ip().to_canonical() && !self.boot.differs_from(&voter.boot)
+        is_same_boot
+            || (self.address == voter.addr.ip().to_canonical() && !self.boot.differs_from(&voter.boot))
     }
 }

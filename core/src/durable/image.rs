@@ -53,6 +53,7 @@ impl<'a> View<'a> {
             }
             end = span.end;
         }
+
         if end != self.bytes.len()
             || self.state_start() > self.state_end()
             || self.fenced_clients().count() != self.entry_count().into()
@@ -68,6 +69,7 @@ impl<'a> View<'a> {
         if self.sessions().count() > clients as usize {
             return Err(Problem::Corrupt);
         }
+
         let is_too_long = |session: Session| usize::from(session.head.length.get()) > spec.message_bytes;
         if self.state().len() > spec.state_bytes
             || self.unconfirmed() > spec.fenced_clients.into()

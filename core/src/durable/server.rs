@@ -135,6 +135,7 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
         } else if self.cursors.confirmed.is_some() {
             return Err(Error::Busy);
         }
+
         self.cursors.confirmed = Some(client);
         self.cursors.is_drained = outcome == FenceOutcome::Drained;
         self.cursors.has_work = true;
@@ -151,6 +152,7 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
         if self.storage.is_some() {
             return Ok(());
         }
+
         let origin = Origin::Copy {
             label: stored.label().0,
             is_imported: stored.is_imported(),
@@ -168,6 +170,7 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
                 }
             },
         };
+
         self.standby_problem = result.err();
         result
     }
@@ -221,6 +224,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         self.standby_problem = None;
         self.changes = 0;
         self.deadlines = Deadlines::UNKNOWN;
+
         if self.memory.as_mut().len() < self.spec.memory_bytes(site.clients) {
             return self.report(Problem::MemoryTooSmall);
         }
@@ -269,6 +273,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         let applies_requests = self.is_serving() && is_mounted.is_some();
         self.deadlines
             .note_service(now, applies_requests, self.spec.label.is_fenced());
+
         let problem = self.problem;
         let Some(mut parts) = self.parts() else {
             return Phase::Off;
@@ -303,6 +308,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
 
     fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         let (head, body) = RequestHead::ref_from_prefix(frame).map_err(|_| BadFrame)?;
+
         let spec = self.spec;
         let mut flags = head.has_session;
         let mut refusal = (head.label != spec.label).then_some(Error::WrongApplication);
@@ -323,6 +329,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         if head.has_session > Slot::HAS_SESSION {
             return Err(BadFrame);
         }
+
         let mut parts = self.parts().ok_or(BadFrame)?;
         let slot = parts.slots.claim(seat.0 as usize).ok_or(BadFrame)?;
         slot.client = client.value().into();
@@ -371,6 +378,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             Membership::Evicted(client) => (SlotState::EVICTED, client),
             Membership::Left(client) => (SlotState::LEFT, client),
         };
+
         if let Some(mut parts) = self.parts() {
             parts.slots.remember_departure(state, client.value());
             parts.cursors.has_work = true;
@@ -394,6 +402,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             .get(parts.cursors.next_response)
             .filter(|slot| slot.state == SlotState::READY)?;
         slot.state = SlotState::IDLE;
+
         let head = ResponseHead {
             marker: MARKER,
             sequence: slot.sequence,
@@ -416,6 +425,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         else {
             return;
         };
+
         let drained_at = batch.deadlines.drain.until;
         let result = match storage.handle_disk(batch.spec, &mut batch.image, outcome) {
             Ok(None) => return,
@@ -429,10 +439,12 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             Ok(Some(origin)) => batch.adopt(origin, storage.site.clients),
             Err(problem) => Err(problem),
         };
+
         let Err(problem) = result else {
             batch.deadlines.note_load(batch.image.view().entry_count());
             return storage.begin_commit(&batch.image);
         };
+
         let retry_at = if problem.is_local() {
             Instant::NEVER
         } else {

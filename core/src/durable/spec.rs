@@ -130,6 +130,7 @@ impl Spec {
         {
             return None;
         }
+
         let mut label = RawLabel {
             name: [0; _],
             version: U32::new(version),
@@ -167,6 +168,7 @@ impl Spec {
         if count == 0 || count > FENCED_CLIENTS_MAX {
             return None;
         }
+
         if !self.label.is_fenced() {
             let mut length = NAME_BYTES_MAX;
             while length > 0 && self.label.name[length - 1] == 0 {
@@ -175,6 +177,7 @@ impl Spec {
             if length > FENCED_NAME_BYTES_MAX {
                 return None;
             }
+
             let padding = self.label.name.split_at_mut(length).1;
             padding
                 .split_at_mut(FENCED_SUFFIX.len())
@@ -182,6 +185,7 @@ impl Spec {
                 .copy_from_slice(FENCED_SUFFIX);
             self.label.name[NAME_BYTES_MAX - 1] = FENCED_MARK;
         }
+
         self.fenced_clients = count;
         Some(self)
     }

@@ -154,6 +154,7 @@ impl Storage {
         }
         let transfer = self.transfer()?;
         self.is_outstanding = true;
+
         let (commit, payload): (Commit, &[u8]) = match self.step {
             Step::Write { index, .. } => (self.commit, &image.view().bytes[self.span(index)]),
             Step::WriteLabel { .. } => (Commit::default(), &[]),
@@ -181,6 +182,7 @@ impl Storage {
         let (Some(transfer), true) = (self.transfer(), core::mem::take(&mut self.is_outstanding)) else {
             return Ok(None);
         };
+
         let first = Transfer::locate(self.site.first, transfer.first);
         let write = transfer.action != Action::Read;
         match (outcome, write) {
@@ -241,6 +243,7 @@ impl Storage {
             Content::Blank | Content::OtherVolume | Content::Corrupt | Content::Unknown => None,
         };
         self.was_used |= intact.is_some();
+
         let labels = spec
             .zip(intact)
             .map(|(spec, (found, ..))| (spec.label(), Label(found)));
@@ -316,6 +319,7 @@ impl Storage {
                 _ => return Err(Problem::Corrupt),
             }
         }
+
         if spec.is_some_and(|spec| at + 1 < spec.disk_blocks(self.site.clients)) {
             self.step = Step::Scan(at + 1);
             return Ok(None);

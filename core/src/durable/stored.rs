@@ -50,6 +50,7 @@ impl<M: AsRef<[u8]>> Stored<M> {
         let mut storage = Storage::new(*site, Instant(0));
         let mut block = [0; BLOCK_BYTES];
         let mut length = 0;
+
         while let Some(transfer) = storage.transfer() {
             let at = Transfer::locate(site.first, transfer.first);
             let content = if read(at, &mut block) {
@@ -57,6 +58,7 @@ impl<M: AsRef<[u8]>> Stored<M> {
             } else {
                 Content::Corrupt
             };
+
             let mut image = Image {
                 memory: memory.as_mut(),
                 length: &mut length,
@@ -96,6 +98,7 @@ impl<M: AsRef<[u8]>> Stored<M> {
             sequence: sequence.saturating_add(1 + u64::from(salt)).into(),
             term: 0.into(),
         };
+
         let mut block = [0; BLOCK_BYTES];
         let mut write_block = |at: u64, commit: Commit, payload: &[u8]| {
             blocks::encode(&mut block, site, at, self.label.0, commit, payload);

@@ -56,11 +56,13 @@ impl Parts<'_> {
                 return Some(Task::Departure(index));
             }
         }
+
         let view = self.batch.image.view();
         let deadlines = &mut *self.batch.deadlines;
         if deadlines.expire(now, view.entry_count()) {
             self.cursors.is_reclaimed = false;
         }
+
         // This also finds the clients that left under an earlier leader.
         if let (Some(is_mounted), false) = (is_mounted, self.cursors.is_reclaimed || deadlines.is_holding()) {
             let mut clients = view
@@ -73,9 +75,11 @@ impl Parts<'_> {
                 None => self.cursors.is_reclaimed = true,
             }
         }
+
         if let Some(client) = self.cursors.confirmed {
             return Some(Task::Confirmation(client));
         }
+
         if deadlines.may_have_drained {
             match view.first_confirmed() {
                 Some((index, client)) if deadlines.drain.has_elapsed(index) => {
@@ -84,6 +88,7 @@ impl Parts<'_> {
                 _ => deadlines.may_have_drained = false,
             }
         }
+
         is_mounted?;
         // Missing clients keep their sessions during a hold, so a new client may have to wait for its end. Its
         // report needs no session, and must arrive before then.
@@ -113,6 +118,7 @@ impl Parts<'_> {
             }
             Task::Departure(index) | Task::Request(index) => index,
         };
+
         let Some(slot) = self.slots.get(index) else {
             return Ok(());
         };
@@ -120,6 +126,7 @@ impl Parts<'_> {
         let Some(client) = Rid::new(slot.client.get()) else {
             return Ok(());
         };
+
         let view = self.batch.image.view();
         if state == SlotState::QUEUED {
             self.cursors.next_request = index + 1;
@@ -140,6 +147,7 @@ impl Parts<'_> {
     pub(super) fn advance(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Result<(), Problem> {
         self.release_responses();
         self.cursors.has_work = false;
+
         if let Some(task) = self.next_task(now, is_mounted) {
             let entries = self.batch.image.view().entry_count();
             self.run_task(now, task, is_mounted)?;
@@ -151,11 +159,13 @@ impl Parts<'_> {
             self.cursors.has_work = self.next_task(now, is_mounted).is_some();
             self.release_responses();
         }
+
         if self.cursors.has_table_request {
             let mut queued = self.slots.in_state(SlotState::QUEUED);
             self.cursors.has_table_request = queued.any(|(_, slot)| slot.flags & Slot::FOR_TABLE != 0);
         }
-        if *self.batch.changes >= BATCH_MAX || *self.batch.changes > 0 && !self.cursors.has_work {
+
+        if *self.batch.changes >= BATCH_MAX || (*self.batch.changes > 0 && !self.cursors.has_work) {
             *self.batch.changes = 0;
             self.storage.begin_commit(&self.batch.image);
         }
