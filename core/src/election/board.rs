@@ -125,12 +125,14 @@ impl Voter {
         {
             return None;
         }
+
         let owner = self.seen.log.highest()?.rid;
         let entries = self.seen.log.entries();
         let entry = entries.iter().find(|entry| entry.ballot().rid == owner)?;
         if entry.fence_confirmed() || self.seen.wrote_since(owner, Instant(0)) {
             return None;
         }
+
         let wait_max = if self.has_active_peer(now) {
             Duration(BOOT_SKEW_MAX.0 + STALLED_MIN.0) + election_timeout.times(TIMEOUTS_TO_CANDIDACY)
         } else {

@@ -56,7 +56,7 @@ pub(super) enum CycleStep {
     BellDue,
     /// Reads the doorbell.
     Bell(IoId),
-    /// Updates the superblock (R8 or R9).
+    /// Updates the superblock, for a claim (R8) or a clean stop (R9).
     SuperWrite,
 }
 
@@ -125,11 +125,13 @@ impl Election {
         if matches!(self.stage, VoterStage::Off) && wanted {
             self.stage = VoterStage::enter(now, voter);
         }
+
         // With no ballot to void, leave even if the device is unreadable or the log is full.
         let stuck = voter.disk_failing || voter.seen.overflow.is_partial;
         if stuck && !wanted && self.stage.ballot().is_none() && !voter.published.void_due {
             self.stage = VoterStage::Off;
         }
+
         let transition = match &mut self.stage {
             VoterStage::Off | VoterStage::Abandoned(_) => (None, Next::Sleep),
             VoterStage::Lead(lead) => (None, lead.next_check(now, &mut self.voter)),
@@ -160,6 +162,7 @@ impl Election {
         if safety::left_out(Rule::MergeAllTerms) {
             seen.log.clear();
         }
+
         let void = self.voter.published.void_to_erase.map(|(ballot, _)| ballot);
         let target = self.stage.ballot_in_log().or(void).or_else(|| seen.log.highest());
         seen.seal.begin(target);
@@ -183,6 +186,7 @@ impl Election {
         if let CycleStep::SuperDue { after } = self.step {
             self.begin_reading(now, supers, after);
         }
+
         let limit = self.voter.config.write_time_max;
         let read = |id, first, count| DiskRequest::Read {
             id,
@@ -197,6 +201,7 @@ impl Election {
             durable: true,
             limit,
         };
+
         let request = match self.step {
             CycleStep::Super { .. } => {
                 let id = self.ids.next_id();
@@ -244,6 +249,7 @@ impl Election {
             CycleStep::SuperWrite => self.request_super_write(now, supers, buffer),
             _ => None,
         };
+
         if request.is_some() {
             self.io_began = now;
         }
@@ -287,16 +293,19 @@ impl Election {
         voter.seen.seal.complete();
         voter.disk_failing = false;
         voter.latency.cycle_took(now.since(self.cycle_began));
+
         let was_partial = voter.seen.overflow.is_partial;
         if !voter.end_merge(now, self.stage.ballot_in_log()) {
             return self.pause(now, RETRY_PAUSE.times(was_partial.into()));
         }
+
         let seals = self.stage.ballot_in_log().is_some();
         let may_evict = self.stage.may_evict(voter);
         voter.seen.purge.voters = voter.count_voters(now) as u8;
         voter
             .seen
             .advance_purge(now, voter.victims_write_time, seals, may_evict);
+
         // R2: a collect that began while a failed write could still land permits no write.
         voter.seen.may_write = voter.seen.collect_began >= self.no_writes_until;
         let transition = self.stage.decide(now, &mut self.voter);
@@ -304,7 +313,8 @@ impl Election {
         self.voter.seen.peers.settle();
     }
 
-    /// Chooses the block for the next write. `None` if R12 protects all blocks.
+    /// Chooses the block for the next write. `None` if every block lists an entry that did not fit into the
+    /// merged log, and so must not be overwritten (R12).
     ///
     /// Normally that is a block which lacks the ballot being sealed. To erase a void or purged ballot, it
     /// is a block which still lists it.
@@ -316,6 +326,7 @@ impl Election {
         let seal = &self.voter.seen.seal;
         let writable = self.voter.seen.overflow.writable();
         let mut damage = seal.damage().or(self.collect.persistently_bad());
+
         // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
         // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
         let is_careful = self.stage.is_sealed() && seal.carriers().count() >= SEAL_BLOCKS;
@@ -327,6 +338,7 @@ impl Election {
                 return Some(index);
             }
         }
+
         let avoided = if spreads_void || is_careful {
             seal.carriers().complement()
         } else {
@@ -335,6 +347,7 @@ impl Election {
                 None => seal.carriers(),
             }
         };
+
         let excluded = seal.refused().or(writable.complement());
         let index = crate::election::rules::block_choice::choose(avoided, damage, excluded, random);
         // If each writable block has refused a write, one of them is tried again.
@@ -345,6 +358,7 @@ impl Election {
         let voter = &mut self.voter;
         let published_cycle = voter.latency.cycle();
         voter.latency.io_took(now, took);
+
         if let Some(error) = outcome.write_error() {
             let at = if ring {
                 voter.seen.volume.map(|volume| volume.doorbell)
@@ -354,6 +368,7 @@ impl Election {
             };
             return self.write_failed(now, at.unwrap_or_default(), error);
         }
+
         if ring {
             self.stage.has_rung(now);
         } else {
@@ -368,6 +383,7 @@ impl Election {
             voter.published.wrote = true;
             self.no_writes_until = Instant(0);
         }
+
         match &self.stage {
             VoterStage::Lead(lead) if voter.inputs.facts.serving => {
                 let next = lead.wrote(now, voter);
@@ -403,11 +419,13 @@ impl Election {
         self.voter.seen.seal.fail();
         let again = self.no_writes_until != Instant(0);
         self.no_writes_until = self.write_expiry(now);
+
         if matches!(self.stage, VoterStage::Lead(_)) && !again {
             // A single block may be bad. The leader keeps serving, and tries another block after W.
             self.pause(now, Duration::ZERO);
             return self.count_leader_failure(now);
         }
+
         self.step = CycleStep::Hold(self.no_writes_until);
         self.leader_failed(now);
     }
@@ -454,6 +472,7 @@ impl Election {
         let Some(volume) = &self.voter.seen.volume else {
             return;
         };
+
         let at = volume.doorbell;
         let volume = volume.id;
         let bell = match outcome {
@@ -467,6 +486,7 @@ impl Election {
                 return self.count_leader_failure(now);
             }
         };
+
         self.voter.disk_failing = false;
         let next = match &mut self.stage {
             VoterStage::Lead(lead) => lead.bell_seen(now, bell, &mut self.voter),
@@ -485,6 +505,7 @@ impl Voter {
         if self.seen.seal.target() != Some(ballot) {
             return false;
         }
+
         let left = writes.saturating_sub(1);
         let some = left > 0 && self.seen.seal.carriers().count() > 0;
         self.published.void_to_erase = some.then_some((ballot, left));
@@ -530,6 +551,7 @@ impl Voter {
     /// The pause between two cycles. It is zero during an election, and long for a lone voter.
     fn pause(&mut self, now: Instant, stage: &VoterStage) -> Duration {
         let short = CYCLE_PAUSE + CYCLE_PAUSE.drawn(self.random());
+
         if let (None, Some(cycle)) = (stage.ballot(), self.slow_sealer(now)) {
             // Writes help the ballot to spread. After that they only disturb the seal.
             let has_spread = self.seen.seal.carriers().count() >= SEAL_BLOCKS + VOTERS_MAX;
@@ -537,6 +559,7 @@ impl Voter {
                 .min(if has_spread { CYCLES_MAX } else { ACTIVITY_WINDOW })
                 .max(short);
         }
+
         let lone_pause = |since| Duration(now.since(since).0 / 64).clamp(short, LONE_VOTER_PAUSE_MAX);
         match stage {
             VoterStage::Claim(_) if self.failed_writes.may_outdate_reading() => short,

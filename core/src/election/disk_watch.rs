@@ -62,9 +62,11 @@ impl Election {
         if watch.sample != Some(id) {
             return;
         }
+
         let took = now.since(watch.since);
         watch.sample = None;
         watch.since = now;
+
         match outcome {
             DiskOutcome::Failed(DiskError::TimedOut) => self.note_trouble(now, DiskTrouble::Hangs),
             DiskOutcome::Failed(DiskError::Failed) => self.note_trouble(now, DiskTrouble::Fails),
@@ -114,6 +116,7 @@ impl Election {
         if now < self.disk_watch_due() {
             return false;
         }
+
         self.disk_watch.since = now;
         if self.disk_watch.sample.is_some() {
             self.note_trouble(now, DiskTrouble::Hangs);

@@ -13,15 +13,18 @@ impl Election {
     pub(super) fn encode_vote(&mut self, index: usize, block: &mut [u8]) -> Option<BlockNo> {
         let at = self.voter.seen.region_block(index)?;
         let volume = self.voter.seen.volume?.id;
+
         let write_nr =
             WriteNr((self.voter.published.write_nr.0 + 1) | self.voter.detection.if_short().announcement());
         self.voter.published.write_nr = write_nr;
         self.voter.published.blocks.set(index, true);
+
         let head = self.head();
         let config = &self.voter.config;
         let seen = &mut self.voter.seen;
         let entries = seen.entries_to_write().copied();
         encode_entries(&head, entries, at, volume, config.checksum, block);
+
         seen.seal.wrote(index, config.rid, write_nr);
         if matches!(self.stage, VoterStage::Seal(_)) {
             seen.seal.spread_to(index);

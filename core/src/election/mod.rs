@@ -198,6 +198,7 @@ impl Election {
             // Earlier defeats say nothing about the network as it is now.
             self.voter.yielded.reached_others();
         }
+
         match &mut self.stage {
             // Voters that are backing off see this write, and start a pre-vote at once.
             VoterStage::Lead(lead) if is_cut_off => lead.refresh_at = now,
@@ -213,6 +214,7 @@ impl Election {
         let inputs = &mut self.voter.inputs;
         inputs.peer_was_alive |= signal == PeerSignal::Alive;
         let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
+
         let is_armed = inputs.alarm_until == Instant(0) || now.since(inputs.alarm_until) >= ALARM_INTERVAL;
         let raises = has_fallen && is_armed && !self.stage.has_won();
         if raises {

@@ -80,13 +80,16 @@ impl Voter {
         if !is_partial {
             return true;
         }
+
         // A skipped invalid block may list one of the ballots that did not fit, so protect it too.
         let left_out = seen.seal.invalid_blocks().and(seen.seal.damage().complement());
         seen.overflow.protected = seen.overflow.protected.or(left_out);
+
         if was_partial && now >= seen.overflow.report_at {
             seen.overflow.report_at = now + REPORT_INTERVAL;
             self.emit(Event::Fault(Fault::LogFull));
         }
+
         let acts = was_partial && crate::safety::recovers_from_overflow();
         if !acts {
             self.seen.log.clear();
@@ -96,8 +99,8 @@ impl Voter {
         acts
     }
 
-    /// Whether a collect skips this ballot. This voter had it fenced more than W ago, so R11 lets it
-    /// leave the region. The named server stays, as in any purge.
+    /// Whether a collect skips this ballot. This voter had it fenced more than W ago, so it may be purged
+    /// from the region (R11). The named server stays, as in any purge.
     pub(super) fn has_evicted(&self, ballot: Ballot) -> bool {
         self.seen.overflow.is_evicting()
             && Some(ballot.rid) != self.seen.named_rid()

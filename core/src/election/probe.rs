@@ -21,6 +21,7 @@ impl Election {
         let VoterStage::Seal(ballot) = self.stage else {
             return None;
         };
+
         let voter = &mut self.voter;
         // If a collect takes a single request, prefer it: it also shows which blocks other voters have
         // already written for this seal.
@@ -36,6 +37,7 @@ impl Election {
         {
             return None;
         }
+
         let random = voter.random();
         let seal = &voter.seen.seal;
         Some(block_choice::choose(

@@ -87,9 +87,11 @@ impl Observed {
         if core::mem::take(&mut self.purge.has_new_fence) {
             self.purge.quiet_at = now + write_time;
         }
+
         let is_due = !seals && self.collect_began > self.purge.quiet_at && self.may_purge();
         self.purge.holders = self.purge.holders.and(self.overflow.writable());
         self.purge.is_on = is_due && self.purge.holders != Blocks::NONE;
+
         let evicts = is_due && may_evict && self.overflow.is_partial && !self.overflow.is_evicting();
         // The set only shrinks, so the eviction ends even if another voter writes the entries back.
         self.overflow.evicting = match (evicts, may_evict) {

@@ -90,6 +90,7 @@ impl Collect {
         if self.issued.is_some() {
             return None;
         }
+
         let first = self.due.nth(0)?;
         let longest = if self.unreadable.has(first) {
             1
@@ -103,6 +104,7 @@ impl Collect {
             .take(longest)
             .take_while(|&index| self.due.has(index) && (index == first || !self.unreadable.has(index)))
             .count();
+
         self.issued = Some((id, first, count));
         self.issued_at = now;
         Some((first, count))
@@ -132,6 +134,7 @@ impl Collect {
         if self.due.count() > 0 {
             return CollectProgress::Read;
         }
+
         let unsure = self.bad.and(damaged.complement());
         // A block that was already invalid in the previous collect needs no immediate reread.
         let fresh = unsure.and(self.bad_before.complement());
@@ -139,6 +142,7 @@ impl Collect {
         if unsure.count() == 0 || (enough && unsure.count() <= LEFT_OUT_MAX) {
             return CollectProgress::Complete;
         }
+
         let pauses = self.round.checked_sub(REREADS + 1);
         self.round = self.round.saturating_add(1);
         self.due = unsure;
@@ -193,6 +197,7 @@ impl Collect {
         let (Some(at), Some(volume)) = (voter.seen.region_block(index), voter.seen.volume) else {
             return;
         };
+
         let before = newest.as_ref().map(|(entries, _)| entries);
         let checksum = voter.config.checksum;
         let padded = voter.config.padded;
@@ -216,9 +221,11 @@ impl Collect {
                 } else if !voter.published.blocks.has(index) || head.write_nr.0 > voter.published.write_nr.0 {
                     voter.is_rid_in_use = true;
                 }
+
                 if entries.absurd() > 0 {
                     voter.emit(Event::Fault(Fault::AbsurdTerm(at)));
                 }
+
                 let merges = safety::holds(Rule::MergeAllTerms) || head.term >= voter.published.term;
                 let lists = if !merges {
                     LogSummary::default()
@@ -231,6 +238,7 @@ impl Collect {
                     *newest = Some((entries, lists));
                     lists
                 };
+
                 if lists.purged {
                     voter.seen.note_holder(index);
                 }

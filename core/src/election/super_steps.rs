@@ -64,6 +64,7 @@ impl Election {
             }
         };
         let result = supers.handle_read(id, outcome, checksum, &mut merge);
+
         if result.is_some() {
             self.voter.latency.io_took(now, now.since(self.io_began));
         }
@@ -74,13 +75,15 @@ impl Election {
         }
     }
 
-    /// Acts on a completed read. R6 comes first, so that an overtaken ballot neither fences nor claims.
+    /// Acts on a completed read. The check of `silent_up_to` (R6) comes first, so that an overtaken ballot
+    /// neither fences nor claims.
     fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
         self.record_view(&reading);
         self.voter.note_leader(now);
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
             self.stage.overtaken(now, &mut self.voter);
         }
+
         let transition = match &mut self.stage {
             stage if after => stage.decide_on_superblock(now, &reading, &mut self.voter),
             VoterStage::Stop(stop) => stop.advance(now, &reading, false, &mut self.voter),
@@ -88,6 +91,7 @@ impl Election {
             _ => (None, Next::Collect),
         };
         self.apply_transition(now, &transition);
+
         match transition.1 {
             Next::Update => self.begin_update(supers, reading),
             Next::Claimed => _ = supers.write_from(reading),
@@ -129,9 +133,11 @@ impl Election {
             self.pause(now, Duration::ZERO);
             return None;
         }
+
         if let VoterStage::Claim(claim) = &mut self.stage {
             claim.issued = true;
         }
+
         let voter = &self.voter;
         let own = self.stage.ballot();
         let leader = own.map(|own| PackedEntry::from(&voter.entry(own)));
@@ -155,10 +161,12 @@ impl Election {
         self.voter.latency.io_took(now, now.since(self.io_began));
         // Keep cycling after a failure too, or the other voters would elect a new leader.
         self.pause(now, Duration::ZERO);
+
         match result {
             Ok(view) => self.record_view(view),
             &Err(refused) => return self.super_write_failed(now, refused),
         }
+
         self.stage = match &self.stage {
             VoterStage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
             VoterStage::Stop(stop) => self.voter.stopped(now, stop, true),

@@ -387,12 +387,14 @@ impl Voter {
             self.let_others_try(now, turn);
             self.holdoff.is_for_fence = true;
         }
+
         self.published.void_term = self.published.void_term.max(ballot.term);
         self.published.void_due = true;
         if in_log {
             self.published.void_to_erase = Some((ballot, VOID_WRITES_MAX));
         }
         self.drop_own_from_log();
+
         // A board that has met a live leader is that leader's only successor, so it must not stand back.
         let is_standby = matches!(why, GaveUp::ServerReached) && self.is_board_elector();
         let stage = if why == GaveUp::TooFewVotes || is_standby {

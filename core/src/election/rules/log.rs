@@ -160,6 +160,7 @@ impl Log {
         if !is_live(ballot, silent_up_to, void_term) {
             return true;
         }
+
         match self.index_of(ballot.rid) {
             // The rids are equal, so the terms decide.
             Some(at) if self.entries[at].ballot().term < ballot.term => self.entries[at] = *entry,
@@ -176,6 +177,7 @@ impl Log {
                     self.overflowed = true;
                     return false;
                 }
+
                 // Sort the entry in by swaps, which takes less code than an insertion.
                 let mut at = self.entries.len().saturating_sub(1);
                 while at > 0 && self.entries[at - 1].ballot().rid > self.entries[at].ballot().rid {

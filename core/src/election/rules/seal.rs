@@ -112,6 +112,7 @@ impl LastReadings {
         if self.bad.has(index) && self.pairs[index].0 == fingerprint {
             return Instant(self.pairs[index].1);
         }
+
         self.written.set(index, false);
         self.bad.set(index, true);
         self.pairs[index] = (fingerprint, now.0);
@@ -181,6 +182,7 @@ impl SealCheck {
         } else {
             Blocks::NONE
         };
+
         self.target = target;
         self.completed = false;
         self.carries = Blocks::NONE;
@@ -307,6 +309,7 @@ impl SealCheck {
         if !self.is_consecutive {
             return self.spread;
         }
+
         let mut blocks = self.carries.and(self.carried).and(self.unchanged).or(self.spread);
         if let Some((index, writer, write_nr)) = self.own
             && self.carries.has(index)

@@ -219,6 +219,7 @@ impl Peers {
         if before.write_nr >= head.write_nr {
             return;
         }
+
         // The region also holds older blocks of this writer. So two write numbers in its first
         // collect do not show that it is alive.
         peer.flags |= before.flags & (KNOWN | SEEN_WRITING);
@@ -242,6 +243,7 @@ impl Peers {
             }
             self.peers.pop();
         }
+
         debug_assert!(
             self.peers.len() < self.limit,
             "a full peer table has dropped an entry"

@@ -30,6 +30,7 @@ impl Candidate {
             voter.emit(Event::Fault(Fault::LogAlmostFull));
             return None;
         }
+
         voter.published.term = term;
         voter.published.voted = Some(rid);
         voter.holdoff.note_candidacy(now);

@@ -31,6 +31,7 @@ impl Claim {
     pub(super) fn advance(&self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         let ballot = self.ballot;
         voter.renew_lease(succession::look_gives_right(&voter.seen.log, reading, ballot));
+
         let waits = match voter.failed_writes.failed_copy {
             // The claim will be in only one copy, where a fenced predecessor's late write would destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
@@ -42,6 +43,7 @@ impl Claim {
         if reading.names(ballot) && reading.is_complete() && !waits {
             return (Some(Lead::begin(now, ballot, voter)), Next::Claimed);
         }
+
         let silenced = voter.victims.iter().map(|victim| victim.ballot);
         if !voter.seen.has_seats() && succession::is_named_beside(reading, ballot, silenced) {
             if self.issued {
@@ -51,6 +53,7 @@ impl Claim {
             // silenced after the next seal.
             return (Some(VoterStage::Seal(ballot)), Next::Vote);
         }
+
         if waits {
             return (None, Next::Vote);
         }

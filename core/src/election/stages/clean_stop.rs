@@ -44,11 +44,13 @@ impl Stop {
         if safety::left_out(Rule::OneBallot) && voter.disk_failing {
             return (Some(voter.stopped(now, self, false)), Next::AT_ONCE);
         }
+
         let quiet = voter.inputs.server_off && now >= voter.victims_quiet_at;
         if quiet || safety::left_out(Rule::StopLast) {
             self.drained = true;
             return (None, Next::ReadSuper);
         }
+
         let next = if now.since(self.since) >= RETRY_PAUSE {
             // Keep writing to the region, so that no voter takes this node for dead.
             Next::Collect
@@ -71,6 +73,7 @@ impl Stop {
         // stop: the second write needs a valid lease too.
         let leads = reading.names(ballot) && succession::aborts_for(&voter.seen.log, ballot).is_none();
         voter.renew_lease(after && leads);
+
         // The clean stop must be the last write (R9), so its read must begin after all earlier
         // writes are over. That includes a failed write of the stop itself: if it lands late, the
         // stop is complete, and nobody fences this node. Meanwhile, writes to the region show that
@@ -78,6 +81,7 @@ impl Stop {
         if !self.drained || voter.failed_writes.may_outdate_reading() {
             return (None, if after { Next::Vote } else { Next::Collect });
         }
+
         match succession::stopping(reading, ballot) {
             Stopping::Over { clean } => return (Some(voter.stopped(now, self, clean)), Next::AT_ONCE),
             Stopping::Unnamed => return self.not_named(now, reading, voter),
@@ -86,6 +90,7 @@ impl Stop {
             Stopping::Named if voter.seen.log.fence_confirmed(ballot) => return voter.abandon(ballot),
             Stopping::Named => {}
         }
+
         match (
             voter.lease_holds(now) || safety::left_out(Rule::StopWithinRight),
             after,
@@ -134,9 +139,11 @@ impl Voter {
             // This node could not serve. The others may fail too, and need as long to stop.
             self.let_others_try(now, now.since(since).min(STALLED_MIN));
         }
+
         self.disk_failing = false;
         self.drop_own_from_log();
         self.emit(Event::StoppedServing { ballot, clean });
+
         let stage = self.stand_back(now);
         if self.inputs.wanted || self.published.void_due {
             stage

@@ -116,6 +116,7 @@ impl Silence {
     pub(super) fn begin(now: Instant, ballot: Ballot, sealed: bool, voter: &mut Voter) -> Self {
         voter.victims.clear();
         voter.seen.overflow.evicting = Blocks::NONE;
+
         let mut longest = Duration::ZERO;
         for entry in succession::victims(&voter.seen.log, ballot) {
             let grace = voter.grace_period(entry.ballot());
@@ -130,6 +131,7 @@ impl Silence {
             // Cannot fail: this list is as large as the log.
             let _ = voter.victims.push(victim);
         }
+
         if sealed {
             voter.emit(Event::Sealed(ballot));
         }
@@ -162,12 +164,13 @@ impl Silence {
                 refused = Some(why);
             } else if !victim.is_silent()
                 && victim.quiet_ms == 0
-                && (is_overdue || victim.was_refused() && has_active_peer)
+                && (is_overdue || (victim.was_refused() && has_active_peer))
             {
                 refused = Some(GaveUp::FenceRefused(victim.ballot));
             }
             voter.victims[at] = victim;
         }
+
         if voter.victims.iter().all(Victim::is_silent) {
             return self.all_are_silent(now, voter);
         }
@@ -189,6 +192,7 @@ impl Silence {
         if voter.seen.overflow.is_evicting() {
             return (None, Next::Vote);
         }
+
         if !self.sealed && !voter.has_log_space(now) {
             let is_new =
                 |entry: &PackedEntry| voter.victims.iter().all(|victim| victim.ballot != entry.ballot());
@@ -200,15 +204,18 @@ impl Silence {
             if voter.seen.may_purge() && now < self.until {
                 return (None, Next::Vote);
             }
+
             // This voter continues to purge as a follower, if there is anything to purge.
             voter.emit(Event::Fault(Fault::LogAlmostFull));
             let stays = voter.victims.first().map_or(self.ballot, |victim| victim.ballot);
             return (Some(self.withdraw(GaveUp::FenceRefused(stays))), Next::Vote);
         }
+
         if !self.sealed {
             // R7 runs again after the seal, and finds these confirmed fences in the log.
             return (Some(voter.begin_seal(self.ballot)), Next::Vote);
         }
+
         debug_assert!(
             self.is_over(voter),
             "R7: sealed and all victims silent before the claim"
@@ -258,6 +265,7 @@ impl VoterStage {
         if !matches!(self, Self::Silence(_)) || !voter.inputs.wanted || voter.inputs.holds_back {
             return None;
         }
+
         // Retry a fence only after rereading the region. Another leader may have silenced the victim
         // while this node was frozen or had no disk, and the victim's host may be in use again.
         let began = voter.seen.collect_began;
@@ -266,7 +274,7 @@ impl VoterStage {
         for victim in &mut voter.victims {
             if let VictimState::FenceDue { attempt } = victim.state
                 && victim.due <= now
-                && (attempt == 1 || completed && victim.due <= began)
+                && (attempt == 1 || (completed && victim.due <= began))
                 // The log keeps a rid's highest ballot, and fencing the rid covers all its ballots. A
                 // victim that has left the log is void or stopped, which the next cycle detects.
                 && let Some(entry) = &log.of_rid(victim.ballot.rid)
@@ -277,6 +285,7 @@ impl VoterStage {
                 if safety::left_out(Rule::FenceConfirmed) {
                     log.confirm_fence(victim);
                 }
+
                 voter.emit(Event::Fencing { victim, attempt });
                 return Some(FenceRequest {
                     victim: LogEntry {
@@ -307,6 +316,7 @@ impl VoterStage {
         let VictimState::Fencing { attempt } = victim.state else {
             return;
         };
+
         let event = match outcome {
             FenceOutcome::Done | FenceOutcome::Drained => {
                 victim.state = VictimState::Fenced;
@@ -347,11 +357,13 @@ impl Voter {
         if !self.has_event_space() {
             return Ok(());
         }
+
         let ballot = victim.ballot;
         if victim.state == VictimState::Grace {
             // `due` may be too late, if a jump of the clock was taken for a slow disk.
             victim.due = victim.due.min(sealed_at + self.grace_period(ballot).times(2));
         }
+
         let silent = succession::is_silent(
             ballot,
             victim.quiet_ms,
@@ -377,6 +389,7 @@ impl Voter {
             }
             _ => return Ok(()),
         };
+
         victim.state = match how {
             Silenced::FencedBefore => {
                 self.victims_quiet_at = self.victims_quiet_at.max(now + self.victims_write_time);
@@ -430,6 +443,7 @@ impl Voter {
                 stall_time.max(Duration(self.settings.fence_time_max.0 / 2)),
             )
         };
+
         let owner = self.seen.peers.owner(ballot);
         owner.is_some_and(|peer| peer.is_active(since))
             && !self.is_dead(ballot)

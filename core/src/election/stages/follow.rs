@@ -60,10 +60,12 @@ impl VoterStage {
         if !voter.inputs.wanted {
             return self.leave_election(voter);
         }
+
         voter.yielded.expire(now);
         let on_disk = voter.highest_term();
         voter.published.abstain_up_to.get_or_insert(on_disk);
         let voted = voter.adopt_term_and_vote();
+
         let rival = voter.seen.rival();
         let beaten = voted || rival.is_some();
         let is_unwilling = voter.eagerness() == Eagerness::Unwilling;
@@ -115,6 +117,7 @@ impl Entry {
         if now < until {
             return (None, Next::Pause(until.since(now)));
         }
+
         let active = voter.seen.peers.count_active(Instant(0));
         if active >= VOTERS_MAX - 1 {
             voter.emit(Event::Fault(Fault::TooManyVoters {
@@ -124,6 +127,7 @@ impl Entry {
             self.wait_until = None;
             return (None, Next::Pause(CROWDED_ENTRY_WAIT_MAX));
         }
+
         let kind = if voter.is_board_elector() {
             TimerKind::Fresh
         } else {
@@ -161,10 +165,12 @@ impl Voter {
             Eagerness::Reluctant => now.since(timer.since) >= RELUCTANCE,
             Eagerness::Unwilling => false,
         };
+
         // On a slow disk, all timers outlast the reluctance. At half speed, this one still expires last.
         if self.inputs.cannot_serve {
             timer.since = now.back(Duration(now.since(timer.since).0 / 2));
         }
+
         let may_stand = is_willing && self.inputs.server_off && self.may_serve(now);
         may_stand
             && (self.has_expired(now, timer) || self.may_prevote_at_once(now, timer))
@@ -238,10 +244,12 @@ impl Voter {
             published.term = newest;
             published.voted = None;
         }
+
         let term = published.term;
         if published.voted.is_some() || published.abstain_up_to.is_none_or(|abstain| term <= abstain) {
             return false;
         }
+
         let candidates = peers
             .active(self.seen.collect_began)
             .filter(|peer| peer.is_candidate() && peer.term == term);

@@ -136,6 +136,7 @@ impl Lead {
             voter.latency.forget_cycle();
             self.refresh = Refresh::Measures;
         }
+
         let interval = match voter.settings.lease {
             Some(lease) => lease.divided(RENEWALS_PER_LEASE),
             // An elector has no address to lose, and a slow check would delay its heartbeat.
@@ -160,6 +161,7 @@ impl Lead {
             Refresh::Publishes => u32::try_from(published.0).unwrap_or(u32::MAX),
             Refresh::Waits | Refresh::Measures => u32::MAX,
         };
+
         (self.refresh, self.refresh_at) = match self.refresh {
             Refresh::Waits => (Refresh::Waits, voter.first_refresh_at(now)),
             Refresh::Measures => (Refresh::Publishes, now),
@@ -185,6 +187,7 @@ impl Lead {
         // Region reads would delay the server's start, so defer them while no other voter is watching.
         let is_watched = age >= BELL_INTERVAL || voter.settings.lease.is_some() || voter.has_active_peer(now);
         let starting = !voter.inputs.facts.serving && age < voter.settings.fence_time_max && is_watched;
+
         // A standby without a network rings for as long as the fault lasts. It gets one write per ring.
         let is_routine = voter.one_voter_fences() && now.since(self.ringer_since) >= STALLED_MIN;
         let answers = now < self.ringing_until && (self.owes_answer || !is_routine);
@@ -202,6 +205,7 @@ impl Lead {
         } else {
             BELL_INTERVAL
         };
+
         let pause = if !voter.inputs.facts.serving {
             CYCLE_PAUSE.times(2)
         } else if voter.seen.has_seats() {
@@ -243,6 +247,7 @@ impl Lead {
     pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter) -> Transition {
         self.reads_failed = 0;
         self.check_due = false;
+
         let ballot = self.ballot;
         if let Some(by) = voter.successor(now, ballot) {
             if let Some(answer) = self.answer(voter) {
@@ -250,10 +255,12 @@ impl Lead {
             }
             return (Some(voter.stop_leading(now, ballot, Some(by))), Next::AT_ONCE);
         }
+
         self.has_successor = voter.inputs.is_cut_off && voter.sees_viable_successor();
         if self.yields(now, voter) || voter.seen.log.fence_confirmed(ballot) {
             return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
         }
+
         voter.renew_lease(safety::left_out(Rule::LookEndsWithSuper));
         if voter.settings.lease.is_some() {
             return (None, Next::ReadSuperAgain);
@@ -276,17 +283,20 @@ impl Lead {
         if !facts.serving {
             return false;
         }
+
         let own_voters = facts.voters.max(1);
         if voter.is_outvoted(self.ballot, own_voters) {
             voter.remember_yield(now, own_voters);
             return true;
         }
+
         if facts.remote_seen {
             return self.lacks_a_quorum(now, voter);
         }
         if now.since(self.since) < UNREACHABLE_AFTER {
             return false;
         }
+
         let alone = voter.yielded.was_alone();
         let before = voter.yielded.to;
         let asker = voter.seen.peers.active(voter.seen.collect_began).find(|peer| {
@@ -295,6 +305,7 @@ impl Lead {
         let Some(asker) = asker.map(|peer| peer.rid) else {
             return false;
         };
+
         voter.remember_yield(now, 1);
         voter.yielded.to = Some(asker);
         true
@@ -306,6 +317,7 @@ impl Lead {
         let Some(answer) = self.answer(voter) else {
             return false;
         };
+
         let active = voter.seen.peers.active(voter.seen.collect_began);
         let pre_candidates = active.filter(|peer| peer.kind == VoteKind::Ask).count();
         let quorum = voter.seen.quorum_count();
@@ -317,6 +329,7 @@ impl Lead {
         if !lacks || !voter.yielded.may_yield_for_quorum(now) {
             return false;
         }
+
         voter.remember_yield(now, answer.voters);
         voter.yielded.for_quorum = true;
         // A voter waits one election timeout before its pre-vote, and one before its candidacy.
@@ -345,6 +358,7 @@ impl Lead {
         if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
             self.reseal_at = now + RESEAL_INTERVAL;
         }
+
         self.skip_needless_refresh(now, voter);
         if damaged || self.must_write(now, voter) {
             Next::Vote
@@ -373,6 +387,7 @@ impl Lead {
         self.bell_read_at = now;
         voter.yielded.has_helped |= now.since(self.ringing_until) >= YIELD_MEMORY_TIME;
         self.check_due |= matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
+
         // Ignore a corrupt doorbell: the voters will ring again.
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
         let ring = ring.filter(|&(rid, _)| rid != voter.config.rid);
@@ -388,6 +403,7 @@ impl Lead {
             // time to answer.
             return Next::AT_ONCE;
         }
+
         // A lone leader keeps its count while the standby remounts, so each block has an answer.
         let is_alone = voter.one_voter_fences() && voter.inputs.facts.in_reach <= 1;
         if self.ringing_until + BACKOFF_MAX.times(is_alone.into()) <= now {

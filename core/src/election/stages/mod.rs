@@ -172,6 +172,7 @@ impl VoterStage {
         let is_partial = voter.seen.overflow.is_partial
             && self.ballot_in_log().is_some()
             && !(voter.seen.has_seats() && matches!(self, Self::Claim(_)));
+
         if self.is_claimed() {
             // Any higher ballot ends this one, even if the higher one is not sealed.
             let by = match (fenced || is_partial, higher) {
@@ -181,6 +182,7 @@ impl VoterStage {
             };
             return (Some(voter.stop_leading(now, own, by)), Next::AT_ONCE);
         }
+
         let why = if fenced {
             Some(GaveUp::Overtaken)
         } else {
@@ -196,6 +198,7 @@ impl VoterStage {
         if let Some(why) = why {
             self.withdraw(now, voter, why);
         }
+
         match self {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
             Self::Seal(_) if voter.inputs.holds_back => (None, Next::Vote),
@@ -247,6 +250,7 @@ impl VoterStage {
         if !self.is_claimed() {
             return self.withdraw(now, voter, GaveUp::Overtaken);
         }
+
         // Nothing is left to void or to stop: a successor has silenced this ballot.
         if let Some(by) = voter.seen.server() {
             voter.emit(Event::Superseded { ballot, by });

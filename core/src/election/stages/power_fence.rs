@@ -33,6 +33,7 @@ impl Election {
         let VoterStage::Silence(silence) = &mut self.stage else {
             return true;
         };
+
         let voter = &self.voter;
         let timeout = voter.settings.fence_time_max;
         // A platform that never answers must not keep the other voters from trying.
@@ -40,12 +41,14 @@ impl Election {
         let has_attempt = voter.victims.iter().any(is_running);
         // That leader must stop for this ballot anyway, and a withdrawal would make its successor wait.
         silence.is_committed = silence.sealed && has_attempt;
+
         if waits {
             silence.until = silence.until.max(now + voter.victims_write_time + timeout);
         } else if has_attempt {
             // This expires before the next attempt is due, so an overdue candidate withdraws between two.
             silence.until = silence.until.max(now + FENCE_RETRY_PAUSE);
         }
+
         // A board cannot cancel an attempt. After a stall, it first looks for a successor that may have
         // stopped waiting.
         let age_max = Duration(timeout.0 / 2).max(BOARD_CHECK_AGE);
@@ -58,6 +61,7 @@ impl Election {
         let VoterStage::Silence(silence) = &self.stage else {
             return None;
         };
+
         let voter = &self.voter;
         let mut wait = voter.settings.fence_time_max;
         if voter.inputs.is_board {
@@ -106,6 +110,7 @@ impl Election {
         if !matches!(self.stage, VoterStage::Silence(_)) {
             return FenceStatus::Withdrawn;
         }
+
         let seen = &self.voter.seen;
         // An expired lease does not count, because the fence also covers a victim that is frozen.
         let silent = succession::is_silent(
@@ -120,6 +125,7 @@ impl Election {
         let is_checked = seen.seal.has_completed()
             && start.back(CHECK_AGE_MAX) <= self.cycle_began
             && self.cycle_began <= seen.collect_began;
+
         if silent.is_some() {
             FenceStatus::VictimSilent
         } else if is_checked && self.voter.inputs.wanted {

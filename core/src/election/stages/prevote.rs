@@ -107,10 +107,12 @@ impl PreVote {
         if !Ballot::same(&self.leader, &leader) {
             *self = Self::new(now, leader, BACKOFF_MIN, self.votes);
         }
+
         // A leader answers only while the doorbell rings. A voter that could not ring for a while has
         // missed the answer, and must restart its timeout.
         let gap = RINGING_TIME.max(voter.latency.cycle().times(CYCLES_PER_RING_MAX));
         self.rang.take_if(|(_, last)| now.since(*last) >= gap);
+
         let since = self.since.max(voter.recently(now));
         let me = voter.config.rid;
         let round = voter.published.round;
@@ -120,6 +122,7 @@ impl PreVote {
             voter.emit(Event::Asking { votes, needed });
         }
         self.votes = votes;
+
         let seen = self.check_leader(now, voter);
         let likely = if voter.inputs.is_cut_off {
             1
@@ -128,12 +131,14 @@ impl PreVote {
         };
         let verdict = judge(votes, likely, needed, seen);
         self.outvoted = (verdict == Verdict::Outvoted).then(|| self.outvoted.unwrap_or(now));
+
         if verdict == Verdict::Stand && !self.defers_to_peer(now, voter) {
             if voter.inputs.is_evicted && leader.is_none() {
                 // As leader it would only stop again.
                 voter.skips_candidacy = true;
                 return (None, Next::Pause(BELL_INTERVAL));
             }
+
             return match Candidate::begin(now, voter) {
                 // The candidate's own vote may be enough.
                 Some(candidate) => match &candidate.count_votes(now, voter) {
@@ -144,6 +149,7 @@ impl PreVote {
                 None => (None, Next::Pause(Duration::from_secs(1))),
             };
         }
+
         match (self.leader, self.outvoted) {
             // A voter that can elect itself never pauses, or it would miss the death of the leader.
             (Some(leader), Some(since)) if needed > 1 && now.since(since) >= OUTVOTED_TIME => {
@@ -167,6 +173,7 @@ impl PreVote {
         if voter.holdoff.is_turn_of_others(now) && voter.has_active_peer(now) {
             return true;
         }
+
         let recently = voter.recently(now);
         let own = voter.latency.cycle();
         let slowest = voter.seen.peers.slowest_cycle(recently);
@@ -174,6 +181,7 @@ impl PreVote {
         if let Some(waits) = voter.awaits_last_leader(now, now.since(self.since), timeout) {
             return waits;
         }
+
         let is_unreachable = voter.seems_unreachable();
         let higher = voter
             .seen
@@ -205,12 +213,14 @@ impl PreVote {
             voter.dead = Some((leader, now));
             return LeaderSeen::Dead;
         }
+
         // This counts only once, because a full peer table may drop a dead leader and add it again.
         if voter.seen.peers.owner(leader).is_some_and(Peer::is_new)
             && !core::mem::replace(&mut self.has_appeared, true)
         {
             self.leader_wrote(now);
         }
+
         let (answer, timeout) = voter.answer_and_timeout(leader, self.since);
         self.is_answered |= answer.is_some()
             && voter.one_voter_fences()
@@ -226,6 +236,7 @@ impl PreVote {
                 LeaderSeen::Answers(answer)
             };
         }
+
         match self.rang {
             Some((first, _)) if now.since(first) > timeout && !self.is_answered => {
                 // A leader that steps down still writes, but does not answer. It gets time to stop.
@@ -299,6 +310,7 @@ impl BackOff {
         let is_cut_off = |leader: &Peer| leader.unreachable() && leader.is_active(voter.seen.collect_began);
         let should_take_over =
             !voter.seems_unreachable() && voter.seen.peers.owner(self.leader).is_some_and(is_cut_off);
+
         if self.until <= now || voter.seen.pre_candidate().is_some() || should_take_over {
             let backoff = self.backoff.times(2).min(BACKOFF_MAX);
             let stage = VoterStage::PreVote(PreVote::begin(now, backoff, voter));
@@ -322,17 +334,19 @@ impl Voter {
         let interval = answer
             .map(|answer| answer.interval)
             .filter(|&interval| interval > ANSWER_INTERVAL_MIN);
+
         // If the leader has answered before, a stalled disk is more likely than its death.
         let stalls = wrote.is_some() && answer.is_some();
         // A standby that has just remounted finds the answer that its previous mount got.
         let is_remount = self.inputs.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
         let is_answering =
-            is_remount || stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME)));
+            is_remount || (stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME))));
         let (usual, with_seats) = if stalls {
             (STALLED_MIN, SEAT_STALLED_MIN)
         } else {
             (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN)
         };
+
         let least = if self.seen.has_seats() {
             detection.scale(usual).min(with_seats)
         } else if is_answering && self.one_voter_fences() {
