@@ -354,13 +354,13 @@ impl Election {
         writable.has(index).then_some(index).or(writable.nth(0))
     }
 
-    fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, ring: bool) {
+    fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, is_ring: bool) {
         let voter = &mut self.voter;
         let published_cycle = voter.latency.cycle();
         voter.latency.io_took(now, took);
 
         if let Some(error) = outcome.write_error() {
-            let at = if ring {
+            let at = if is_ring {
                 voter.seen.volume.map(|volume| volume.doorbell)
             } else {
                 let index = voter.seen.seal.refuse();
@@ -369,7 +369,7 @@ impl Election {
             return self.write_failed(now, at.unwrap_or_default(), error);
         }
 
-        if ring {
+        if is_ring {
             self.stage.has_rung(now);
         } else {
             if let VoterStage::Lead(lead) = &mut self.stage {
@@ -394,7 +394,7 @@ impl Election {
                 let pause = pause.max(voter.pause(now, stage));
                 self.take_step(now, Next::Pause(pause));
             }
-            stage if !ring && stage.wants_to_ring(now, voter) => self.step = CycleStep::RingDue,
+            stage if !is_ring && stage.wants_to_ring(now, voter) => self.step = CycleStep::RingDue,
             stage => {
                 let pause = voter.pause(now, stage);
                 self.take_step(now, Next::Pause(pause));
@@ -417,10 +417,10 @@ impl Election {
     fn write_failed(&mut self, now: Instant, first: BlockNo, error: DiskError) {
         self.disk_fault(first, true, error);
         self.voter.seen.seal.fail();
-        let again = self.no_writes_until != Instant(0);
+        let is_second_failure = self.no_writes_until != Instant(0);
         self.no_writes_until = self.write_expiry(now);
 
-        if matches!(self.stage, VoterStage::Lead(_)) && !again {
+        if matches!(self.stage, VoterStage::Lead(_)) && !is_second_failure {
             // A single block may be bad. The leader keeps serving, and tries another block after W.
             self.pause(now, Duration::ZERO);
             return self.count_leader_failure(now);
@@ -506,10 +506,10 @@ impl Voter {
             return false;
         }
 
-        let left = writes.saturating_sub(1);
-        let some = left > 0 && self.seen.seal.carriers().count() > 0;
-        self.published.void_to_erase = some.then_some((ballot, left));
-        some
+        let writes_left = writes.saturating_sub(1);
+        let is_listed = writes_left > 0 && self.seen.seal.carriers().count() > 0;
+        self.published.void_to_erase = is_listed.then_some((ballot, writes_left));
+        is_listed
     }
 
     /// Whether this voter helps to seal another's ballot. Many helpers would overload the disk.

@@ -54,9 +54,9 @@ impl Observed {
     /// overwritten, even if the entry there lacks the fence confirmation.
     #[inline(never)]
     pub(super) fn purges(&self, rid: Option<Rid>) -> bool {
-        let is_it =
+        let is_match =
             |entry: &PackedEntry| rid.is_none_or(|rid| entry.ballot().rid == rid) && self.is_purged(entry);
-        self.log.needs_purge(self.purge.voters.into()) && self.log.entries().iter().any(is_it)
+        self.log.needs_purge(self.purge.voters.into()) && self.log.entries().iter().any(is_match)
     }
 
     /// Starts a collect's search for the blocks that list a fenced leader.

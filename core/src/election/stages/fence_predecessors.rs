@@ -117,10 +117,10 @@ impl Silence {
         voter.victims.clear();
         voter.seen.overflow.evicting = Blocks::NONE;
 
-        let mut longest = Duration::ZERO;
+        let mut longest_grace = Duration::ZERO;
         for entry in succession::victims(&voter.seen.log, ballot) {
             let grace = voter.grace_period(entry.ballot());
-            longest = longest.max(grace);
+            longest_grace = longest_grace.max(grace);
             let victim = Victim {
                 ballot: entry.ballot(),
                 quiet_ms: entry.quiet_ms(),
@@ -140,7 +140,7 @@ impl Silence {
             sealed,
             since: now,
             // A leader that steps down gets up to W more before it is fenced.
-            until: now + longest + voter.victims_write_time + voter.settings.fence_time_max,
+            until: now + longest_grace + voter.victims_write_time + voter.settings.fence_time_max,
             is_committed: false,
             rang: None,
         }

@@ -219,10 +219,10 @@ impl Voter {
     /// Votes, unless P voters with lower rids are active, or as many as this voter can count.
     pub(super) fn vote_as_follower(&mut self, now: Instant) -> Next {
         let active = self.seen.peers.active(self.recently(now));
-        let before = active.filter(|peer| peer.rid < self.config.rid).count();
-        if before >= self.seen.peers.countable().min(VOTERS_MAX) {
+        let lower_voters = active.filter(|peer| peer.rid < self.config.rid).count();
+        if lower_voters >= self.seen.peers.countable().min(VOTERS_MAX) {
             self.emit(Event::Fault(Fault::TooManyVoters {
-                active: before as u16,
+                active: lower_voters as u16,
             }));
             return Next::Pause(CROWDED_ENTRY_WAIT_MAX);
         }

@@ -322,10 +322,10 @@ impl Lead {
         let pre_candidates = active.filter(|peer| peer.kind == VoteKind::Ask).count();
         let quorum = voter.seen.quorum_count();
         let in_reach = voter.inputs.facts.in_reach.max(1);
-        let all = usize::from(in_reach) + pre_candidates;
+        let voters_in_total = usize::from(in_reach) + pre_candidates;
         // A lone leader gains nothing from pre-candidates that reach nobody either.
         let helps = pre_candidates > 0 && (in_reach > 1 || voter.has_reachable_pre_candidate());
-        let lacks = in_reach < quorum && helps && all >= usize::from(quorum);
+        let lacks = in_reach < quorum && helps && voters_in_total >= usize::from(quorum);
         if !lacks || !voter.yielded.may_yield_for_quorum(now) {
             return false;
         }
@@ -335,7 +335,9 @@ impl Lead {
         // A voter waits one election timeout before its pre-vote, and one before its candidacy.
         let slowest = voter.seen.peers.slowest_cycle(voter.seen.collect_began);
         let turn = STALLED_MIN + voter.latency.election_timeout(slowest, 0).times(2);
-        voter.holdoff.let_others_try(now, all - 1, turn.min(TURN_MAX));
+        voter
+            .holdoff
+            .let_others_try(now, voters_in_total - 1, turn.min(TURN_MAX));
         true
     }
 

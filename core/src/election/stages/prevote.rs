@@ -175,7 +175,7 @@ impl PreVote {
         }
 
         let recently = voter.recently(now);
-        let own = voter.latency.cycle();
+        let own_cycle = voter.latency.cycle();
         let slowest = voter.seen.peers.slowest_cycle(recently);
         let timeout = voter.latency.election_timeout(slowest, 0);
         if let Some(waits) = voter.awaits_last_leader(now, now.since(self.since), timeout) {
@@ -183,7 +183,7 @@ impl PreVote {
         }
 
         let is_unreachable = voter.seems_unreachable();
-        let higher = voter
+        let has_better_peer = voter
             .seen
             .peers
             .active(recently.max(self.since))
@@ -191,16 +191,16 @@ impl PreVote {
             .any(|peer| {
                 if peer.unreachable() != is_unreachable {
                     is_unreachable
-                } else if own > peer.cycle().times(MUCH_SLOWER) {
+                } else if own_cycle > peer.cycle().times(MUCH_SLOWER) {
                     true
-                } else if peer.cycle() > own.times(MUCH_SLOWER) {
+                } else if peer.cycle() > own_cycle.times(MUCH_SLOWER) {
                     false
                 } else {
                     peer.rid > voter.config.rid
                 }
             });
         let since = *self.passed.get_or_insert(now);
-        higher && now.since(since) < timeout
+        has_better_peer && now.since(since) < timeout
     }
 
     /// Checks the leader that the superblock names. It counts as dead if the node has reported that
@@ -251,11 +251,11 @@ impl PreVote {
     /// The time left until a leader that does not answer counts as dead. Returns the maximum if no
     /// such wait is running.
     pub(in crate::election) fn until_dead(&self, now: Instant, voter: &Voter) -> Duration {
-        let over = self.leader.zip(self.rang).map(|(leader, (first, _))| {
+        let dead_at = self.leader.zip(self.rang).map(|(leader, (first, _))| {
             let (_, timeout) = voter.answer_and_timeout(leader, self.since);
             first + timeout + Duration(1)
         });
-        match over.map_or(Duration::ZERO, |over| over.since(now)) {
+        match dead_at.map_or(Duration::ZERO, |dead_at| dead_at.since(now)) {
             Duration::ZERO => Duration(u64::MAX),
             left => left,
         }
