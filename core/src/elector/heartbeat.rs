@@ -305,6 +305,7 @@ impl Heartbeat {
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
         self.next_deadline().filter(|&at| at <= now)?;
+
         let first = self.block(volume);
         let limit = config.write_time_max;
         self.began = now;
@@ -332,6 +333,7 @@ impl Heartbeat {
                 });
             }
         };
+
         self.written = written;
         let bell = Doorbell {
             rid: Some(config.rid),
@@ -363,6 +365,7 @@ impl Heartbeat {
         if !write && self.step != Step::Read(id) {
             return None;
         }
+
         let bell = usize::from(self.is_second_bell);
         let error = if write {
             outcome.write_error()
@@ -378,6 +381,7 @@ impl Heartbeat {
             DiskOutcome::Read(bytes) => Doorbell::decode(bytes, first, volume.volume, config.checksum).ok(),
             _ => None,
         };
+
         self.has_read_bell = false;
         let mut pause_from = now;
         match self.role {
@@ -407,6 +411,7 @@ impl Heartbeat {
             }
             Role::Watches(_) | Role::Idle => {}
         }
+
         let was_failing = core::mem::replace(&mut self.is_failing[usize::from(write)][bell], error.is_some());
         let writes_next = self.watch.rings_due > 0 || self.has_read_bell;
         self.step = Step::Pause(if writes_next {
@@ -417,6 +422,7 @@ impl Heartbeat {
         if write || !writes_next {
             self.next_bell();
         }
+
         let error = error?;
         // Each further request could take W.
         self.watch.farewell = Farewell::default();
@@ -446,8 +452,9 @@ impl Heartbeat {
         if rid == own.rid {
             return !self.is_slow(now)
                 || ring & SLOW == 0
-                || !self.is_second_bell && now >= self.slow_beat_at;
+                || (!self.is_second_bell && now >= self.slow_beat_at);
         }
+
         if self.is_second_bell {
             self.followers.note(rid, ring);
             self.has_lost_standby |= ring == followers::FAREWELL;
@@ -472,6 +479,7 @@ impl Heartbeat {
         // A leader counts its writes from 1.
         let ring = beat.and_then(|beat| NonZeroU64::new(beat.ring));
         let new_beat = ring.filter(|&ring| Some(ring) != watch.beats[bell]);
+
         if let Some(ring) = new_beat {
             let has_changed = watch.beats[bell].replace(ring).is_some();
             watch.verdict = match (watch.verdict, has_changed) {
@@ -480,12 +488,14 @@ impl Heartbeat {
                 (Verdict::Dead, false) => Verdict::Unknown,
                 (verdict, false) => verdict,
             };
+
             watch.missed = 0;
             watch.rung = [false; 2];
             watch.is_alarmed = false;
             watch.announced = Detection::announced_in(ring.get());
             watch.is_slow = ring.get() & SLOW != 0;
         }
+
         if watch.farewell.is_running() {
             watch.rings_due = watch
                 .farewell
@@ -506,6 +516,7 @@ impl Heartbeat {
                 watch.report_after = factor * followers::rounds_to_report(own, self.written);
             }
         }
+
         if new_beat.is_some() {
             return;
         }
@@ -513,6 +524,7 @@ impl Heartbeat {
         if watch.verdict == Verdict::Dead {
             return;
         }
+
         watch.missed += 1;
         // One more read is allowed, because the last one may be of a bad doorbell.
         match (missed_max + 1).saturating_sub(watch.missed) {

@@ -78,6 +78,7 @@ impl Elector {
         if self.lifecycle != Lifecycle::Running {
             return;
         }
+
         self.election.emit(Event::Unmounting);
         self.heartbeat.begin_farewell();
         let mut begins = now;
@@ -85,6 +86,7 @@ impl Elector {
             begins += self.step_down_time;
             state.role.request_step_down(begins, AfterStepDown::Unmount);
         }
+
         // A leader that has just fenced another one must wait for W before it can stop cleanly.
         let wait = self.election.config().write_time_max;
         let until = self.unmount_time_max.map(|time| begins + time + wait);
@@ -102,6 +104,7 @@ impl Elector {
         if remains == Remains::Something {
             return self.end(Unmounted::NotSteppedDown);
         }
+
         let then = self.leading.as_mut().and_then(|state| state.role.end());
         self.has_input |= then.is_some();
         if then == Some(AfterStepDown::Resign) {
@@ -131,6 +134,7 @@ impl Elector {
         if self.is_leaving() {
             self.election.leave(now);
         }
+
         let election = &mut self.election;
         if let (None, Some(ballot)) = (self.leading, election.elected()) {
             election.set_server_off(now, false);
@@ -141,6 +145,7 @@ impl Elector {
                 ends: false,
             });
         }
+
         let Some(leading) = &mut self.leading else { return };
         if election.elected() == Some(leading.ballot) {
             // The last write of a fenced predecessor must not land over the platform's data.
@@ -154,6 +159,7 @@ impl Elector {
             let by = now + DEPOSED_TIME + election.config().write_time_max;
             leading.role.request_step_down(by, AfterStepDown::Stop);
         }
+
         if leading.ends && (!leading.role.is_active() || safety::left_out(Rule::StopAfterPlatform)) {
             self.leading = None;
             election.set_server_off(now, true);
@@ -183,6 +189,7 @@ impl Elector {
         let is_over = |time: Option<Instant>| time.is_some_and(|time| now >= time);
         let uses_doorbell = self.heartbeat.is_writing() || self.heartbeat.is_saying_farewell();
         let is_off = self.election.is_off() && self.leading.is_none() && !uses_doorbell;
+
         if is_over(self.step_down_deadline()) {
             self.end(Unmounted::NotSteppedDown);
         } else if self.is_leaving() && (is_off || is_over(self.gives_up_at())) {

@@ -193,11 +193,13 @@ impl Elector {
         if self.has_ended() {
             return;
         }
+
         self.election.disk_ended(now, id, outcome);
         if Owner::of(id) == Some(Owner::Election) {
             self.election.handle_disk(now, &mut self.supers, id, outcome);
             return self.election.leave_bus_to_peer(now);
         }
+
         let checksum = self.election.config().checksum;
         let mut note_named = |entry: &PackedEntry| self.election.note_named(entry);
         let fault = match self.supers.handle_read(id, outcome, checksum, &mut note_named) {
@@ -220,6 +222,7 @@ impl Elector {
                     .handle_disk(now, id, outcome, (self.election.config(), &view.state))
             }),
         };
+
         if let Some(fault) = fault {
             self.election.emit(Event::Fault(fault));
             // This host may have been fenced, and a bad doorbell would hide the successor's heartbeat.
@@ -395,6 +398,7 @@ impl Elector {
             self.end(Unmounted::NeverMounted);
             return false;
         }
+
         if !core::mem::replace(&mut self.has_started, true) {
             self.election.rely_on_heartbeat();
             self.election.emit(Event::Started);
@@ -414,6 +418,7 @@ impl Elector {
             (None, _) => Role::Idle,
         };
         self.heartbeat.set_role(role);
+
         if self.heartbeat.take_missed_beat() {
             self.reads_super_at = Some(now);
         }
@@ -422,6 +427,7 @@ impl Elector {
             self.election.set_admitted(true);
         }
         self.election.hold_back(now, self.heartbeat.is_alarmed());
+
         let dead = self.heartbeat.dead();
         let lost = dead.map(|server| Lost {
             server,
@@ -431,6 +437,7 @@ impl Elector {
         let has_claimed = self.election.claimed().is_some();
         let wanted = !self.is_leaving() && (has_claimed || other.is_none() || dead.is_some());
         self.election.set_wanted(now, wanted, lost);
+
         // Report the maximum voter count, so that this leader never yields to a better connected one.
         let facts = LeaderFacts {
             serving: self.election.elected().is_some(),
@@ -449,6 +456,7 @@ impl Elector {
             .disk_trouble()
             .is_none()
             .then(|| election.is_willing(now) && !is_twin);
+
         let (Some(_), Some(view)) = (election.elected(), self.supers.view()) else {
             return self.standbys.restart(now);
         };
@@ -484,6 +492,7 @@ impl Elector {
             buffer.len() / BLOCK_BYTES >= config.transfer_blocks as usize,
             "a buffer of transfer_blocks blocks"
         );
+
         let id = self.ids.next_id();
         let view = self.supers.view();
         view.and_then(|view| self.heartbeat.poll_disk(now, id, (&config, &view.state), buffer))

@@ -94,9 +94,11 @@ impl Elector {
         let now = platform.now();
         self.check_platform_contract(now, platform);
         self.poll(now);
+
         self.dispatch_leadership(platform);
         let right = self.writes_until(platform.now());
         platform.guard(right.map(|(_, until)| until));
+
         if !self.has_ended() {
             self.dispatch_requests(platform);
         }
@@ -104,6 +106,7 @@ impl Elector {
             logging::event(&event);
             platform.tell(event);
         }
+
         match self.lifecycle {
             Lifecycle::Ended(how) => Some(how),
             Lifecycle::Running | Lifecycle::Leaving { .. } => None,
@@ -147,6 +150,7 @@ impl Elector {
             // Arm the watchdog before the service starts: the host may freeze until the lease has expired.
             platform.guard(Some(until));
         }
+
         // The clock is read again, because no watchdog has covered a freeze up to here.
         let leadership = self.leadership(platform.now());
         let remains = platform.follow(leadership);
@@ -162,18 +166,21 @@ impl Elector {
                 self.handle_fence(platform.now(), request.victim.ballot, outcome);
             }
         }
+
         loop {
             let now = platform.now();
             let is_beat_due = self.heartbeat.is_write_due(now);
             if is_beat_due || self.election.is_write_due() {
                 platform.prepare_write(now);
             }
+
             let buffer = platform.disk_buffer();
             self.lacks_buffer = buffer.is_none();
             self.heartbeat.has_awaited_check |= is_beat_due && self.lacks_buffer;
             let Some(request) = buffer.and_then(|buffer| self.poll_disk(now, buffer)) else {
                 return;
             };
+
             self.election.disk_begun(now, &request);
             platform.disk(request);
         }
