@@ -409,8 +409,8 @@ impl Elector {
     /// Sets the role of the heartbeat, and tells the election whether to take part.
     fn update_roles(&mut self, now: Instant) {
         let named = self.supers.view().and_then(SuperView::live_server);
-        let other = named.filter(|leader| leader.rid != self.rid());
-        let role = match (self.beating_ballot(now), other) {
+        let other_leader = named.filter(|leader| leader.rid != self.rid());
+        let role = match (self.beating_ballot(now), other_leader) {
             (Some(own), _) => Role::Beats(own),
             (None, Some(leader)) if !self.is_leaving() || self.heartbeat.is_saying_farewell() => {
                 Role::Watches(leader)
@@ -435,7 +435,7 @@ impl Elector {
             died: true,
         });
         let has_claimed = self.election.claimed().is_some();
-        let wanted = !self.is_leaving() && (has_claimed || other.is_none() || dead.is_some());
+        let wanted = !self.is_leaving() && (has_claimed || other_leader.is_none() || dead.is_some());
         self.election.set_wanted(now, wanted, lost);
 
         // Report the maximum voter count, so that this leader never yields to a better connected one.
