@@ -162,6 +162,7 @@ impl<'a> TableBlock<'a> {
         for record in &bytes.records {
             record.validate()?;
         }
+
         Ok(Self {
             seq: bytes.seq.get(),
             records: &bytes.records,

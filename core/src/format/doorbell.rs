@@ -79,6 +79,7 @@ impl Doorbell {
         let block = header::verify(bytes, at, Kind::Doorbell, Some(&volume), checksum)?;
         let bytes: &DoorbellBytes = transmute_ref!(block);
         zero(Field::Reserved88, &bytes.reserved_88)?;
+
         let bell = Self {
             rid: Rid::new(bytes.rid.get()),
             ring: bytes.ring.get(),

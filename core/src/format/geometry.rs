@@ -53,6 +53,7 @@ impl Geometry {
             clients_max <= CLIENTS_LIMIT,
             "more clients than a volume can have"
         );
+
         let region = REGION_FIRST;
         let doorbell = region + REGION_BLOCKS as u64;
         let clients = doorbell + doorbell_blocks(clients_max);
@@ -61,6 +62,7 @@ impl Geometry {
         if device_blocks < reserved {
             return Err(reserved);
         }
+
         Ok(Self {
             region: BlockNo(region),
             doorbell: BlockNo(doorbell),
@@ -163,12 +165,14 @@ impl GeometryBytes {
             Field::ClientsMax,
             u64::from(clients_max),
         )?;
+
         let clients_blocks = self.clients_blocks.get();
         check(
             (table_blocks(clients_max)..=table_blocks(CLIENTS_LIMIT)).contains(&clients_blocks),
             Field::ClientsBlocks,
             u64::from(clients_blocks),
         )?;
+
         let after_supers = SUPER_COPIES[1].0 + 1;
         let after_region = check_extent(Field::Region, after_supers, self.region, REGION_BLOCKS as u64)?;
         let before_region = Some(self.region.get() - 1).filter(|&block| block >= after_supers);
@@ -184,10 +188,12 @@ impl GeometryBytes {
                 doorbell_blocks(clients_max),
             )?
         };
+
         let table = 2 * u64::from(clients_blocks);
         let after_clients = check_extent(Field::Clients, after_doorbell, self.clients, table)?;
         zero(Field::Reserved176, &self.reserved_176)?;
         check_extent(Field::Reserved, after_clients, self.reserved, 0)?;
+
         let blocks_left = DEVICE_BLOCKS_LIMIT - self.reserved.get();
         check(
             self.reserved_blocks.get() <= blocks_left,

@@ -113,6 +113,7 @@ pub(super) fn verify_summed<'a>(
     let Ok(block) = <&[u8; BLOCK_BYTES]>::try_from(bytes) else {
         return Err(BlockError::Length { found: bytes.len() });
     };
+
     let AnyBlock { header, .. } = transmute_ref!(block);
     if header.magic.get() != MAGIC {
         return Err(BlockError::Magic {
@@ -124,6 +125,7 @@ pub(super) fn verify_summed<'a>(
             found: header.version.get(),
         });
     }
+
     let computed = known.unwrap_or_else(|| checksum(covered(block)));
     if header.crc.get() != computed {
         return Err(BlockError::Checksum {
@@ -131,6 +133,7 @@ pub(super) fn verify_summed<'a>(
             computed,
         });
     }
+
     if header.kind.get() != kind as u16 {
         return Err(BlockError::Kind {
             found: header.kind.get(),
@@ -148,6 +151,7 @@ pub(super) fn verify_summed<'a>(
             expected: at,
         });
     }
+
     zero_array(Field::Reserved12, &header.reserved_12)?;
     zero_array(Field::Reserved40, &header.reserved_40)?;
     Ok(block)
@@ -192,6 +196,7 @@ pub(super) fn finish_padded(
     header.kind = (kind as u16).into();
     header.volume = volume.0;
     header.block = at.0.into();
+
     let crc = zeros.behind(checksum(&block[CHECKSUM_BYTES..BLOCK_BYTES - zeros.bytes()]));
     block[..CHECKSUM_BYTES].copy_from_slice(&crc.to_le_bytes());
 }

@@ -53,23 +53,27 @@ impl NewVolume {
         let volume = self.state.volume;
         let geometry = &self.state.geometry;
         let table = u64::from(geometry.clients_blocks);
+
         let mut step = step;
         if step < SUPERS {
             header::begin(block);
             return Some(SUPER_COPIES[step as usize]);
         }
+
         step -= SUPERS;
         if step < REGION {
             let at = BlockNo(geometry.region.0 + step);
             encode_empty(at, volume, checksum, block);
             return Some(at);
         }
+
         step -= REGION;
         if step < geometry.doorbells() {
             let at = BlockNo(geometry.doorbell.0 + step);
             Doorbell::SILENT.encode(at, volume, checksum, block);
             return Some(at);
         }
+
         step -= geometry.doorbells();
         if step < 2 * table {
             let at = BlockNo(geometry.clients.0 + step);
@@ -77,6 +81,7 @@ impl NewVolume {
             encode_table_block(1 + step / table, core::iter::empty(), at, volume, checksum, block);
             return Some(at);
         }
+
         step -= 2 * table;
         let at = *SUPER_COPIES.get(usize::try_from(step).ok()?)?;
         self.state.encode(at, checksum, block);

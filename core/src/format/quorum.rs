@@ -263,6 +263,7 @@ impl<'a> RegionBlock<'a> {
         let sum = sum_of_padded(bytes, checksum, padded);
         let block = header::verify_summed(bytes, at, Kind::Quorum, Some(&volume), checksum, sum)?;
         let bytes: &QuorumBytes = transmute_ref!(block);
+
         let Some(writer) = Rid::new(bytes.head.writer.get()) else {
             zero(Field::Head, bytes.head.as_bytes())?;
             // The block has an empty log, so the zeros begin where the log would.
@@ -271,6 +272,7 @@ impl<'a> RegionBlock<'a> {
             }
             return Ok(Self::Empty);
         };
+
         let kind = bytes.head.validate()?;
         let count = bytes.head.log_count.get();
         let log = bytes.log.get(..usize::from(count)).unwrap_or(&[]);
@@ -418,6 +420,7 @@ fn read_log(
     if !tail_is_zero {
         zero(Field::Log, unused.as_bytes())?;
     }
+
     let mut invalid_terms = 0;
     let mut last_rid = 0;
     for bytes in entries {
@@ -427,6 +430,7 @@ fn read_log(
         last_rid = rid;
         invalid_terms += usize::from(field::exceeds_term_max(bytes.term));
     }
+
     Ok(RegionEntries {
         entries,
         rest: entries,
@@ -582,9 +586,11 @@ pub(crate) fn encode_entries(
         head.own.is_none_or(|own| own.rid == head.writer),
         "an own ballot of another rid"
     );
+
     let block = header::begin(block);
     let bytes: &mut QuorumBytes = transmute_mut!(&mut *block);
     bytes.head = head.into();
+
     let mut count = 0;
     for entry in log {
         assert!(count < LOG_ENTRIES_MAX, "a log longer than a block can hold");
@@ -596,6 +602,7 @@ pub(crate) fn encode_entries(
         bytes.log[..count].is_sorted_by(|a, b| a.rid.get() < b.rid.get()),
         "a log sorted by rid, one entry for each"
     );
+
     finish(block, count, at, volume, checksum);
 }
 

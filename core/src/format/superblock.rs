@@ -21,7 +21,7 @@ use crate::bounds::COUNTER_MAX;
 pub struct SuperBlock {
     /// The volume.
     pub volume: VolumeId,
-    /// One higher with each update (rule R8).
+    /// One higher with each update, such as a leader's claim (rule R8).
     pub seq: u64,
     /// Votes that elect a leader, from 1.
     pub quorum_count: u16,
@@ -122,9 +122,11 @@ impl SuperBytes {
         field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAG_ALONE))?;
         zero(Field::Reserved139, &self.reserved_139)?;
         zero(Field::Reserved356, &self.reserved_356)?;
+
         let term = field::term(Field::SilentTerm, self.silent_term)?;
         let rid = self.silent_rid.get();
         check(term.0 > 0 || rid == 0, Field::SilentRid, rid)?;
+
         field::ballot(Field::Server, &self.server)?;
         self.server_addr.validate()?;
         if self.server_addr.is_some() {
@@ -132,12 +134,14 @@ impl SuperBytes {
         } else {
             zero(Field::ServerFingerprint, &self.server_fingerprint)?;
         }
+
         check(self.quorum_count.get() > 0, Field::QuorumCount, 0)?;
         let seq = self.seq.get();
         let barrier = self.unmount_barrier.get();
         check(seq <= COUNTER_MAX, Field::Seq, seq)?;
         check(barrier <= COUNTER_MAX, Field::UnmountBarrier, barrier)?;
         self.geometry.validate()?;
+
         if all_zero(self.leader.as_bytes()) {
             return Ok(());
         }
@@ -177,6 +181,7 @@ impl SuperBlock {
     ) {
         let block = header::begin(block);
         let bytes: &mut SuperBytes = transmute_mut!(&mut *block);
+
         bytes.seq = self.seq.into();
         bytes.silent_term = self.silent_up_to.term.0.into();
         bytes.silent_rid = self.silent_up_to.rid.into();
@@ -195,6 +200,7 @@ impl SuperBlock {
         if self.server_addr.is_some() {
             bytes.server_fingerprint = self.server_fingerprint.0;
         }
+
         header::finish(block, Kind::Super, at, self.volume, checksum);
     }
 

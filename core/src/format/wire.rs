@@ -226,10 +226,12 @@ impl<'a> Message<'a> {
         if body.len() > BODY_BYTES_MAX {
             return Err(WireError::Length(frame.len() as u32));
         }
+
         field::flags(Field::Flags, u64::from(head.flags.get()), u64::from(FLAG_ANSWER))?;
         let answer = head.flags.get() & FLAG_ANSWER != 0;
         let status = Status::read(head.status)?;
         check(answer || status == Status::Ok, Field::Status, status as u64)?;
+
         Ok(Self {
             command: Command(head.command.get()),
             answer,
@@ -253,6 +255,7 @@ impl<'a> Message<'a> {
         if self.body.len() > BODY_BYTES_MAX {
             return None;
         }
+
         let length = FRAME_BYTES + self.body.len();
         let whole = out.get_mut(..length)?;
         let head = FrameBytes {
@@ -263,6 +266,7 @@ impl<'a> Message<'a> {
             id: self.id.0.into(),
             released: self.released.0.into(),
         };
+
         let (header, body) = whole.split_at_mut(FRAME_BYTES);
         header.copy_from_slice(head.as_bytes());
         body.copy_from_slice(self.body);
@@ -402,6 +406,7 @@ impl Greeting {
         let rid = field::rid(Field::Rid, bytes.rid)?;
         field::ballot(Field::Server, &bytes.server)?;
         bytes.addr.validate()?;
+
         Ok(Self {
             volume: VolumeId(bytes.volume),
             format: bytes.format.get(),
