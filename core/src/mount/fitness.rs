@@ -221,6 +221,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(election) = &mut self.election else {
             return;
         };
+
         if election.take_eviction(now) && !self.client.is_leaving() && self.client.ended().is_none() {
             self.client.end_evicted();
         }
@@ -229,6 +230,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             #[cfg(all(feature = "store", feature = "voter"))]
             self.fitness.region_scan.begin_batch();
         }
+
         // A standby is polled at every ping, so this needs no deadline.
         #[cfg(feature = "store")]
         if self.served.is_some() {
@@ -243,6 +245,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.fitness.is_backend_unfit = backend.is_unfit();
             self.fitness.recheck_at = now + RECHECK_INTERVAL;
         }
+
         let sharing = &mut self.fitness.shared_disk;
         let own = self.client.config().rid;
         if let Some(event) = self
@@ -252,12 +255,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             election.emit(event);
         }
+
         // An old clone names an earlier leader, at whose address a successor may now serve. An attacker
         // can fake that, so the suspicion lasts only as long as the symptom.
         let is_suspect = self.client.meets_unknown_server();
         election.set_disk_is_clone(!sharing.is_shared.unwrap_or(!is_suspect));
         election.set_cannot_serve(self.fitness.lacks_backend || self.fitness.is_backend_unfit());
         self.client.readiness = self.readiness(now);
+
         if self.other_server().is_some() {
             self.fitness.hand_over_at = Instant(0);
             self.fitness.hand_overs = 0;
@@ -272,11 +277,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let (Some(election), Some(view), true) = (&mut self.election, self.supers.view(), serves) else {
             return self.fitness.standbys.restart(now);
         };
+
         let fitness = &mut self.fitness;
         let needed = view.state.quorum_count;
         let lacks_backend =
             self.server.take_backend_offer() && !fitness.has_other_job && !fitness.is_backend_required();
         fitness.lacks_backend |= lacks_backend;
+
         if self.server.take_lost_standby() {
             fitness.standbys.recount();
         }
@@ -286,6 +293,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 election.emit(Event::Spares(found));
             }
         }
+
         #[cfg(feature = "store")]
         if let Some(backend) = self.server.service().backend() {
             if let Some(format) = backend.unsupported_format()
@@ -295,6 +303,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             fitness.is_backend_unfit = backend.is_unfit();
         }
+
         let unfit_at = if fitness.is_backend_unfit() || lacks_backend {
             Instant(0)
         } else {
@@ -303,6 +312,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if now < unfit_at.max(fitness.hand_over_at) {
             return;
         }
+
         // Only pings since the fault count, because the same outage may have hit their senders. One vote
         // fewer is needed, because this node votes for its successor.
         if election.has_successor() || self.server.count_standbys(unfit_at, needed - 1).suffice() {
@@ -338,6 +348,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !watches && (self.other_server().is_none() || self.election.is_none()) {
             return None;
         }
+
         let config = self.client.config();
         let state = &self.supers.view()?.state;
         // An election reads the region anyway, and must not wait for the scan.
@@ -349,6 +360,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             let scan = &mut self.fitness.region_scan;
             return Some(scan.read(id, state.geometry.region, config.write_time_max));
         }
+
         self.fitness
             .shared_disk
             .poll_disk(now, self.reader_ids.next_id(), config, state, watches)
@@ -361,11 +373,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(election) = &mut self.election else {
             return;
         };
+
         election.disk_ended(now, id, outcome);
         #[cfg(all(feature = "store", feature = "voter"))]
         if self.fitness.region_scan.handle_disk(id, outcome) {
             election.note_trouble(now, DiskTrouble::Fails);
         }
+
         let sharing = &mut self.fitness.shared_disk;
         if let (true, Some(view)) = (sharing.awaits(id), self.supers.view())
             && let Some(event) =

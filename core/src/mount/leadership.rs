@@ -77,7 +77,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     ///
     /// After `Lead`, this host counts as leading until the platform calls
     /// [`stepped_down`](Self::stepped_down). Until then its clean stop (R9) is not written, and
-    /// this node does not become a candidate (R3).
+    /// this node does not become a candidate, because it may have only one ballot (R3).
     pub fn leadership(&self, now: Instant) -> Leadership {
         let (Some(served), Some(election), false) = (&self.served, &self.election, self.has_ended()) else {
             return Leadership::None;
@@ -104,12 +104,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !matches!(asked, Leadership::StepDown { ballot: asked, .. } if asked == ballot) {
             return;
         }
+
         if remains == Remains::Something {
             return self.end_not_stepped_down();
         }
         let Some(then) = served.platform.end() else {
             return;
         };
+
         self.has_input = true;
         match then {
             AfterStepDown::Stop => {}
@@ -138,6 +140,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         else {
             return;
         };
+
         match served.platform {
             PlatformRole::Idle => self.resign_and_hold_off(now),
             PlatformRole::Leading => served
@@ -210,6 +213,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !self.is_leaving() && self.client.ended().is_none() {
             self.events.begin_unmounting();
         }
+
         let by = now + step_down_time;
         match &mut self.served {
             Some(served) if served.platform_acts() => {
@@ -261,6 +265,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(served) = &mut self.served else {
             return false;
         };
+
         let begins = served.server == ServerPhase::Starting;
         if begins {
             served.server = ServerPhase::Serving;
@@ -281,6 +286,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         else {
             return false;
         };
+
         served.server = ServerPhase::Stopping;
         let by = now + DEPOSED_TIME + self.client.config().write_time_max;
         served.platform.request_step_down(by, AfterStepDown::Stop);

@@ -40,6 +40,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             Lifecycle::ShuttingDown { how, .. } if self.served.is_none() && !self.has_live_ballot() => how,
             Lifecycle::Mounted | Lifecycle::ShuttingDown { .. } => Unmounted::Forced,
         };
+
         self.client.force();
         self.server.abort();
         self.lifecycle = Lifecycle::Ended(how);
@@ -66,6 +67,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .or(abandoned.then_some(Unmounted::Superseded))
                 .or(no_server.then_some(self.client.unless_evicted(Unmounted::LeftRecord)));
             let Some(how) = how else { return };
+
             let config = self.client.config();
             // A leader that has just fenced another one must wait for W before it can stop cleanly.
             let until = config
@@ -74,6 +76,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.lifecycle = Lifecycle::ShuttingDown { how, until };
             self.client.force();
         }
+
         let Lifecycle::ShuttingDown { how, .. } = self.lifecycle else {
             return;
         };
@@ -82,14 +85,17 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.lifecycle = Lifecycle::Ended(self.final_outcome(how));
             return;
         }
+
         let drains = self.served.is_some() && self.server.has_released_all() && !self.server.is_drained();
         if drains && matches!(how, Unmounted::Farewell | Unmounted::Barrier) {
             return;
         }
+
         if let Some(election) = &mut self.election {
             election.leave(now);
         }
         self.poll_machines(now);
+
         let election_off = self.election.as_ref().is_none_or(|election| election.is_off());
         if election_off && self.served.is_none() && self.server.is_off() {
             self.lifecycle = Lifecycle::Ended(self.final_outcome(how));

@@ -178,6 +178,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         election: impl FnOnce(&Config, &mut Entropy) -> Option<Election>,
     ) -> Self {
         assert!(config.check().is_ok(), "a configuration that works");
+
         let client = Entropy::new(entropy.draw());
         let server = Entropy::new(entropy.draw());
         let election = election(config, entropy);
@@ -186,6 +187,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             voter: None,
             ..*config
         };
+
         Self {
             client: Client::new(now, *config, client),
             election,
@@ -370,6 +372,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.events.refuse_volume();
             self.lifecycle = Lifecycle::Ended(Unmounted::NeverMounted);
         }
+
         if !self.has_ended() {
             self.has_input = false;
             self.poll_machines(now);
@@ -396,6 +399,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if self.has_ended() {
             return None;
         }
+
         if let Some(request) = self
             .election
             .as_mut()
@@ -403,6 +407,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             return Some(request);
         }
+
         let may_act = self.may_act(now);
         let id = self.server_ids.next_id();
         let config = self.client.config();
@@ -413,10 +418,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             return Some(request);
         }
+
         #[cfg(feature = "store")]
         if may_act && let Some(request) = self.server.poll_backend_disk(now, buffer) {
             return Some(request);
         }
+
         if !self.client.wants_reading() {
             return self.poll_search(now);
         }
@@ -435,6 +442,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.has_input = true;
             self.client.handle_closed(now, ConnId::LOCAL);
         }
+
         loop {
             match self.client.poll_net() {
                 Some(NetRequest::Close(ConnId::LOCAL)) => self.handle_closed(now, ConnId::LOCAL),
@@ -465,6 +473,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             if conn != ConnId::LOCAL {
                 return Some((conn, length));
             }
+
             self.has_input = true;
             let message = &mut buffer[..length];
             match from_client {
