@@ -62,6 +62,7 @@ impl RegionScan {
         if self.issued != Some(id) {
             return false;
         }
+
         self.issued = None;
         match outcome {
             DiskOutcome::Failed(DiskError::Medium) => self.bad_blocks += 1,
@@ -71,6 +72,7 @@ impl RegionScan {
             }
             DiskOutcome::Read(_) | DiskOutcome::Done => {}
         }
+
         let has_too_many = self.bad_blocks > BAD_BLOCKS_MAX;
         self.next = (self.next + 1) % REGION_BLOCKS as u8;
         if self.next == 0 {

@@ -143,12 +143,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let now = platform.now();
         self.check_platform_contract(now, platform);
         self.poll(now);
+
         self.dispatch_leadership(platform);
         let right = self.writes_until(platform.now());
         platform.guard(right.map(|(_, until)| until));
+
         while let Some(event) = self.poll_event() {
             platform.tell(event);
         }
+
         self.dispatch_net(platform);
         self.dispatch_messages(platform);
         #[cfg(feature = "store")]
@@ -158,12 +161,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             platform.entrust(conn, &proof);
         }
+
         let may_fence = !platform.has_power_fence() || self.await_fence_attempts(platform.now());
         while may_fence && let Some(request) = &self.poll_fence(platform.now()) {
             if let Some(outcome) = platform.fence(request) {
                 self.handle_fence(platform.now(), request.victim.ballot, outcome);
             }
         }
+
         loop {
             #[cfg(feature = "voter")]
             platform.prepare_disk(|now| self.is_write_due(now));
@@ -174,6 +179,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             let Some(request) = self.poll_disk(now, buffer) else {
                 break;
             };
+
             // The store's reads are not timed, because they may queue up even on a healthy disk.
             let is_timed = matches!(Owner::of(request.id()), Some(Owner::Election | Owner::Client));
             if let (true, Some(election)) = (is_timed, &mut self.election) {
@@ -181,6 +187,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             platform.disk(request);
         }
+
         match self.lifecycle {
             Lifecycle::Ended(how) => Some(how),
             Lifecycle::Mounted | Lifecycle::ShuttingDown { .. } => None,
@@ -197,7 +204,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// cannot end without a leader.
     pub fn fence_status(&self, victim: Ballot, start: Instant) -> FenceStatus {
         let is_leaving = self.lifecycle != Lifecycle::Mounted
-            || self.is_leaving() && self.client.config().unmount_time_max.is_some();
+            || (self.is_leaving() && self.client.config().unmount_time_max.is_some());
         match &self.election {
             Some(election) if !is_leaving => election.fence_status(victim, start),
             _ => FenceStatus::Leaving,
@@ -229,11 +236,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.election
             .as_ref()
             .is_some_and(|election| election.is_write_due())
-            || self.may_act(now)
+            || (self.may_act(now)
                 && self
                     .supers
                     .writer()
-                    .is_some_and(|writer| self.server.is_write_due(writer))
+                    .is_some_and(|writer| self.server.is_write_due(writer)))
     }
 
     fn check_platform_contract(&mut self, now: Instant, platform: &mut impl Platform) {
@@ -270,6 +277,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             // Arm the watchdog before the service starts: the host may freeze until the lease has expired.
             platform.guard(Some(until));
         }
+
         // The clock is read again, because no watchdog has covered a freeze up to here.
         let leadership = self.leadership(platform.now());
         let remains = platform.follow(leadership);
@@ -286,13 +294,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
             let Some(request) = &self.poll_net(platform.now()) else {
                 return;
             };
+
             #[cfg(feature = "store")]
             if let &NetRequest::Close(conn) = request
-                && (Some(conn) == timed_out || conn == ConnId::CLIENT && self.client.has_given_up())
+                && (Some(conn) == timed_out || (conn == ConnId::CLIENT && self.client.has_given_up()))
             {
                 platform.abort_connection(conn);
                 continue;
             }
+
             let begun = platform.net(*request);
             match (request, begun) {
                 (NetRequest::Listen(_), listens) => self.handle_listening(platform.now(), listens),
@@ -311,6 +321,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 self.handle_closed(platform.now(), conn);
             }
         }
+
         // More messages may be pending, so the next turn is due at once.
         self.has_input = true;
     }

@@ -72,6 +72,7 @@ impl SharedDiskCheck {
         if (self.is_shared == Some(true) && !watches) || self.issued.is_some() || now < self.search_at {
             return None;
         }
+
         self.issued = Some(id);
         Some(DiskRequest::Read {
             id,
@@ -101,6 +102,7 @@ impl SharedDiskCheck {
             } else {
                 SEARCH_INTERVAL
             };
+
         let bytes = match outcome {
             DiskOutcome::Read(bytes) => bytes,
             DiskOutcome::Failed(DiskError::Medium) => &[],
@@ -111,6 +113,7 @@ impl SharedDiskCheck {
                 return None;
             }
         };
+
         match &TableBlock::decode(bytes, self.block(state), state.volume, config.checksum) {
             Ok(block) => {
                 if let Some(is_evicted) = block.is_evicted(config.rid) {
@@ -126,17 +129,20 @@ impl SharedDiskCheck {
             }
             Err(_) => self.is_unsure = true,
         }
+
         self.next += 1;
         if self.next < 2 * state.geometry.clients_max.div_ceil(CLIENTS_PER_BLOCK as u32) {
             return None;
         }
         self.next = 0;
         self.search_at = again;
+
         // A false alarm would leave the cluster without a standby, so report only a certain result.
         let is_unsure = core::mem::take(&mut self.is_unsure);
         if is_unsure || self.is_shared.is_some() {
             return None;
         }
+
         let server = server?;
         self.is_shared = Some(false);
         Some(Event::Fault(Fault::DiskNotShared { server }))

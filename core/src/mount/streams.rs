@@ -26,6 +26,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             caller.take(message.body).map_err(|BadFrame| Violation)
         };
+
         self.client
             .handle_bytes_with_stream(now, self.supers.view(), conn, bytes, &mut stream)
     }
@@ -46,6 +47,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .client
             .stream_conn()
             .filter(|&conn| is_writable(platform, conn))?;
+
         let now = platform.now();
         let length = self
             .client
@@ -53,6 +55,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         // The client disconnects when its keys are exhausted.
         self.has_input |= self.client.stream_conn().is_none();
         let length = length?;
+
         if conn == ConnId::LOCAL {
             self.has_input = true;
             self.server
@@ -69,12 +72,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !self.may_act(now) {
             return None;
         }
+
         let conn = self
             .server
             .choose_stream(&mut |conn| is_writable(platform, conn))?;
         let Some(length) = self.server.transmit_stream(now, conn, platform.message_buffer()) else {
             return Some(());
         };
+
         if conn == ConnId::LOCAL {
             self.has_input = true;
             self.give_to_client(now, conn, &mut platform.message_buffer()[..length]);

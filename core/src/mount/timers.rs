@@ -64,12 +64,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if let Some(at) = self.due_at(Timer::Input) {
             return Some(at);
         }
+
         let mut next = self.server.next_deadline();
         lower(&mut next, self.client.next_deadline(self.supers.view()));
         if let Some(election) = &self.election {
             lower(&mut next, election.next_deadline());
             lower(&mut next, Some(election.disk_watch_due()));
         }
+
         for &timer in &[Timer::Seeking, Timer::Settled, Timer::StepDown, Timer::Shutdown] {
             // These two timers stay due after a poll has acted on them.
             let wakes_once = matches!(timer, Timer::Seeking | Timer::Settled);

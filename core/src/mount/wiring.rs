@@ -24,12 +24,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.polled_at = now;
         #[cfg(all(feature = "store", feature = "voter"))]
         self.use_seat_when_quiet(now);
+
         self.start_or_stop_server(now);
         let may_act = self.may_act(now);
         self.server.poll(now, may_act);
         self.forget_ended_leadership(now);
         self.release_evicted(now, may_act);
         self.update_leader_facts(now);
+
         let local = match self.served {
             Some(served) if self.server.state() == State::Serving => Some(served.ballot),
             _ => None,
@@ -37,10 +39,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.set_local_server(now, local);
         self.watch_fitness(now);
         self.client.poll(now, self.supers.view());
+
         self.join_or_leave_election(now);
         if let Some(election) = &mut self.election {
             election.poll(now);
         }
+
         let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
         self.client.poll_farewell(votes && self.served.is_none());
     }
@@ -77,9 +81,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             _ => None,
         };
+
         let admitted = self.client.welcome().is_some_and(|welcome| welcome.voter);
         if let Some(election) = &mut self.election {
-            // A voter that was denied a voter slot must wait before its first write, like a new one (A5).
+            // A voter that was denied a voter slot must wait before its first write, like a new one, because
+            // only a limited number of voters may take part in an election (A5).
             election.set_admitted(admitted);
             if let (Some((_, Some(_))), None) = (self.client.connected_to(), lost) {
                 election.reached_server();
@@ -105,6 +111,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             return true;
         }
+
         let Some(view) = self.supers.view() else {
             return false;
         };
@@ -152,6 +159,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                     } else {
                         election.settles_at()
                     };
+
                     self.server.expect_late_write(now, quiet_at);
                     election.set_server_off(now, false);
                     self.served = Some(ServedBallot::begin(ballot));
@@ -203,17 +211,20 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(election) = &mut self.election else {
             return;
         };
+
         if begins {
             // The recovery does not wait for a node that was fenced.
             for rid in election.fenced_predecessors() {
                 self.server.remove_fenced(rid);
             }
         }
+
         let bell = election.bell_since();
         if bell != self.pinged {
             self.pinged = bell;
             self.server.ping_voters();
         }
+
         let wrote = |rid| election.wrote_since(rid, Instant(0));
         // These counts may visit every client, and are needed only while the doorbell rings.
         let (refused, in_reach) = match bell {

@@ -20,8 +20,8 @@ pub struct Config {
     pub boot: BootId,
     /// The settings of a voter; `None` for a plain client.
     pub voter: Option<VoterConfig>,
-    /// W: the longest time that a live process's write may take (A3). Every disk request must complete or
-    /// time out within it.
+    /// W: the longest time that a live process's write may take. A write lands within W, or never (A3).
+    /// Every disk request must complete or time out within it.
     pub write_time_max: Duration,
     /// Blocks that one disk request may span, 1 to [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     pub transfer_blocks: u32,
@@ -162,6 +162,7 @@ impl Config {
         if !(1..=crate::bounds::TRANSFER_BLOCKS_MAX).contains(&self.transfer_blocks) {
             return Err(ConfigError::TransferBlocks(self.transfer_blocks));
         }
+
         let voter = self.voter.as_ref();
         let lease = voter.and_then(|voter| voter.lease);
         let positive = |name, time| match time {
@@ -172,11 +173,13 @@ impl Config {
         positive("silence_max", self.silence_max)?;
         positive("recovery_time", self.recovery_time)?;
         lease.map_or(Ok(()), |lease| positive("lease", lease))?;
+
         let linger = voter.map_or(Duration::ZERO, |voter| voter.linger);
         let quiet = lease.unwrap_or(Duration::ZERO) + linger + self.write_time_max;
         if quiet.as_millis_ceil() > u64::from(QUIET_MS_MAX) {
             return Err(ConfigError::QuietTime);
         }
+
         Ok(())
     }
 

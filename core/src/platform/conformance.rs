@@ -141,6 +141,7 @@ impl Conformance {
         if self.state != State::Due {
             return None;
         }
+
         self.ids += 1;
         let id = IoId(self.ids);
         if self.phase == Phase::Write {
@@ -151,6 +152,7 @@ impl Conformance {
                 }
             }
         }
+
         self.state = State::Issued(id, now);
         Some((self.side(), self.request(id)))
     }
@@ -187,6 +189,7 @@ impl Conformance {
         if took > self.limit {
             return Err(Violation::Late { side, request, took });
         }
+
         let reads = matches!(request, DiskRequest::Read { .. });
         match outcome {
             DiskOutcome::Failed(error) => Err(Violation::Failed { side, request, error }),
@@ -202,6 +205,7 @@ impl Conformance {
         if self.phase == Phase::Warm {
             return Ok(());
         }
+
         for (index, block) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
             let words = block.chunks_exact(8);
             if !self.pattern(index as u64).map(u64::to_le_bytes).eq(words) {
@@ -236,6 +240,7 @@ impl Conformance {
                 Phase::Warm
             }
         };
+
         if self.round == ROUNDS {
             State::Ended(Ok(()))
         } else {

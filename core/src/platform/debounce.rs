@@ -84,12 +84,14 @@ impl LinkDebouncer {
             self.memory_us = 0;
             self.is_flapping = false;
         }
+
         let was_lost = self.downtime.0 >= grace.0.max(1);
         if !is_up {
             self.is_flapping |= was_lost && !self.is_down;
             self.memory_us = MEMORY_US;
         }
         self.is_down = !is_up;
+
         let restore_us = match (was_lost, self.is_flapping) {
             (false, _) => 0,
             (true, false) => RESTORE_US,

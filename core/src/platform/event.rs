@@ -227,7 +227,7 @@ pub enum GaveUp {
     ServerFailed,
 }
 
-/// Why a predecessor is known to issue no more writes (R7).
+/// Why a predecessor is known to issue no more writes, which a winner must ensure before it serves (R7).
 #[doc(alias = "quiesced")]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -99,6 +99,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(backend) = parts.service.backend() else {
             return;
         };
+
         let first = state.geometry.reserved;
         let blocks = state.geometry.reserved_blocks;
         backend.start(&Site {
@@ -109,12 +110,14 @@ impl<M: Memory, S: Service> Server<M, S> {
             clients: state.geometry.clients_max,
             checksum: parts.config.checksum,
         });
+
         let timeouts = Timeouts {
             recovery_time: parts.config.recovery_time,
             silence_max: parts.config.silence_max,
             write_time_max: parts.config.write_time_max,
         };
         backend.handle_membership(Membership::Started(now, timeouts));
+
         let run = &mut parts.run.backend;
         run.state = BackendState::Starting;
         run.first = first.0;
@@ -147,6 +150,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if finishes_by.is_some_and(|until| now >= until || !may_act) {
             return self.stop_backend();
         }
+
         // A client whose record was lost may still return.
         let knows_clients = parts.state == State::Serving && !parts.readmits_unknown(now);
         let Some(backend) = parts.run.backend.active(parts.service) else {
@@ -155,6 +159,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !may_act {
             return;
         }
+
         let clients = &*parts.clients;
         let is_mounted =
             |rid| index::find(clients, rid).is_some_and(|slot| clients[slot as usize].in_service);
@@ -163,6 +168,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if backend.take_restart() {
             parts.restart_streams(now);
         }
+
         match phase {
             Phase::Starting => {}
             Phase::Running | Phase::Unavailable if finishes_by.is_some() => {}
@@ -192,6 +198,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let buffer = &mut buffer[..parts.config.transfer_blocks as usize * BLOCK_BYTES];
         let backend = run.active(parts.service)?;
         let transfer = backend.poll_disk(now, buffer)?;
+
         if cfg!(feature = "store-large") {
             run.blocks = run.blocks.max(backend.grown_blocks());
         }
@@ -200,10 +207,12 @@ impl<M: Memory, S: Service> Server<M, S> {
                 || transfer.first.saturating_add(transfer.count.into()) <= run.blocks,
             "a backend stays within its blocks"
         );
+
         run.outstanding += 1;
         let id = run.next_io_id(&transfer);
         let first = Transfer::locate(BlockNo(run.first), transfer.first);
         let count = transfer.count;
+
         Some(match transfer.action {
             Action::Read => DiskRequest::Read {
                 id,
@@ -226,9 +235,11 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(parts) = self.parts() else { return };
         let run = &mut parts.run.backend;
         run.outstanding = run.outstanding.saturating_sub(1);
+
         if let Some(backend) = run.active(parts.service) {
             backend.handle_disk(now, id.0 as u8, outcome);
         }
+
         if id.0 & WRITE_FLAG != 0 && outcome != DiskOutcome::Done {
             let quiet_at = now + parts.config.write_time_max;
             parts.run.timers.set(Timer::Quiet, quiet_at);
@@ -260,6 +271,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let length = parts.run.backend.active(parts.service)?.give(&mut body)?;
         let length =
             transmit::response(Command::STREAM, Status::Ok, RequestId(0), &body[..length]).encode(buffer)?;
+
         let slot = slots::slot(conn, parts.slots.len())?;
         let encrypted = parts.slots[slot as usize].crypto.encrypt(buffer, length);
         if encrypted.is_none() {
@@ -287,6 +299,7 @@ impl<S: Service> Parts<'_, S> {
             (MemberState::EvictedVoter | MemberState::Leaving, _) => return Ok(()),
             _ => return Err(Violation),
         };
+
         let run = &self.run.backend;
         match run
             .active(self.service)

@@ -113,6 +113,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             // A plain client is never a server. This lets the compiler leave the code out.
             return None;
         }
+
         let run = self.run.as_mut()?;
         let (clients, slots) = self.memory.slots();
         let client_count = clients.len().min(run.layout.clients() as usize);
@@ -143,12 +144,14 @@ impl<M: Memory, S: Service> Server<M, S> {
         let _ = self.events.push_back(event);
     }
 
-    /// Starts the server once the superblock, `state`, names `ballot` as the leader (R8).
+    /// Starts the server once this node has claimed the superblock (R8), so that `state` names `ballot` as
+    /// the leader.
     ///
     /// # Panics
     /// If the server is not off.
     pub fn start(&mut self, now: Instant, state: &SuperBlock, ballot: Ballot, server_addr: SocketAddr) {
         assert!(self.is_off(), "the server is off");
+
         let (clients, slots) = self.memory.slots();
         self.conns = Conns::new(slots, clients.len());
         let identity = KeyPair::draw(&mut self.entropy);
@@ -157,6 +160,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.state = State::Starting;
         #[cfg(feature = "store")]
         self.start_backend(now, state, ballot);
+
         let memory = u32::try_from(self.memory.slots().0.len()).unwrap_or(u32::MAX);
         if memory < volume {
             self.too_small = !self.memory.is_allocation_pending();
@@ -170,11 +174,13 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !matches!(self.state, State::Starting | State::Serving) {
             return;
         }
+
         #[cfg(feature = "store")]
         self.finish_backend(now, announce);
         self.end_service();
         self.state = State::Stopping;
         self.listener.close();
+
         let Some(parts) = self.parts() else { return };
         let stop_by = if announce { now + RESIGNING_TIME } else { now };
         parts.run.timers.set(Timer::Stop, stop_by);
@@ -196,6 +202,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if self.state == State::Off {
             return;
         }
+
         #[cfg(feature = "store")]
         self.stop_backend();
         self.end_service();
@@ -234,6 +241,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     ) {
         let Some(parts) = &mut self.parts() else { return };
         let completed = parts.handle_disk(now, writer, id, outcome);
+
         if matches!(
             completed,
             DiskCompletion::WriteFailed(_) | DiskCompletion::OneCopyFailed
@@ -253,6 +261,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if self.state != State::Starting || self.listener != Listener::Opening {
             return;
         }
+
         let given_up = match listens {
             Ok(()) => {
                 self.listener = Listener::Open;
@@ -286,6 +295,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if self.listener != Listener::Open {
             return None;
         }
+
         let (_, slots) = self.memory.slots();
         let slot = self.conns.open(now, slots)?;
         Some(slots::conn_id(slot, slots.len()))
@@ -296,6 +306,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if self.state != State::Serving {
             return None;
         }
+
         let (_, slots) = self.memory.slots();
         self.conns.open_local(now, slots, own)?;
         Some(ConnId::LOCAL)
@@ -323,6 +334,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(slot) = slots::slot(conn, parts.slots.len()) else {
             return bytes.len();
         };
+
         let mut used = 0;
         loop {
             if matches!(parts.slots[slot as usize].role, Role::Free | Role::Closing) {
@@ -344,6 +356,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub fn poll(&mut self, now: Instant, may_act: bool) {
         #[cfg(feature = "store")]
         self.poll_backend(now, may_act);
+
         let Some(parts) = &mut self.parts() else { return };
         parts.run.timers.expire(Timer::Quiet, now);
         match parts.state {
@@ -375,6 +388,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !parts.run.is_loaded() {
             return;
         }
+
         let published = parts.run.publisher.is_published;
         match self.listener {
             Listener::Closed => {
@@ -400,6 +414,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.state = State::Serving;
         let Some(parts) = &mut self.parts() else { return };
         parts.begin_to_serve(now);
+
         let ballot = parts.run.ballot;
         let addr = parts.run.publisher.addr;
         if parts.is_service_delayed() {
@@ -458,6 +473,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             }
             Listener::Closed | Listener::Opening | Listener::Open => {}
         }
+
         // A server that was never started does not touch its memory.
         self.run.as_ref()?;
         let (_, slots) = self.memory.slots();
@@ -500,6 +516,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if let (State::Starting, Table::Loading(loader)) = (self.state, &run.table) {
             lower(&mut next, loader.deadline());
         }
+
         if matches!(self.state, State::Starting | State::Serving)
             && let Some((since, _)) = self.conns.oldest_unauthenticated(self.memory.slots().1)
         {

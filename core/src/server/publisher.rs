@@ -81,6 +81,7 @@ impl Publisher {
         if self.is_published && writer.is_undone() {
             self.begin(Update::Publish);
         }
+
         if self.update.is_some() && !core::mem::replace(&mut self.begun, true) {
             writer.start(|state| {
                 state.server_addr = Some(self.addr);
@@ -88,13 +89,14 @@ impl Publisher {
                 state.unmount_barrier = self.barrier;
             });
         }
+
         self.update.is_some() && writer.is_due()
     }
 
     /// Like `is_due`, without starting the update.
     #[cfg(feature = "voter")]
     pub(super) const fn is_write_due(&self, writer: &SuperWriter) -> bool {
-        self.update.is_some() || self.is_published && writer.is_undone()
+        self.update.is_some() || (self.is_published && writer.is_undone())
     }
 
     /// Ends the update that the writer has completed, and returns its purpose.

@@ -194,6 +194,7 @@ impl Run {
         if self.backend.is_outstanding() {
             return true;
         }
+
         let table = match &self.table {
             Table::Loading(loader) => loader.is_outstanding(),
             Table::Ready(committer) => committer.is_outstanding(),
@@ -226,6 +227,7 @@ impl<S: Service> Parts<'_, S> {
         {
             return self.handle_table(now, id, outcome);
         }
+
         match writer.handle_disk(id, outcome) {
             None => DiskCompletion::Fine,
             Some(Ok(())) => {
@@ -291,6 +293,7 @@ impl<S: Service> Parts<'_, S> {
             if !core::mem::take(&mut client.in_this_group) || client.in_next_group {
                 continue;
             }
+
             match client.state {
                 MemberState::Arriving => {
                     client.state = MemberState::Mounted;
@@ -316,6 +319,7 @@ impl<S: Service> Parts<'_, S> {
                 MemberState::Free | MemberState::Mounted => {}
             }
         }
+
         self.run.farewells.changed = true;
     }
 
@@ -325,15 +329,18 @@ impl<S: Service> Parts<'_, S> {
             self.run.recovery.records_lost = true;
             self.try_emit(Event::Fault(Fault::TableDamaged(at)));
         }
+
         let layout = self.run.layout;
         index::build(self.clients);
         let repair = repair | self.delete_duplicates();
         self.run.table = Table::Ready(Committer::new(layout, seq, repair));
+
         if self.run.timers.is_set(Timer::PredecessorQuiet)
             && let Table::Ready(committer) = &mut self.run.table
         {
             committer.overtake_predecessor(self.run.ballot.term, self.clients);
         }
+
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
             self.run.recovery.count(client);
@@ -357,6 +364,7 @@ impl<S: Service> Parts<'_, S> {
             let Some(other) = index::find(self.clients, record.rid).filter(|&found| found != slot) else {
                 continue;
             };
+
             // Keep the evicted record, because an eviction is permanent.
             let duplicate = if record.evicted { other } else { slot };
             index::remove(self.clients, duplicate);
@@ -377,6 +385,7 @@ impl<S: Service> Parts<'_, S> {
         let expected = self.run.timers.due_at(Timer::PredecessorQuiet).if_ever();
         let predecessors_quiet_at = expected.unwrap_or(now).max(now + self.config.write_time_max);
         self.run.timers.set(Timer::TableRenewal, predecessors_quiet_at);
+
         self.update_client_counts(now);
         self.schedule_scan(now);
         self.run.farewells.changed = true;
@@ -403,11 +412,13 @@ impl<S: Service> Parts<'_, S> {
         if !may_act {
             return None;
         }
+
         if self.run.publisher.is_due(writer) {
             let leader = voter.map(|voter| PackedEntry::from(&voter.entry(self.config, self.run.ballot)));
             self.run.publisher.issued = Some(id);
             return writer.poll_disk(id, limit, self.config.checksum, leader.as_ref(), buffer);
         }
+
         let Table::Ready(committer) = &mut self.run.table else {
             return None;
         };
@@ -417,6 +428,7 @@ impl<S: Service> Parts<'_, S> {
         if committer.is_idle() && self.run.timers.expire(Timer::PredecessorQuiet, now) {
             committer.predecessor_writes = false;
         }
+
         let blocks = (buffer.len() / BLOCK_BYTES).min(self.config.transfer_blocks as usize);
         committer.poll_disk(id, limit, self.clients, &mut buffer[..blocks * BLOCK_BYTES])
     }
@@ -446,6 +458,7 @@ impl<M: super::Memory, S: Service> super::Server<M, S> {
         {
             return true;
         }
+
         parts.run.publisher.is_write_due(writer)
             || matches!(&parts.run.table, Table::Ready(committer) if committer.is_write_due())
     }

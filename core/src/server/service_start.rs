@@ -46,6 +46,7 @@ impl<S: Service> Parts<'_, S> {
         if !self.is_service_delayed() || !self.run.timers.expire(Timer::ServiceStart, now) {
             return;
         }
+
         self.service.started(self.run.ballot);
         self.run.free_from = 0;
         for slot in 0..self.clients.len() {
@@ -58,6 +59,7 @@ impl<S: Service> Parts<'_, S> {
                 self.notify_client_gone(slot as u32);
             }
         }
+
         self.resume_requests();
     }
 

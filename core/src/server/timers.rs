@@ -38,6 +38,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if let Some(backend) = self.service.backend() {
             backend.expect_late_writes(until);
         }
+
         if let Some(run) = &mut self.run
             && now < until
         {

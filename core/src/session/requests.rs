@@ -89,6 +89,7 @@ impl Requests {
         if !is_in_window || !free || body.len() > REQUEST_KEPT_BYTES {
             return None;
         }
+
         let kept = &mut self.entries[ring_index(id)];
         *kept = Entry {
             id,
@@ -132,6 +133,7 @@ impl Requests {
         });
         let unsent = least(unsent, |kept| kept.id)?;
         unsent.state = State::Sent;
+
         // Decided for each transmission, because a failover may bring another kind of leader.
         #[cfg(feature = "store")]
         if unsent.is_admin && self.withholds_admin {

@@ -121,6 +121,7 @@ impl Window {
         if !self.admits(id)? {
             return Ok(Arrival::Ignored);
         }
+
         let exchange = &mut self.exchanges[ring_index(id)];
         match exchange.state {
             // The original may have come on an earlier connection, but the response belongs on this one.
@@ -131,6 +132,7 @@ impl Window {
             }
             State::Empty | State::TooLongToKeep => {}
         }
+
         *exchange = Exchange {
             command,
             state: State::Waiting,
@@ -151,6 +153,7 @@ impl Window {
             State::Waiting => execute,
             state => state == State::Due,
         })?;
+
         let bytes = &exchange.bytes[..usize::from(exchange.length)];
         Some(match exchange.state {
             State::Waiting => Due::Execute(id, exchange.command, bytes),
@@ -169,6 +172,7 @@ impl Window {
     pub(crate) fn cache_response(&mut self, id: RequestId, status: Status, body: &[u8]) {
         let exchange = &mut self.exchanges[ring_index(id)];
         assert!(exchange.state == State::Waiting, "only what arrived is answered");
+
         exchange.status = status;
         if body.len() > ANSWER_KEPT_BYTES {
             exchange.state = State::TooLongToKeep;

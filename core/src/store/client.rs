@@ -250,12 +250,14 @@ impl LaneState {
         if !self.is_busy || (self.is_paused && self.sent.is_none() && !self.is_requested_resend) {
             return None;
         }
+
         let request = request();
         let offset = self.sent.unwrap_or(0);
         let lacks_session = self.sent.is_none() && session == Session::Unopened && self.session == 0;
         self.opens_session |=
             lacks_session && Parsed::read(request).is_some_and(|request| request.needs_dedup());
         let request = if self.opens_session { OPEN } else { request };
+
         let rest = request.get(offset..).unwrap_or_default();
         let bytes = &rest[..rest.len().min(PART_BYTES)];
         if self.sent.replace(offset + bytes.len()).is_none() {
@@ -274,6 +276,7 @@ impl LaneState {
                 bytes,
             });
         }
+
         if !bytes.is_empty() {
             let offset = offset as u32;
             return Some(ClientFrame::More { offset, bytes });
@@ -308,6 +311,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         if self.application.takes_bare_items() && core::mem::take(&mut self.announces_bare_items) {
             return Some(TAKES_BARE_ITEMS.encode(0, frame));
         }
+
         while self.due != 0 {
             let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
@@ -315,6 +319,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 self.announces_bare_items = self.application.takes_bare_items();
                 return Some(ClientFrame::Greeting.encode(0, frame));
             }
+
             let request = || self.application.request(Lane(lane as u8));
             if let Some(outgoing) = self.lanes[lane as usize].next_frame(self.session, request) {
                 self.next = lane + u32::from(!self.is_in_burst(Lane(lane as u8)));
@@ -330,6 +335,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         let state = self.lanes.get_mut(usize::from(lane)).ok_or(BadFrame)?;
         let lane = Lane(lane);
         let open_ticket = state.is_busy.then_some(state.ticket);
+
         match incoming {
             ServerFrame::Resend => {
                 let state = self.touch_lane(lane);
@@ -362,6 +368,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 if self.session == Session::Open(state.session) {
                     self.session = Session::Unopened;
                 }
+
                 // A new session cannot deduplicate against the old one (S8). So retry only a request that
                 // was never applied: no earlier connection carried it, and no part of a response arrived.
                 if state.may_be_applied || state.mark.is_some() {
@@ -393,6 +400,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                         state.skipped_block = Some(block);
                     }
                 })?;
+
                 each_piece(pieces, encodings, |piece| match piece {
                     Received::Piece(piece) => self.application.piece(lane, piece),
                     Received::Key(part) => self.application.key_part(lane, part.offset, part.bytes),

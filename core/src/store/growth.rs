@@ -142,6 +142,7 @@ impl<M: StoreMemory> Store<M> {
         } else if !self.rules.may_announce(present.planned, new) {
             return Err(GrowthRefusal::Unfinished);
         }
+
         growth.step = Step::Announce(new);
         growth.due_at = Some(Instant(0));
         growth.blocks = growth.blocks.max(new.blocks());
@@ -159,6 +160,7 @@ impl<M: StoreMemory> Store<M> {
             return;
         };
         growth.due_at = None;
+
         let Lifecycle::Running(run) = &mut self.lifecycle else {
             if !matches!(&self.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry()) {
                 growth.needs_restart |= growth.pauses();
@@ -166,10 +168,12 @@ impl<M: StoreMemory> Store<M> {
             }
             return;
         };
+
         let is_closed = run.phase() == Phase::Off;
         let Some(mut engine) = run.engine(self.memory.areas(), &mut self.notices) else {
             return;
         };
+
         if let Some(layout) = engine.disk.needed_layout()
             && growth.outstanding == 0
             && !is_closed
@@ -185,6 +189,7 @@ impl<M: StoreMemory> Store<M> {
             self.run(now, context, Recovery::after_epoch_record(), &opening);
             return self.poll_growth(now);
         }
+
         growth.step = match growth.step {
             Step::Announce(_) if !engine.is_serving() => Step::Idle,
             // The new generation takes another block set, which brings the reuse of a predecessor's set
@@ -267,10 +272,12 @@ impl<M: StoreMemory> Store<M> {
         if tag != GROWTH_TAG {
             return false;
         }
+
         let (Some(issued), Lifecycle::Running(run)) = (growth.issued.take(), &mut self.lifecycle) else {
             return true;
         };
         growth.due_at = Some(now);
+
         if let Step::Commit(_, written) = &mut growth.step {
             *written += u64::from(issued.count);
             if let Some(error) = outcome.write_error() {

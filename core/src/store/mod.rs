@@ -318,6 +318,7 @@ impl<M: StoreMemory> Store<M> {
         if let Some(failure) = run.stuck_failure() {
             return Some(failure);
         }
+
         let root = run.corrupt_root()?;
         // The cached page may be intact, and the next write then replaces the corrupt block.
         let engine = run.engine(self.memory.areas(), &mut self.notices)?;
@@ -425,6 +426,7 @@ impl<M: StoreMemory> Backend for Store<M> {
 
     fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
         self.finish_opening(now);
+
         // Growth needs a gap between checkpoints, and under load the scheduler leaves none. So poll it
         // first too.
         self.poll_growth(now);
@@ -437,6 +439,7 @@ impl<M: StoreMemory> Backend for Store<M> {
                 }
             }
         }
+
         self.poll_growth(now);
         self.phase()
     }
@@ -496,6 +499,7 @@ impl<M: StoreMemory> Backend for Store<M> {
             Lifecycle::Opening(opening) => opening.poll_disk(now, blocks.len() as u64),
             _ => self.poll_disk_with_growth(now, blocks),
         };
+
         if let Some(growth) = self.growth.get_mut() {
             growth.outstanding += u32::from(transfer.is_some());
         }
@@ -509,6 +513,7 @@ impl<M: StoreMemory> Backend for Store<M> {
         if let Lifecycle::Opening(opening) = &mut self.lifecycle {
             return opening.handle_disk(now, outcome);
         }
+
         let event = self
             .engine()
             .and_then(|mut engine| engine.handle_disk(now, tag, outcome));

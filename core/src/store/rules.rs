@@ -441,6 +441,7 @@ impl Rules {
     pub fn seat_number<H>(self, seat: u64, records: &Markers<H>, before: Option<u64>) -> Option<u64> {
         let number = |block_set: u64| self.marker_number(&records[block_set as usize]);
         let next = (0..TURNS).try_fold(0, |highest, block_set| Some(number(block_set)?.max(highest)))? + 1;
+
         let first = seat * SEAT_TURNS;
         let block_set = if !self.hold(Rule::OwnSeat) {
             next % TURNS
@@ -451,6 +452,7 @@ impl Rules {
                 None => first + u64::from(number(first + 1) <= number(first)),
             }
         };
+
         // The first number from `next` on that maps to this block set.
         Some(next + (block_set + TURNS - next % TURNS) % TURNS)
     }
@@ -475,7 +477,8 @@ impl Rules {
         let holds_fallback = found
             .fallback
             .is_some_and(|fallback| fallback % TURNS == block_set);
-        if found.newest >= own || !check_has_passed && self.hold(Rule::LookBeforeCopy) {
+
+        if found.newest >= own || (!check_has_passed && self.hold(Rule::LookBeforeCopy)) {
             AfterRoots::Stop
         } else if newest == block_set && self.hold(Rule::OtherTurn) {
             AfterRoots::OtherTurn

@@ -50,6 +50,7 @@ impl<S: Service> Parts<'_, S> {
             if self.slots[slot as usize].role == Role::Closing {
                 continue;
             }
+
             let more = sent.is_some() && self.slots[slot as usize].due != Due::default();
             self.conns.rotate(self.slots, slot, more);
             if let Some(length) = sent {
@@ -70,10 +71,12 @@ impl<S: Service> Parts<'_, S> {
             conn.last_seen = now;
             return self.send_handshake_reply(slot, buffer);
         }
+
         if conn.due.welcome {
             // The client was waiting for its record to be committed, so restart its idle timeout.
             conn.last_seen = now;
         }
+
         let length = self.next_message(slot, buffer)?;
         let encrypted = self.slots[slot as usize].crypto.encrypt(buffer, length);
         if encrypted.is_none() {
@@ -92,6 +95,7 @@ impl<S: Service> Parts<'_, S> {
         } else {
             Offer::WITHOUT_ADMIN
         };
+
         let (length, incompatible) = crypto.reply(&secret, identity, offer, self.entropy, buffer)?;
         if let Some(offer) = incompatible {
             self.try_emit(Event::Fault(Fault::PeerSpeaks(offer)));
@@ -112,12 +116,14 @@ impl<S: Service> Parts<'_, S> {
         if core::mem::take(&mut due.farewell) {
             return response(Command::FAREWELL, Status::Ok, conn.farewell, &[]).encode(buffer);
         }
+
         if due.responses {
             let sent = self.send_response(slot, buffer);
             if sent.is_some() {
                 return sent;
             }
         }
+
         let due = &mut self.slots[slot as usize].due;
         due.responses = false;
         #[cfg(feature = "store")]
@@ -147,6 +153,7 @@ impl<S: Service> Parts<'_, S> {
                 (client.record, client.may_vote())
             }
         };
+
         let welcome = Welcome {
             server: self.run.ballot,
             barrier: record.map_or(self.run.publisher.barrier, |record| record.barrier),
@@ -154,6 +161,7 @@ impl<S: Service> Parts<'_, S> {
             known: conn.known,
             ping_ms,
         };
+
         let mut body = [0; Welcome::BYTES];
         welcome.encode(&mut body);
         response(Command::GREETING, Status::Ok, RequestId(0), &body).encode(buffer)
@@ -167,6 +175,7 @@ impl<S: Service> Parts<'_, S> {
         };
         let rid = client.record?.rid;
         let mounted = client.is_mounted();
+
         match client.window.next_due(may_execute)? {
             session::Due::Answer(id, command, status, body) => {
                 let length = response(command, status, id, body).encode(buffer);

@@ -71,6 +71,7 @@ impl<S: Service> Parts<'_, S> {
         let Ok(greeting) = &Greeting::decode(body) else {
             return Err(Violation);
         };
+
         let refusal = if greeting.volume != self.run.layout.volume {
             Some(Status::WrongVolume)
         } else if greeting.format != VERSION {
@@ -84,6 +85,7 @@ impl<S: Service> Parts<'_, S> {
             self.refuse(slot, status);
             return Ok(());
         }
+
         let client = self.find(greeting.rid);
         let Some(&fingerprint) = self.slots[slot as usize].crypto.peer() else {
             return Err(Violation);
@@ -106,12 +108,14 @@ impl<S: Service> Parts<'_, S> {
         // A refused client counts too: it proves that this server is reachable, and another server would
         // have no more capacity.
         self.run.remote_seen |= slots::conn_id(slot, self.slots.len()) != ConnId::LOCAL;
+
         let member_state = client.map_or(MemberState::Free, |client| self.clients[client as usize].state);
         let readmits = self.readmits_unknown(now);
         let last_server = greeting
             .server
             .filter(|&server| !readmits || member_state != MemberState::Free || server == self.run.ballot);
         let verdict = greeting::decide(member_state, last_server, self.run.ballot, greeting.farewell);
+
         match (verdict, client) {
             (Admission::Admit, _) if self.would_strand(slot) => self.refuse(slot, Status::Stopping),
             (Admission::Admit, _) => self.admit(now, slot, greeting, fingerprint),
@@ -177,6 +181,7 @@ impl<S: Service> Parts<'_, S> {
             };
             self.replace_evicted_voter(now, greeting.host, &greeting.boot, addr);
         }
+
         let Some(client) = self.free_slot() else {
             self.replace_earlier_boots(now);
             if greeting.voter {
@@ -186,6 +191,7 @@ impl<S: Service> Parts<'_, S> {
             return;
         };
         self.run.refused.forget(greeting.rid);
+
         let own = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
         let voter = greeting.voter && self.take_voter_slot(client as u32, own);
         let record = ClientRecord {
@@ -198,6 +204,7 @@ impl<S: Service> Parts<'_, S> {
             addr: greeting.addr,
             fingerprint,
         };
+
         self.clients[client].fill(Some(record), MemberState::Arriving);
         index::insert(self.clients, client as u32);
         self.run.mark_dirty(client as u32, self.clients);
@@ -229,6 +236,7 @@ impl<S: Service> Parts<'_, S> {
         self.attach(now, slot, client);
         // A record that is still being written counts, because a leaving client must delete it.
         self.slots[slot as usize].known = true;
+
         let client = &mut self.clients[client as usize];
         self.run.recovery.stop_expecting(client);
         if client.state != MemberState::Arriving {
@@ -245,6 +253,7 @@ impl<S: Service> Parts<'_, S> {
             self.slots[older as usize].client = NONE;
             self.conns.close(self.slots, older);
         }
+
         let conn = &mut self.slots[slot as usize];
         conn.role = Role::Client;
         conn.client = client;
@@ -297,12 +306,14 @@ impl<S: Service> Parts<'_, S> {
             }
             _ => {}
         }
+
         // A client sends no request before its welcome, and responds only to pings.
         let welcomed = client.state != MemberState::Arriving;
         if message.answer || message.id == RequestId(0) || !welcomed {
             return Err(Violation);
         }
         client.window.release(message.released);
+
         if message.command == Command::FAREWELL {
             if client.window.admits(message.id).map_err(|_| Violation)? {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
@@ -317,6 +328,7 @@ impl<S: Service> Parts<'_, S> {
             }
             return Ok(());
         }
+
         let arrival = client
             .window
             .arrive(message.id, message.command, message.body)
@@ -332,10 +344,12 @@ impl<S: Service> Parts<'_, S> {
         let Ok(greeting) = &Greeting::decode(body) else {
             return Err(Violation);
         };
+
         let client = &self.clients[client as usize];
         if client.record.is_none_or(|record| record.rid != greeting.rid) {
             return Err(Violation);
         }
+
         if client.state != MemberState::Arriving {
             self.welcome(slot, true);
         }

@@ -159,6 +159,7 @@ impl Committer {
         if self.step == Step::Idle && !self.begin(clients) {
             return None;
         }
+
         if let Step::Writing { pass, next } = self.step {
             if let Some((first, count, copy)) = self.next_run(pass, next, buffer.len() / BLOCK_BYTES, clients)
             {
@@ -166,6 +167,7 @@ impl Committer {
             }
             self.step = Step::Flushing { pass };
         }
+
         self.issued = Some(Issued {
             id,
             at: self.layout.at(0, 0),
@@ -177,6 +179,7 @@ impl Committer {
     /// Starts a group with the pending changes that are safe to write. `false` if there are none.
     fn begin(&mut self, clients: &mut [ClientSlot]) -> bool {
         debug_assert!(self.is_idle() && self.issued.is_none(), "one group at a time");
+
         let mut any = false;
         if core::mem::take(&mut self.waiting) {
             for block in 0..self.layout.blocks() {
@@ -186,12 +189,14 @@ impl Committer {
                 if !marks.in_next_group {
                     continue;
                 }
+
                 // Writes may still land on both copies, and would undo the change.
                 let is_overwritten = (changes || marks.in_doubt) && marks.may_land_late == [true; 2];
                 if is_overwritten || (marks.in_doubt && self.predecessor_writes) {
                     self.waiting = true;
                     continue;
                 }
+
                 marks.in_next_group = false;
                 marks.in_this_group = true;
                 any = true;
@@ -200,6 +205,7 @@ impl Committer {
                 }
             }
         }
+
         if any {
             self.seq = self.seq.saturating_add(1);
             self.step = Step::Writing { pass: 0, next: 0 };
@@ -220,6 +226,7 @@ impl Committer {
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
             (marks.in_this_group && !matches!(marks.after_failure, Some(OtherCopy::Skipped))).then_some(copy)
         };
+
         let blocks = self.layout.blocks();
         let (first, copy) = (next..blocks).find_map(|block| Some((block, copy_of(block)?)))?;
         let count_max = if first < self.single_before { 1 } else { count_max };
@@ -242,6 +249,7 @@ impl Committer {
             let at = layout.at(block, copy);
             encode_table_block(self.seq, records, at, layout.volume, layout.checksum, bytes);
         }
+
         let at = layout.at(block, copy);
         self.issued = Some(Issued {
             id,
@@ -268,6 +276,7 @@ impl Committer {
         if let Some(error) = outcome.write_error() {
             return Some(self.handle_write_error(&issued, error, clients));
         }
+
         self.step = match self.step {
             Step::Writing { pass, .. } => Step::Writing {
                 pass,
@@ -304,10 +313,12 @@ impl Committer {
         let Step::Writing { pass, .. } = self.step else {
             return CommitProgress::Failed(fault);
         };
+
         let next = issued.blocks.end;
         if issued.blocks.len() > 1 {
             self.single_before = next;
         }
+
         for block in issued.blocks.clone() {
             let slots = self.layout.slots(clients, block);
             let changes = slots.iter().any(|client| client.in_this_group) || slots[0].block.in_doubt;
@@ -320,12 +331,14 @@ impl Committer {
                 marks.in_next_group = true;
                 self.waiting = true;
             }
+
             let marks = &mut slots[0].block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass);
             marks.second_first ^= pass == 1;
             // A block must not rely on a copy on which a failed write may still land.
             let other_too = marks.after_failure.is_some() || marks.may_land_late[1 - copy];
             marks.may_land_late[copy] = true;
+
             // Without a change, do not risk a torn write on the only good copy.
             let skips_other = !changes && issued.blocks.len() == 1;
             marks.after_failure = Some(if skips_other {
@@ -337,6 +350,7 @@ impl Committer {
                 return CommitProgress::Failed(fault);
             }
         }
+
         self.step = Step::Writing { pass, next };
         CommitProgress::OneCopyFailed(fault)
     }

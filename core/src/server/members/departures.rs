@@ -60,6 +60,7 @@ impl<S: Service> Parts<'_, S> {
         if conn.role != Role::Client {
             return;
         }
+
         let client = core::mem::replace(&mut conn.client, NONE);
         #[cfg(feature = "store")]
         self.end_stream(client);
@@ -105,6 +106,7 @@ impl<S: Service> Parts<'_, S> {
             let leaving = client.farewell != RequestId(0);
             counts.mounted += 1;
             counts.leaving += u32::from(leaving);
+
             // Only voters that have been active since the last probe count towards a quorum.
             let is_active = self.is_active_since(client.conn, self.run.farewells.probed_at);
             // A voter that was not welcomed yet does not know of its record, and may just leave.
@@ -120,11 +122,12 @@ impl<S: Service> Parts<'_, S> {
         if !self.run.farewells.begin() {
             return;
         }
+
         let counts = self.member_counts();
         let mut barrier = false;
-        // Release the leader's own client first, because nothing runs on its host any more.
         let own = self.find(self.config.rid);
         let mut one = None;
+
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
             let who = match client.state {
@@ -136,10 +139,12 @@ impl<S: Service> Parts<'_, S> {
             if client.farewell == RequestId(0) {
                 continue;
             }
+
             match decide(&counts, who) {
                 Decision::Now => self.begin_removal(slot as u32),
                 Decision::One => {
                     self.run.farewells.waiting = true;
+                    // Prefer the leader's own client, because nothing runs on its host any more.
                     if one.is_none() || own == Some(slot as u32) {
                         one = Some(slot as u32);
                     }
@@ -148,10 +153,14 @@ impl<S: Service> Parts<'_, S> {
                 Decision::Hold => self.run.farewells.waiting = true,
             }
         }
+
+        // The counts show only that the quorum can spare one voter. The others wait for new counts.
         if let Some(slot) = one {
             self.begin_removal(slot);
         }
+
         if barrier {
+            // The publisher ignores this request during another update, so be ready to repeat it.
             self.run.farewells.waiting = true;
             self.run.publisher.begin(Update::Barrier);
         }
@@ -170,6 +179,7 @@ impl<S: Service> Parts<'_, S> {
         if self.is_service_delayed() {
             return;
         }
+
         let client = &mut self.clients[slot as usize];
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
             self.service.client_gone(record.rid);
@@ -185,6 +195,7 @@ impl<S: Service> Parts<'_, S> {
         let Some(record) = &mut self.clients[slot as usize].record else {
             return;
         };
+
         let rid = record.rid;
         if record.voter {
             record.evicted = true;
@@ -195,6 +206,7 @@ impl<S: Service> Parts<'_, S> {
         } else {
             self.begin_removal(slot);
         }
+
         self.run.farewells.changed = true;
         debug_assert!(!self.events.is_full(), "the caller has checked the event queue");
         let _ = self.events.push_back(Event::ClientEvicted(rid));
@@ -215,6 +227,7 @@ impl<S: Service> Parts<'_, S> {
     /// Acknowledges the farewell of a client whose record is deleted, and frees its slot.
     pub(crate) fn depart(&mut self, now: Instant, slot: u32) {
         self.notify_client_gone(slot);
+
         let client = &self.clients[slot as usize];
         let conn = client.conn;
         let farewell = client.farewell;
@@ -223,6 +236,7 @@ impl<S: Service> Parts<'_, S> {
             Some(record) if is_deferred => Some(record.rid),
             _ => None,
         };
+
         index::remove(self.clients, slot);
         self.clients[slot as usize].clear();
         if let Some(rid) = deferred {
@@ -232,6 +246,7 @@ impl<S: Service> Parts<'_, S> {
         }
         self.run.free_from = self.run.free_from.min(slot as usize);
         self.run.voter_slots.retain(|&voter| voter != slot);
+
         if conn == NONE {
             return;
         }
@@ -250,6 +265,7 @@ impl<S: Service> Parts<'_, S> {
         self.run.released_all = true;
         self.run.timers.set(Timer::Drain, now + DRAIN_TIME);
         self.run.farewells.changed = true;
+
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
             if client
@@ -266,6 +282,7 @@ impl<S: Service> Parts<'_, S> {
         if self.run.recovery.reported || self.run.recovery.expects_clients() {
             return;
         }
+
         let clients = self.member_counts().mounted;
         if self.events.push_back(Event::Recovered { clients }).is_ok() {
             self.run.recovery.reported = true;

@@ -21,7 +21,8 @@ impl<S: Service> Parts<'_, S> {
     /// is set if the table is full, and then the same host and address are enough.
     ///
     /// A full table that is smaller than [`VOTERS_MAX`] drops any evicted voter. Only its size, and not
-    /// A5, would refuse the newcomer, which writes to the quorum region whether or not it is admitted.
+    /// the limit on voters (A5), would refuse the newcomer, which writes to the quorum region whether or not
+    /// it is admitted.
     pub(crate) fn replace_evicted_voter(
         &mut self,
         now: Instant,
@@ -33,8 +34,9 @@ impl<S: Service> Parts<'_, S> {
         let is_gone = |evicted: &ClientRecord| {
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);
             is_small_and_full
-                || evicted.host == host && (has_rebooted || addr.is_some() && evicted.addr == *addr)
+                || (evicted.host == host && (has_rebooted || (addr.is_some() && evicted.addr == *addr)))
         };
+
         let gone = self.run.voter_slots.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
             client.state == MemberState::EvictedVoter && client.record.as_ref().is_some_and(is_gone)
@@ -69,6 +71,7 @@ impl<S: Service> Parts<'_, S> {
             if !self.take_voter_slot(slot as u32, false) {
                 return;
             }
+
             if let Some(record) = &mut self.clients[slot].record {
                 record.voter = true;
             }
@@ -96,6 +99,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if parts.run.recovery.absence_counts_from > since {
             return;
         }
+
         let silent = parts.run.voter_slots.iter().copied().find(|&slot| {
             let client = &parts.clients[slot as usize];
             let rid = client.record.map(|record| record.rid);

@@ -35,6 +35,7 @@ pub(crate) fn insert(clients: &mut [ClientSlot], slot: u32) {
     let Some(bucket) = bucket(record.rid, clients.len()) else {
         return;
     };
+
     let first = core::mem::replace(&mut clients[bucket].links.bucket, slot);
     clients[slot as usize].links.next = first;
 }
@@ -47,12 +48,14 @@ pub(crate) fn remove(clients: &mut [ClientSlot], slot: u32) {
     let Some(bucket) = bucket(record.rid, clients.len()) else {
         return;
     };
+
     let next = core::mem::replace(&mut clients[slot as usize].links.next, NONE);
     let mut at = clients[bucket].links.bucket;
     if at == slot {
         clients[bucket].links.bucket = next;
         return;
     }
+
     while at != NONE {
         let links = &mut clients[at as usize].links;
         if links.next == slot {

@@ -109,6 +109,7 @@ impl Loader {
             return None;
         }
         let copy = self.copies.iter().position(|&copy| copy == ChunkRead::Due)?;
+
         self.wait_until = None;
         self.copies[copy] = ChunkRead::Issued(id);
         Some(DiskRequest::Read {
@@ -169,6 +170,7 @@ impl Loader {
     ) -> LoadProgress {
         self.tries = 0;
         self.copies[copy] = ChunkRead::Done;
+
         let both = self.copies == [ChunkRead::Done; 2];
         for index in 0..self.count {
             let block = bytes.map_or(&[][..], |bytes| {
@@ -184,6 +186,7 @@ impl Loader {
         if !both {
             return LoadProgress::More;
         }
+
         self.first += self.count;
         if self.first >= self.layout.blocks() {
             return LoadProgress::Done {
@@ -192,6 +195,7 @@ impl Loader {
                 lost: self.lost,
             };
         }
+
         self.begin_chunk(transfer_blocks);
         LoadProgress::More
     }
@@ -211,17 +215,20 @@ impl Loader {
         let found = self.layout.decode(bytes, block, copy);
         let earlier = core::mem::take(self.earlier_seq(block, clients));
         let later = self.note_seq(found.as_ref());
+
         let agree = earlier != INVALID
             && found.is_some_and(|found| {
                 let mut clients = self.layout.slots(clients, block).iter().enumerate();
                 clients.all(|(index, client)| client.record == self.record(&found, index))
             });
+
         if later > earlier {
             self.fill(block, found.as_ref(), clients);
         } else if later == earlier && !agree {
             self.fill(block, None, clients);
             self.lost.get_or_insert(self.layout.at(block, 0));
         }
+
         let first_is_newer = if copy == 1 {
             earlier > later
         } else {

@@ -71,6 +71,7 @@ impl<M: Memory, S: Service> Server<M, S> {
                 }
             }
         }
+
         let [_, voting, ready, unknown, serving] = counts;
         Spares {
             ready: ready.saturating_add(serving),
@@ -107,6 +108,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if parts.run.refused.waiting(now).next().is_some() {
             return u16::MAX;
         }
+
         let full = parts.run.voter_slots.len() >= VOTERS_MAX;
         let connected = parts.voters().filter(|client| client.conn != NONE);
         let turned_down = parts

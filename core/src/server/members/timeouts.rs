@@ -94,23 +94,27 @@ impl<S: Service> Parts<'_, S> {
         if now < due_at {
             return;
         }
+
         // Clients could not reconnect while this host was suspended, not allowed to act, or flooded with
         // connections. So restart their recovery time.
         let overslept = now.since(due_at) > self.config.silence_max;
         if self.conns.take_congested() || overslept || !may_act {
             self.run.recovery.absence_counts_from = now;
         }
+
         self.update_client_counts(now);
         self.schedule_scan(now);
         if overslept {
             return;
         }
+
         // After a shorter local stall, give the peers' messages one more interval to arrive.
         let is_late = now.since(due_at) > self.scan_interval() && !self.run.recovery.was_late;
         self.run.recovery.was_late = is_late;
         if !is_late {
             self.close_timed_out(now);
         }
+
         if may_act {
             self.assign_voter_slots();
             self.renew_table_if_due(now);
@@ -167,6 +171,7 @@ impl<S: Service> Parts<'_, S> {
         if !self.all_connected_are_leaving() {
             return usual;
         }
+
         let ping_ms = ping_times::ping_ms(self.config.silence_max, self.run.client_counts.recent_peak, false);
         usual.min(Duration::from_millis(ping_ms.into()) + RECONNECT_WAIT_MAX)
     }
@@ -175,11 +180,13 @@ impl<S: Service> Parts<'_, S> {
     fn evict_absent(&mut self, now: Instant) -> bool {
         let reconnect_timeout = self.reconnect_timeout();
         let absence_max = self.absence_max();
+
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
             if client.state != MemberState::Mounted || client.conn != NONE {
                 continue;
             }
+
             let since = client.disconnected_at.max(self.run.recovery.absence_counts_from);
             let lost_here = client.disconnected_at >= self.run.recovery.absence_counts_from;
             if now.since(since) < if lost_here { absence_max } else { reconnect_timeout } {
@@ -188,6 +195,7 @@ impl<S: Service> Parts<'_, S> {
             if self.events.len() + EVENTS_RESERVED >= EVENTS_MAX {
                 return false;
             }
+
             #[cfg(feature = "store")]
             {
                 use crate::server::stream::Membership;

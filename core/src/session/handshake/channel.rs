@@ -57,6 +57,7 @@ impl Channel {
         if self.sent == FRAMES_PER_KEY_MAX || encrypted > MESSAGE_BYTES_MAX || buffer.len() < encrypted {
             return None;
         }
+
         put_length(buffer, encrypted);
         let text = &mut buffer[LENGTH_BYTES..encrypted];
         seal(&self.outgoing, self.sent.into(), text);
@@ -87,6 +88,7 @@ impl Channel {
         if length < FRAME_BYTES || self.received == FRAMES_PER_KEY_MAX {
             return Err(Broken);
         }
+
         open(&self.incoming, self.received.into(), &mut frame[LENGTH_BYTES..])?;
         self.received += 1;
         Ok(&frame[..length])

@@ -81,6 +81,7 @@ impl Initiator {
             return None;
         };
         let hello = out.get_mut(..HELLO_BYTES)?;
+
         let ephemeral = KeyPair::draw(entropy);
         let (head, shake) = hello.split_at_mut(HELLO_HEAD_BYTES);
         head.copy_from_slice(&hello_head(HANDSHAKE));
@@ -89,6 +90,7 @@ impl Initiator {
             identity: Some(identity),
         };
         write(&mut secret.handshake(true, &challenge, &keys), self.offer, shake).ok()?;
+
         self.state = State::AwaitingReply { challenge, ephemeral };
         Some(HELLO_BYTES)
     }
@@ -146,6 +148,7 @@ impl Initiator {
         let Some(shake) = bytes.first_chunk::<REPLY_BYTES>() else {
             return Ok((Heard::Nothing, 0));
         };
+
         // Replay the handshake from its start. That costs some hashing, and saves half a kilobyte
         // of state.
         let mut handshake = secret.handshake(true, challenge, keys);
@@ -154,6 +157,7 @@ impl Initiator {
         if handshake.get_rs().map(|key| fingerprint(&key)) != Some(secret.server) {
             return Err(Broken);
         }
+
         let (outgoing, incoming) = split(&handshake);
         self.state = State::Open(Channel::new(outgoing, incoming));
         Ok((Heard::Reply(offer), REPLY_BYTES))

@@ -110,6 +110,7 @@ impl Responder {
         let Some(shake) = hello(bytes).map_err(|_| Broken)? else {
             return Ok((Arrived::Nothing, 0));
         };
+
         // Reading needs no key pair. The server draws one only for a peer that knows the key.
         let none = Keys {
             ephemeral: None,
@@ -117,6 +118,7 @@ impl Responder {
         };
         let mut handshake = secret.handshake(false, &challenge, &none);
         let offer = read(&mut handshake, shake)?;
+
         *self = Self::Proven(Hello {
             challenge,
             ephemeral: handshake.get_re().ok_or(Broken)?,
@@ -144,15 +146,19 @@ impl Responder {
             ephemeral: Some(&KeyPair::draw(entropy)),
             identity: Some(identity),
         };
+
+        // Only the hello's content was kept, so replay it to restore the state of the handshake.
         hello.write(secret, shake).ok()?;
         let mut handshake = secret.handshake(false, &hello.challenge, &keys);
         read(&mut handshake, shake).ok()?;
         write(&mut handshake, offer, shake).ok()?;
+
         let theirs = hello.offer;
         if offer.agree(theirs).is_none() {
             *self = Self::Strange;
             return Some((REPLY_BYTES, Some(theirs)));
         }
+
         let (incoming, outgoing) = split(&handshake);
         *self = Self::Open(Channel::new(outgoing, incoming), fingerprint(&hello.identity));
         Some((REPLY_BYTES, None))

@@ -70,9 +70,11 @@ impl KeyChange {
             let read = |value: &[u8]| Version::of_key(value).and_then(|_| value.try_into().ok());
             self.old = data.row(&Table::Keys.key(&[key]), read)?.unwrap_or_default();
         }
+
         let old = Version::of_key(&self.old).unwrap_or_default();
         let (new, value) = next_version(&old, stamp, mutation);
         let attachment = |lease: LeaseId, key: &[u8]| Table::Attached.key(&[&lease.0.to_be_bytes(), key]);
+
         if SERVES_LARGE && let Some(level) = self.branches.checked_sub(1) {
             match self.next {
                 NextRow::History => data.link(&attachment(new.lease, &[]), key, level)?,
@@ -83,6 +85,7 @@ impl KeyChange {
             self.branches = level;
             return Ok(self.is_done());
         }
+
         let levels = names::levels(key.len());
         self.next = match self.next {
             // The checkpoint may have captured the key's row, but not yet its branches.
@@ -244,6 +247,7 @@ impl Applier {
         if self.stage == Stage::Result {
             return save_result(data, header, request).map(|()| true);
         }
+
         self.stage = match (*request, revoked(request)) {
             (_, Some(lease)) => self.revoke(data, stamp, lease, request)?,
             // The branch comes from the log. Compares could give another result on a partly applied tree.
@@ -363,6 +367,7 @@ impl Applier {
         if self.stage == Stage::Find {
             data.unlink_at(&self.cursor)?;
         }
+
         Ok(match (self.stage, request) {
             (Stage::Begin, _) => {
                 self.cursor = prefix;
@@ -398,6 +403,7 @@ impl Applier {
         if self.cursor.is_empty() {
             self.cursor = prefix.clone();
         }
+
         match data.seek(&mut self.cursor, &prefix)? {
             Scanned::Stopped => data.tree.remove(&self.cursor).map(|_| Stage::Owner),
             Scanned::More => Ok(Stage::Owner),
@@ -417,6 +423,7 @@ fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<
         outcome,
     }
     .to_bytes();
+
     match request {
         // No client resends an internal request, and repeating a keep-alive is harmless.
         Parsed::Internal(_) | Parsed::Control(Control::KeepAlive(_)) => {}
@@ -427,11 +434,13 @@ fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<
                 .put(&SavedResult::key(header.client, header.lane), &saved)?;
         }
     }
+
     let counters = &mut *data.counters;
     if let Parsed::Extension(Extension::Advance(revision)) = *request {
         counters.compacted = revision;
         counters.last_lease = counters.last_lease.max(revision * LEASES_PER_REVISION);
     }
+
     // This comes last, because recovery does not replay the records up to a checkpoint's `applied`.
     counters.applied = header.index;
     counters.revision = outcome.revision;

@@ -36,6 +36,7 @@ impl FilterBit {
             }
             Keys::From(_) => &[],
         };
+
         let indexed = prefix_bits(common_prefix)
             .zip(1..)
             .filter(|&(_, length)| is_indexed(length));
@@ -71,6 +72,7 @@ impl ChangeFilter {
                 .number(row)
                 .is_none_or(|(revision, _)| revision <= up_to)
         };
+
         if data.counters.swept > above {
             return None;
         }

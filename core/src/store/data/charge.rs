@@ -100,6 +100,7 @@ fn chunks_charge(value_bytes: u32, chunks: u16) -> u64 {
             index = if index + 1 == chunks { 0 } else { index + 1 };
         }
     }
+
     LEAVES * BLOCK_BYTES as u64 * u64::from(chunks) / placed
 }
 

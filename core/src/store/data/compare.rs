@@ -94,6 +94,7 @@ impl Comparer {
             }
             Flow::Stop
         })?;
+
         *self = match (scanned, long_value) {
             (Scanned::More, _) => Self::Scan { has_seen_a_key },
             (Scanned::Stopped, Some(value)) => Self::Value { value, chunk: 0 },

@@ -121,6 +121,7 @@ impl ExpiryScan {
         let table = self.cursor[0];
         let ends = data.lease_ends();
         let now = data.lease_clock.now;
+
         let mut found = None;
         let scanned = data.scan_while(
             &mut self.cursor,
@@ -143,6 +144,7 @@ impl ExpiryScan {
             Err(Stall::Corrupt(_)) => data.tree.skip_corrupt(&mut self.cursor),
             scanned => scanned?,
         };
+
         match scanned {
             Scanned::Stopped => skip_row(&mut self.cursor),
             Scanned::More if self.cursor.starts_with(&[table]) => self.leaves += 1,

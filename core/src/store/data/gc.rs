@@ -53,9 +53,11 @@ impl HistoryGc {
         if !self.has_work_below(below) {
             return Ok(false);
         }
+
         if self.row.is_empty() {
             set_key(&mut self.row, &[&[Table::History as u8]]);
         }
+
         let oldest = data.counters.oldest();
         let result = self.remove_oldest(data, below);
         if data.context.layout.is_large() {
@@ -65,6 +67,7 @@ impl HistoryGc {
                     .read_leaves_ahead(self.row.clone(), &|_| true, LEAVES_AHEAD, LEAVES_AHEAD);
             }
         }
+
         if result != Err(Stall::Wait) {
             self.row.clear();
         }
@@ -83,12 +86,15 @@ impl HistoryGc {
         let Some(change) = change else {
             return Ok(false);
         };
+
         if remove_leaf(data, row, below)? {
             return Ok(true);
         }
+
         // Raise this before the first row goes. A response that still needs the change then fails as
         // compacted, instead of missing a chunk and reporting corruption.
         data.counters.swept = data.counters.swept.max(change.stamp.revision);
+
         let (value, chunks) = change.replaced;
         let removed = if self.removed.0 == value {
             self.removed.1
@@ -156,6 +162,7 @@ fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, 
             new.stamp.revision < below && new.exists() && old.chunks() == 0
         })
     };
+
     let is_removed = data.context.layout.history_bytes >= LONG_HISTORY_BYTES
         && data.tree.remove_leaf(row, is_removable)?;
     if is_removed {
@@ -178,6 +185,7 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<OldestC
         });
         Some(Flow::Stop)
     };
+
     let mut skips = 0..CORRUPT_LEAVES_MAX;
     loop {
         ignore_corrupt(data.unlink_at(cursor))?;

@@ -217,6 +217,7 @@ impl<'a, 'b> Data<'a, 'b> {
         if self.follows_branches() {
             return self.scan_to_branch(cursor, within, visit);
         }
+
         let mut visit = |row: &[u8], value: &[u8]| {
             if within(row) {
                 visit(row, value)

@@ -65,6 +65,7 @@ impl Data<'_, '_> {
     ) -> Result<bool, Stall> {
         // Bump the version first, so that an open response fails instead of reading the new rows.
         self.counters.private_version = record;
+
         let key = PrivatePart::key(slot, *index as u16);
         // A checkpoint may capture parts of both values. After a crash, replay rewrites all parts from the
         // log record before any request is served.
@@ -76,6 +77,7 @@ impl Data<'_, '_> {
             *index += 1;
             return Ok(false);
         }
+
         if cursor.is_empty() {
             *cursor = key;
         }

@@ -62,16 +62,19 @@ impl Data<'_, '_> {
     pub(super) fn has_space_for(&mut self, demand: &mut Demand, client: Option<Rid>, depth: u32) -> bool {
         let layout = &self.context.layout;
         let used = self.tree.space.state.used;
+
         // The margin is the smaller of two bounds: every row splits a page on every level, or the tree is
         // repacked while the record is applied, and ends up less dense than now.
         let split_pages = demand.rows * depth * u32::from(self.context.rules.hold(Rule::RecordFits));
         let fits = |pages: u32, divisor: u32| {
             pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
         };
+
         let charged = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
         // Many small rows share their leaves, so ask only for this many pages up front. A record that needs
         // more drops history and packs the tree as it is applied.
         let new_pages = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
+
         let is_restore = self
             .tree
             .space
@@ -79,6 +82,7 @@ impl Data<'_, '_> {
             .restorer
             .get()
             .is_some_and(|&rid| client == Some(rid));
+
         if !layout.is_large() {
             let reserve = u32::from(demand.uses_reserve) * ((layout.tree_capacity() - layout.used_max()) / 2);
             let pages_max = if is_restore {
@@ -88,9 +92,11 @@ impl Data<'_, '_> {
             };
             return used + new_pages <= pages_max && fits(used + charged, REPACK_DIVISOR);
         }
+
         if demand.uses_reserve || is_restore {
             return used + new_pages <= layout.reserve_pages_max() && fits(used + charged, REPACK_DIVISOR);
         }
+
         let is_counted = self.tree.space.state.is_counted;
         let divisor = if is_counted {
             CHARGED_REPACK_DIVISOR
@@ -100,6 +106,7 @@ impl Data<'_, '_> {
         let has_pages =
             |used: u32| used + new_pages <= layout.put_pages_max() && fits(used + charged, divisor);
         let usage = layout.usage_pages(self.tree.space.state, self.counters);
+
         // Tell the caller if the request would fail even in a packed tree, so that it does not drop history
         // in vain. During a recount the usage is incomplete, and only the page limits apply.
         demand.exceeds_quota = demand.pages > 0
@@ -142,6 +149,7 @@ impl Data<'_, '_> {
         let Some(ledger) = self.tree.space.ledger() else {
             return false;
         };
+
         let mut cursor = RowKey::new();
         let mut bytes: u64 = 0;
         set_key(&mut cursor, &[ledger.recount_cursor()]);
@@ -158,6 +166,7 @@ impl Data<'_, '_> {
                 return false;
             }
         };
+
         let has_more = scanned == Scanned::More && may_be_charged(&cursor);
         self.tree.space.add_recounted(bytes, has_more.then_some(&cursor));
         true

@@ -74,6 +74,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         if rest.is_some_and(|rest| self.prefetch_value(rest).is_some()) {
             self.prefetch_changes(watch, &mut cursor);
         }
+
         let within = |row: &[u8]| Table::History.within(row).is_some();
         let leaves = self.leaves_left;
         self.data.tree.read_leaves_ahead(cursor, &within, leaves, leaves) || self.has_missed
@@ -102,10 +103,11 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
             let scanned = self.data.scan_keys(range.keys, &mut cursor, |_, version| {
                 keys_left = keys_left.saturating_sub(version.exists().into());
                 let has_chunks = range.detail == Detail::Values && version.chunks() > 0;
-                let stops = has_chunks || SERVES_LARGE && version.stamp >= before;
+                let stops = has_chunks || (SERVES_LARGE && version.stamp >= before);
                 value = stops.then_some((version.stamp, version.value_bytes));
                 if stops { Flow::Stop } else { Flow::Next }
             });
+
             match (scanned, value) {
                 (Ok(Scanned::Stopped), Some((stamp, _))) if SERVES_LARGE && stamp >= before => {
                     self.prefetch_old_version((range, before), &cursor, stamp)?;
@@ -144,6 +146,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
             }
             self.step()?;
         }
+
         self.has_missed = true;
         Some(())
     }
@@ -171,6 +174,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
                     Flow::Stop
                 })
             });
+
             match scanned.ok()? {
                 Scanned::Stopped => skip_row(cursor),
                 Scanned::More => self.leaves_left -= 1,

@@ -271,6 +271,7 @@ impl Mender {
             self.cursor = Table::Chunks.key(&[]);
             return Ok(Task::Gather);
         };
+
         self.cursor = key;
         self.history_bytes += history_bytes;
         Ok(match Table::Results.number(&self.cursor) {
@@ -297,6 +298,7 @@ impl Mender {
         let Some((key, Some((of, bytes)))) = found else {
             return Ok((missing == 0).then_some(Task::Next));
         };
+
         self.cursor = key;
         // The parts belong to two different updates.
         if of != record {
@@ -322,6 +324,7 @@ impl Mender {
             self.cursor = name.chunk(u16::MAX);
             return Ok(self.advance(Task::Gather));
         }
+
         // A chunk does not name its key, so only a pass over all keys and history can prove it orphaned.
         // The rows of long keys sort before the keys table, and must be included.
         set_key(
@@ -347,6 +350,7 @@ impl Mender {
         let Some((key, ())) = found else {
             return Ok(Task::Purge(0));
         };
+
         self.cursor = match Table::Chunks.within(&key) {
             Some(_) => Table::History.key(&[]),
             None => key,

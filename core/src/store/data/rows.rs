@@ -47,6 +47,7 @@ impl Table {
         {
             return names::row_of(&self.key(prefix), key);
         }
+
         let mut key = RowKey::new();
         set_key(&mut key, &[&[self as u8]]);
         for part in parts {
@@ -81,7 +82,7 @@ const WIDE_OP: u8 = 0x80;
 
 fn with_op_bytes<T>(op: u16, visit: impl FnOnce(&[u8]) -> T) -> T {
     let [high, low] = op.to_be_bytes();
-    let is_narrow = !SERVES_LARGE || high == 0 && low < WIDE_OP;
+    let is_narrow = !SERVES_LARGE || (high == 0 && low < WIDE_OP);
     visit(&[high | WIDE_OP, low][usize::from(is_narrow)..])
 }
 

@@ -74,11 +74,13 @@ impl Data<'_, '_> {
         let (Some(_), Some(key)) = (self.tree.cache.hints(), key) else {
             return Ok(unknown(stamp));
         };
+
         let hash = past.hint_key(&[key]);
         // A hint may be arbitrary bytes. It counts only if it lies between the snapshot and the known
         // change, and the history has a row for this key there. So a wrong hint costs only time.
         let hint = self.hint(hash).filter(|hint| (past.before..stamp).contains(hint));
         let nearest = hint.unwrap_or(stamp);
+
         let row = nearest.history(key);
         let replaced = self.row(&row, |value| {
             Change::decode(&row, value).map(|Change { old, .. }| (old.stamp, old.value_bytes))
@@ -110,6 +112,7 @@ impl Data<'_, '_> {
         let mut cursor = from.history(&[]);
         let mut position = from;
         let mut scanned = Ok(Scanned::More);
+
         for _ in 0..LEAVES_PER_HOP {
             let mut finds = heapless::Vec::<(u64, Stamp), FINDS_MAX>::new();
             scanned = self.tree.scan(&mut cursor, &mut |row, value| {
@@ -121,6 +124,7 @@ impl Data<'_, '_> {
                 let is_full = is_first && finds.push((past.hint_key(&[key]), new.stamp)).is_err();
                 Some(if is_full { Flow::Stop } else { Flow::Next })
             });
+
             for (hash, stamp) in finds {
                 self.set_hint(hash, stamp);
             }
@@ -128,6 +132,7 @@ impl Data<'_, '_> {
                 break;
             }
         }
+
         match scanned {
             Err(Stall::Wait) => {
                 let leaves = self.tree.cache.state.leaves_ahead();

@@ -53,6 +53,7 @@ impl<'a> Row<'a> {
         if branch_bytes(copied).is_some() {
             return value.is_empty().then_some(Self::Other);
         }
+
         let (key, long_bytes) = match Tail::of(key) {
             Some(tail) => (tail.prefix, Some(tail.key_bytes()?)),
             None => (key, None),
@@ -138,6 +139,7 @@ impl Packing {
         let chunks = rows::chunks(value_bytes);
         let stamp_bytes = Stamp::default().chunk(0).len();
         let version_bytes = FIELDS_BYTES + if chunks == 0 { value_bytes as usize } else { 0 };
+
         let mut last_row_bytes = 1 + key_bytes;
         for level in 0..levels(key_bytes) {
             self.add_row(
@@ -152,6 +154,7 @@ impl Packing {
             row_bytes(last_row_bytes, version_bytes),
             (2 + shared_bytes).min(ROW_KEY_BYTES_MAX),
         );
+
         for index in 0..chunks {
             self.add_row(
                 1,
@@ -159,6 +162,7 @@ impl Packing {
                 stamp_bytes,
             );
         }
+
         self.longest_value = self.longest_value.max(value_bytes as usize);
         self.history_bytes += row_bytes(stamp_bytes + key_bytes, version_bytes + FIELDS_BYTES) as u64;
     }
@@ -170,11 +174,13 @@ impl Packing {
             self.other_bytes += put_charge(key_bytes, 0, LeaseId::NONE);
             return;
         }
+
         self.add_row(
             2,
             row_bytes(PREFIX_BYTES + key_bytes, 0),
             PREFIX_BYTES + 1 + shared_bytes,
         );
+
         let inline_bytes = if rows::chunks(value_bytes) == 0 {
             value_bytes
         } else {

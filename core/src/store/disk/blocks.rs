@@ -58,6 +58,7 @@ impl Label {
         out.u32(layout.ring_blocks)
             .u32(layout.request_bytes)
             .u64(layout.history_bytes);
+
         if layout.format >= Format::Two {
             let flags = u32::from(is_closed) * CLOSED
                 + u32::from(layout.has_small_caches) * SMALL_CACHES
@@ -95,6 +96,7 @@ impl Label {
             has_small_caches: false,
             has_seats: false,
         };
+
         let mut is_closed = false;
         match layout.format {
             Format::One => layout = layout.with_pages_after_rings()?,
@@ -120,6 +122,7 @@ impl Label {
                 layout.has_seats = flags & SEATS != 0;
             }
         }
+
         layout.is_valid().then_some(Self { layout, is_closed })
     }
 }
@@ -229,6 +232,7 @@ impl Headers {
             private_version,
             is_guarded,
         } = checkpoint.counters;
+
         self.write(block, Kind::StoreRoot, at, |out| {
             write_name(out, checkpoint.name)
                 .u32(checkpoint.tree.place)
@@ -246,6 +250,7 @@ impl Headers {
                 .u64(last_lease)
                 .u32(checkpoint.damaged);
             out.u64(private_version).u8(is_guarded.into());
+
             if SERVES_LARGE {
                 write_layout(out, checkpoint.layout.get());
                 write_layout(out, checkpoint.planned.get());
@@ -287,6 +292,7 @@ impl Headers {
             checkpoint.damaged = input.u32()?;
             checkpoint.counters.private_version = counter(input)?;
             checkpoint.counters.is_guarded = input.flag()?;
+
             if SERVES_LARGE {
                 checkpoint.layout = read_layout(input)?;
                 checkpoint.planned = read_layout(input)?;

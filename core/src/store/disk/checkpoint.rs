@@ -125,6 +125,7 @@ impl Disk<'_> {
         let cache = &self.tree.cache.state;
         let log = &self.log.state;
         let layout = &self.context.layout;
+
         let (end, blocks_max) = if !self.defers_checkpoints() {
             (log.end, layout.tail_blocks())
         } else if is_appending && log.end - log.from == layout.ring() {
@@ -137,11 +138,12 @@ impl Disk<'_> {
                 layout.tail_blocks().max(SHORT_LOG_BLOCKS).min(layout.ring()),
             )
         };
+
         let frees_log = log_from > log.from && end - log.from >= blocks_max;
         let corrupt_page_changed = self.checkpoint.corrupt_page != self.checkpoint.record.damaged;
         self.recovery.allows_checkpoints()
             && self.checkpoint.is_settled()
-            && (frees_log || corrupt_page_changed || cache.needs_checkpoint && cache.changed_pages() > 0)
+            && (frees_log || corrupt_page_changed || (cache.needs_checkpoint && cache.changed_pages() > 0))
     }
 
     /// Whether a checkpoint could start now, and would shorten the log to replay.
@@ -164,6 +166,7 @@ impl Disk<'_> {
             self.checkpoint.is_settled(),
             "the previous checkpoint has settled (S4)"
         );
+
         if !self.tree.space.is_taken(self.checkpoint.corrupt_page) && !self.checkpoint.is_under_repair() {
             self.checkpoint.corrupt_page = 0;
         }
@@ -171,6 +174,7 @@ impl Disk<'_> {
             counters.applied >= self.checkpoint.record.counters.applied && log_from <= self.log.state.end,
             "a root has all records of the one before, and a log that exists"
         );
+
         let generation = self.context.generation;
         let seq = self.checkpoint.record.name.seq + 1;
         // Pages that change from now on belong to the next checkpoint, so they get its tag.
@@ -181,12 +185,14 @@ impl Disk<'_> {
                 seq: seq + 1,
             }),
         );
+
         // Requests keep changing the live map, but the saved one must match the frozen tree. The copy
         // follows the freeze, so that it lists the refilled allocation zone, which successors then keep
         // clear of this leader's delayed writes (S1).
         self.frozen_map.copy_from_slice(self.tree.space.map);
         self.checkpoint.stage = Stage::Pages { map_next: 0 };
         self.checkpoint.written = 0;
+
         let layout = &self.context.layout;
         let space = &*self.tree.space.state;
         let (usage_pages, charged_bytes) = if layout.is_large() {
@@ -201,6 +207,7 @@ impl Disk<'_> {
         } else {
             (0, 0)
         };
+
         self.checkpoint.record = Root {
             name: RootName { generation, seq },
             tree: *self.tree.root,
@@ -226,12 +233,14 @@ impl Disk<'_> {
                 .rules
                 .may_write_root(pages_are_durable, self.log.state.durable, log_until)
         };
+
         let is_idle = self.checkpoint.writes == 0;
         let log_end = self.log.writing().end;
         let log_has_begun = replace(&mut self.checkpoint.log_seen, log_end) != log_end;
         if is_idle {
             self.checkpoint.batch = self.next_batch(log_has_begun);
         }
+
         let transfer = match self.checkpoint.stage {
             Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => {
                 self.write_in_batch(map_next, out)?
@@ -252,6 +261,7 @@ impl Disk<'_> {
             Stage::Record { copy } if is_idle && may_write_record(true) => self.write_record(copy, out),
             _ => return None,
         };
+
         self.checkpoint.writes += 1;
         self.checkpoint.last_at = transfer.first;
         Some(transfer)
@@ -279,12 +289,14 @@ impl Disk<'_> {
         if blocks == 0 {
             return None;
         }
+
         let writes = writes.checked_sub(1)?;
         let length = out.len().min(blocks);
         let out = &mut out[..length];
         let transfer = self
             .write_pages(out)
             .unwrap_or_else(|| self.write_map(map_next, out));
+
         let blocks = blocks - transfer.count as usize;
         self.checkpoint.written += transfer.count as usize;
         self.checkpoint.batch = WriteBatch { writes, blocks };
@@ -296,6 +308,7 @@ impl Disk<'_> {
         let first = self.context.layout.page(page_no);
         let valid = self.context.layout.first_page()..=self.context.layout.pages - count as u32;
         assert!(valid.contains(&page_no), "pages go to the places of pages");
+
         for (block, at) in out[..count].iter_mut().zip(first..) {
             let is_new = Page::of(block).birth == checkpoint_tag(self.checkpoint.record.name);
             assert!(is_new, "a checkpoint writes only the pages that were born for it");
@@ -312,12 +325,14 @@ impl Disk<'_> {
             .layout
             .map(context.block_set(), context.rules.slot(name.seq))
             + map_next;
+
         let parts = self.frozen_map.chunks(MAP_BYTES).skip(map_next as usize);
         let mut count = 0;
         for (block, part) in out.iter_mut().zip(parts) {
             context.headers.write_map(block, first + count, name, part);
             count += 1;
         }
+
         let map_next = map_next + count;
         self.checkpoint.stage = Stage::Pages { map_next };
         Tag::Checkpoint.transfer(Action::Write, first, count)
@@ -334,6 +349,7 @@ impl Disk<'_> {
         } else {
             (COPIES - copy).min(out.len() as u64)
         };
+
         for (block, at) in out.iter_mut().zip(first..first + count) {
             context.headers.write_checkpoint(block, at, checkpoint);
         }

@@ -57,6 +57,7 @@ impl CheckpointScan {
                 self.count(context, checkpoint);
             }
         }
+
         // From format 3 on, the second copies lie in the lowest pages, far from the first ones.
         self.next = if at + 1 == MAPS { layout.page(1) } else { at + 1 };
         self.next_read(context).1 == 0
@@ -72,6 +73,7 @@ impl CheckpointScan {
                 self.newest.replace(*checkpoint).map(|checkpoint| checkpoint.name)
             }
         };
+
         let is_nearer = |older: &RootName| {
             self.previous
                 .is_none_or(|before| context.rules.is_newer(*older, before))
@@ -170,6 +172,7 @@ impl LossScan {
         if at != self.next_read(context).0 {
             return None;
         }
+
         match self.stage {
             Stage::Map(slot) => {
                 let map = context.headers.read_map(bytes, at).map(|(name, _)| name);
@@ -177,6 +180,7 @@ impl LossScan {
                     let [at, _] = context.layout.checkpoint_copies(slot);
                     return Some(Err(LostRoot { at, content: None }));
                 }
+
                 self.stage = match slot + 1 {
                     CHECKPOINT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),
                     CHECKPOINT_SLOTS => Stage::Log(LogScan::new(newest)),
@@ -209,6 +213,7 @@ impl LossScan {
                 let known = self.successors[block_set as usize].filter(|&successor| successor != UNKNOWN);
                 let generation = known.or(later).unwrap_or(UNKNOWN);
                 self.is_ring_unreadable = bytes.is_empty() && (self.is_ring_unreadable || copy == 0);
+
                 // Recovery copies only the blocks below `copied`. This one was appended while serving, so
                 // the first checkpoint record existed. It held the same tree, and can be rebuilt.
                 if block.is_some_and(|block| context.rules.has_served(generation, copied, block.name())) {
@@ -230,6 +235,7 @@ impl LossScan {
                         self.next_successor(block_set + 1, copied)
                     };
                 }
+
                 let copy = copy + 1;
                 self.stage = Stage::Ring {
                     block_set,
@@ -254,6 +260,7 @@ impl LossScan {
         let mut later = (newest.generation.number + 1..context.generation.number).take(TURNS as usize);
         let is_newer = map.is_some_and(|map| context.rules.is_newer(map, newest));
         let is_successor_slot = later.any(|number| context.rules.turn(number) == slot / SLOTS);
+
         if is_successor_slot
             && is_map_unreadable
             && slot % SLOTS == context.rules.slot(newest.seq + 1)
@@ -262,19 +269,22 @@ impl LossScan {
             // This may be the map of a successor's first checkpoint, so its ring must be examined too.
             self.successors[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
+
         let may_have_checkpoint = is_successor_slot
             // A newer map may have a record too. Copies that lie far apart rarely both fail permanently, so
             // stop and retry, instead of falling back to an older checkpoint.
-            || is_newer && context.layout.has_distant_copies();
+            || (is_newer && context.layout.has_distant_copies());
         if may_have_checkpoint && u64::from(self.unreadable[slot as usize]) == COPIES {
             return Some(slot);
         }
+
         let map = map.filter(|map| map.generation.number > newest.generation.number)?;
         // A map is written before its record. So a first checkpoint's map alone proves no loss: its leader
         // may have crashed between the two. The ring decides.
         if map.seq == newest.seq + 1 && !self.has_duplicate_seq {
             self.successors[(slot / SLOTS) as usize] = Some(map.generation);
         }
+
         // A checkpoint starts only once the previous record is durable (S4), so a gap in the sequence numbers
         // proves a loss. Report the other slot of this block set. It held that record, unless this generation
         // built on an earlier generation's record, which is the lost one.
@@ -287,6 +297,7 @@ impl LossScan {
         else {
             return Some(Ok(()));
         };
+
         self.stage = Stage::Ring {
             block_set,
             copy: 0,

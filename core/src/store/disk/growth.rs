@@ -37,7 +37,8 @@ impl Context {
         }
     }
 
-    /// The layout in this checkpoint record, if it differs from the current one (G3).
+    /// The layout in this checkpoint record, if it differs from the current one. The newest checkpoint
+    /// decides the layout, and not the label (G3).
     #[inline(always)]
     pub(super) fn other_layout(&self, checkpoint: &Root) -> Option<Layout> {
         let named = checkpoint.layout.get()?;
@@ -112,6 +113,7 @@ impl Disk<'_> {
         checkpoint.name.seq += 1;
         checkpoint.layout.set(Some(*new));
         checkpoint.planned.set(None);
+
         // The record comes last. If it landed first, a crash would leave the newest checkpoint without a
         // map.
         if let Some(copy) = written.checked_sub(new.map_blocks()) {
@@ -119,6 +121,7 @@ impl Disk<'_> {
             context.headers.write_checkpoint(&mut out[0], at, &checkpoint);
             return Some(transfer(Action::WriteDurably, at, 1));
         }
+
         let map = new.map(context.block_set(), context.rules.slot(checkpoint.name.seq));
         let zones = [context.layout.zone_pages, new.zone_pages];
         let mut count = 0;

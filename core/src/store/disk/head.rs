@@ -93,6 +93,7 @@ impl HeadBlock {
                 (Kind::StoreRoot, summary.map(Self::Root))
             }
         };
+
         header::verify(bytes, at, kind, Some(&volume), checksum)?;
         Ok(block.unwrap_or(Self::Unknown))
     }
@@ -123,6 +124,7 @@ impl HeadEvidence {
                 &headers.verify(bytes, kind, index)?[header::HEADER_BYTES..],
             ))
         };
+
         if let Some(mut input) = fields(Kind::StoreLabel) {
             let format = input.u32()?;
             return Some(match headers.read_any_label(bytes, index) {
@@ -134,6 +136,7 @@ impl HeadEvidence {
                 Some(label) => Self::Label(label.layout),
             });
         }
+
         match fields(Kind::StoreRoot).and_then(|mut input| read_name(&mut input)) {
             // A factory reset's intent record has a reserved term, which names no leader.
             Some(name) if name.generation.term != Root::RESET_TERM => {

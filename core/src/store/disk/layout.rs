@@ -213,6 +213,7 @@ impl Layout {
             pages_from: 0,
             retired: Retired::NONE,
         };
+
         let ring_blocks = clamp(share, 0, scale.ring_blocks as u64);
         layout.ring_blocks = clamp(ring_blocks, layout.ring_blocks_min() as u64, u64::MAX) as u32;
         layout.pages = clamp(blocks.saturating_sub(layout.rings_end()), 0, PAGES_LIMIT as u64) as u32;

@@ -162,6 +162,7 @@ impl Log<'_> {
     ) -> bool {
         let header = &header.to_bytes()[..RecordHeader::bytes(context.layout.format)];
         let total = header.len() + request.len();
+
         while *done < total {
             let block = match self.open() {
                 Some(open) => LogBlock::of_mut(&mut self.buffer[self.slot(open)]),
@@ -173,6 +174,7 @@ impl Log<'_> {
             let rest = done
                 .checked_sub(header.len())
                 .map_or_else(|| &header[*done..], |done| &request[done..]);
+
             let used = block.records().len();
             let length = rest.len().min(LOG_BYTES - used);
             block.bytes[used..][..length].copy_from_slice(&rest[..length]);
@@ -189,6 +191,7 @@ impl Log<'_> {
         let layout = &context.layout;
         let from = state.copied;
         let blocks_max = out.len() as u64;
+
         let (copies, count) = if state.copied < state.issued {
             // The batch's second copy does not wait for the first to complete.
             (1..2, (state.issued - from).min(blocks_max))
@@ -205,6 +208,7 @@ impl Log<'_> {
         } else {
             return None;
         };
+
         if copies.end == layout.log_copies() {
             state.copied += count;
         }
@@ -212,6 +216,7 @@ impl Log<'_> {
             state.durable <= state.copied && state.copied <= state.issued && state.issued <= state.end,
             "log positions are ordered"
         );
+
         state.writes += 1;
         Some(self.write(context, from..from + count, copies, out))
     }
@@ -231,6 +236,7 @@ impl Log<'_> {
             numbers.end - self.state.from <= layout.ring() && numbers.end - numbers.start <= to_ring_end,
             "a write of the log stays in its ring, and spares the blocks that the settled root needs"
         );
+
         let width = copies.end - copies.start;
         let count = (numbers.end - numbers.start) * width;
         for (block, offset) in out.iter_mut().zip(0..count) {
@@ -249,6 +255,7 @@ impl Log<'_> {
                 u32::from(self.state.has_checkpoint && layout.format >= Format::Three).into();
             context.headers.finish(block, Kind::StoreLog, first + offset);
         }
+
         Tag::Log.transfer(Action::WriteDurably, first, count)
     }
 

@@ -123,6 +123,7 @@ impl LogScan {
             // Not the copy that the scan needs next.
             return LogStep::Nothing;
         }
+
         let block = context.headers.read_log(bytes, at);
         let number = self.number;
         let end = match self.stage {
@@ -139,12 +140,14 @@ impl LogScan {
                     self.accept_block(context);
                     return LogStep::Block(block);
                 }
+
                 self.is_unreadable = bytes.is_empty() && (self.is_unreadable || self.copies_tried == 0);
                 self.skip_copy(context);
                 let has_another_copy = self.number == number;
                 if has_another_copy {
                     return LogStep::Nothing;
                 }
+
                 // An unreadable block may hold records, so it cannot count as the end.
                 if self.is_unreadable {
                     self.restart_at(number);
@@ -162,6 +165,7 @@ impl LogScan {
                 end
             }
         };
+
         self.check_end(context, end, block)
     }
 
@@ -201,6 +205,7 @@ impl LogScan {
             self.suspect = Some(end);
             return LogStep::Reread;
         }
+
         self.stage = Stage::PastEnd { end };
         if self.number > end + Self::overshoot(context) {
             LogStep::Ends(end)

@@ -243,6 +243,7 @@ impl Disk<'_> {
                 return Some(Tag::LeadershipCheck.transfer(Action::Read, read.first, read.count.into()));
             }
         }
+
         if self.reads.retry_at.is_some() {
             return None;
         }
@@ -266,6 +267,7 @@ impl Disk<'_> {
             self.pages_read(now, tag, outcome);
             return None;
         };
+
         let at = match purpose {
             Tag::LeadershipCheck => {
                 return match &self.context.seat {
@@ -296,6 +298,7 @@ impl Disk<'_> {
                 _ => self.own_epoch_block(),
             },
         };
+
         if let Some(error) = outcome.write_error() {
             let first = self.context.headers.block(at);
             // With a seat there is no retry: the leader stops, and waits out the failed write (F2).
@@ -311,6 +314,7 @@ impl Disk<'_> {
                 error,
             }));
         }
+
         match purpose {
             Tag::Log => self.log.wrote(),
             Tag::Checkpoint => self.checkpoint_wrote(),
@@ -328,6 +332,7 @@ impl Disk<'_> {
                 self.reads.has_failed = true;
                 return self.page_read(tag, &[]);
             }
+
             // A failed read does not say which of its blocks is bad, so each is read again.
             self.tree.cache.repeat_read(tag);
             while let Some(tag) = follower {
@@ -337,6 +342,7 @@ impl Disk<'_> {
             self.reads.retry_at = self.reads.retry_at.or((!is_bad).then_some(now + RETRY_PAUSE));
             return;
         };
+
         let mut blocks = bytes.chunks(BLOCK_BYTES);
         while let Some(follower) = self.tree.cache.take_follower(tag) {
             self.page_read(tag, blocks.next().unwrap_or_default());
@@ -387,6 +393,7 @@ impl Disk<'_> {
         // If the device lost a write, the block may hold an older page with a valid checksum. Only the
         // checkpoint tag in the link exposes that.
         let block = block.filter(|block| Page::of(block).is_page_of(link))?;
+
         if self.checkpoint.corrupt_page == link.place {
             self.checkpoint.corrupt_page = 0;
         }
@@ -402,6 +409,7 @@ impl Disk<'_> {
         let tag = reads.trailing_zeros() as u8;
         let others = reads & (reads - 1);
         self.reads.suspect_reads = (others != 0).then_some((others, check));
+
         let link = self.tree.cache.link_of_read(tag)?;
         self.tree.cache.end_read(tag, None);
         Some(link.place)
@@ -419,6 +427,7 @@ impl Disk<'_> {
         {
             return None;
         }
+
         // A higher number is a successor's claim. An invalid record may be its torn write, so that ends
         // this generation too (S5).
         if !self
@@ -428,6 +437,7 @@ impl Disk<'_> {
         {
             return Some(DiskEvent::Superseded);
         }
+
         self.reads.checks.pass();
         self.confirm_checkpoint();
         Some(DiskEvent::StillLeader)

@@ -39,6 +39,7 @@ impl NewStore {
             layout.has_seats == state.geometry.has_seats(),
             "both have seats, or neither"
         );
+
         let headers = Headers::of(state, checksum);
         Self {
             headers,
@@ -85,6 +86,7 @@ impl NewStore {
             layout.map(0, 0)..layout.map(0, 1),
             leaf..leaf + 1,
         ];
+
         let in_run = runs.iter().find_map(|run| {
             let at = run.start + step;
             step = at.saturating_sub(run.end);
@@ -92,6 +94,7 @@ impl NewStore {
         });
         // The labels come last, so that an interrupted format leaves no half-written store to open.
         let at = in_run.or_else(|| layout.labels().nth(step as usize))?;
+
         self.fill(block, at, &self.checkpoint(RootName::default(), Counters::NEW));
         Some(self.headers.block(at))
     }
@@ -119,6 +122,7 @@ impl NewStore {
         let block_set = Rules::ALL.turn(number);
         let slot = Rules::ALL.slot(checkpoint.name.seq);
         let map = layout.map(block_set, slot);
+
         if layout.labels().any(|label| label == at) {
             headers.write_label(
                 block,

@@ -84,6 +84,7 @@ impl Opening {
             let block_set = records.iter().position(|copies| *copies == [None, None])?;
             return Some(self.headers.block(seat_epoch_block(block_set as u64, 0)));
         }
+
         let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
         // From format 3 on, recovery itself checks for unreadable checkpoint records.
         let adjacent = self.layout.filter(|layout| !layout.has_distant_copies());
@@ -97,6 +98,7 @@ impl Opening {
         };
         let block_sets =
             (0..TURNS).filter(|&block_set| (0..SLOTS).any(|slot| lacks_checkpoint(block_set, slot)));
+
         let missing = if self.layout.is_none() {
             let mut labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
             labels.find(|&at| is_unreadable(at))
@@ -189,6 +191,7 @@ impl Opening {
             self.seat_records = self.seat_reader.handle(now, outcome, (&self.headers, &seat));
             return;
         }
+
         for (at, bytes) in self.reader.blocks(now, outcome) {
             // A label proves that there are epoch records, and an epoch record that there is a label. An
             // invalid block is then reread, instead of being taken for one that was never written.
@@ -202,6 +205,7 @@ impl Opening {
             {
                 break;
             }
+
             self.unreadable |= u32::from(bytes.is_empty()) << at;
             let label =
                 (at < EPOCH_RECORDS || at == LAST_LABEL).then(|| self.headers.read_any_label(bytes, at));
@@ -234,8 +238,10 @@ impl Opening {
                     self.checkpoint = Some(*checkpoint);
                 }
             }
+
             self.next = at + 1;
         }
+
         if self.next == CHECKPOINT_RECORDS && self.layout.is_none() {
             self.next = LAST_LABEL;
         }

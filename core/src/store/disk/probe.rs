@@ -151,7 +151,8 @@ impl Probe {
                 for (at, bytes) in self.reader.blocks(now, outcome) {
                     let found = self.validate(disk, at, bytes, target);
                     self.rounds = if found.is_some() { 0 } else { self.rounds };
-                    if self.reader.rereads(bytes, found.is_none()) || found.is_none() && self.repeats_round()
+                    if self.reader.rereads(bytes, found.is_none())
+                        || (found.is_none() && self.repeats_round())
                     {
                         break;
                     }
@@ -199,6 +200,7 @@ impl Disk<'_> {
         let Some(index) = index.checked_sub(layout.map_blocks()) else {
             return Some((self.old_map() + index, Target::Map));
         };
+
         let number = checkpoint.log_from + index / layout.log_copies();
         let copy = index % layout.log_copies();
         (number < self.log.state.durable).then(|| {

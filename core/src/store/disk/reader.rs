@@ -63,6 +63,7 @@ impl BlockReader {
         if self.issued.is_some() || self.retry_at.is_some() || count == 0 {
             return None;
         }
+
         let (first, count) = if self.needs_control {
             (CONTROLS[usize::from(self.control)], 1)
         } else {
@@ -111,6 +112,7 @@ impl BlockReader {
         let is_control = self.needs_control;
         let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
         let spent = self.tries + retry_cost(outcome);
+
         let (bytes, count) = if core::mem::take(&mut self.is_ignored) {
             (&[][..], 0)
         } else if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) {
@@ -136,6 +138,7 @@ impl BlockReader {
                 }
             }
         };
+
         if count > 0 {
             self.tries = 0;
         }

@@ -185,12 +185,14 @@ impl Disk<'_> {
         if self.recovery.stuck.is_some() {
             return None;
         }
+
         let (first, count) = match self.recovery.stage {
             RecoveryStage::EpochRecord { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
                 self.recovery.stage = RecoveryStage::EpochRecord { is_issued: true };
                 if let Some(seat) = &context.seat {
                     return Some(self.write_seat_epoch_record(seat, &mut out[0]));
                 }
+
                 // Step 2 waits until this write is durable. In the opposite order, the predecessor could
                 // pass a leadership check, and acknowledge a write that this recovery has not read (S5).
                 let at = self.own_epoch_block();
@@ -248,7 +250,8 @@ impl Disk<'_> {
         };
     }
 
-    /// Handles a completed read. Returns a new generation number if recovery must restart under it (S1).
+    /// Handles a completed read. Returns a new generation number if recovery must restart in another block
+    /// set (S1).
     pub(super) fn handle_recovery(
         &mut self,
         now: Instant,
@@ -267,6 +270,7 @@ impl Disk<'_> {
                 break;
             }
             self.reads.has_failed |= bytes.is_empty();
+
             // Whether the next block of this read belongs to the same step.
             let continues = if self.recovery.stuck.is_some() {
                 false
@@ -340,8 +344,8 @@ impl Disk<'_> {
         Some(was_noted || self.context.generation.number > found.name.generation.number + TURNS)
     }
 
-    /// Adopts the newest checkpoint record. Returns a new generation number if this one must not be used
-    /// (S1).
+    /// Adopts the newest checkpoint record. Returns a new generation number if this one must not be used,
+    /// because its block set holds what recovery needs (S1).
     fn adopt_checkpoint(&mut self, counters: &mut Counters) -> Option<u64> {
         let checkpoints = &self.recovery.checkpoints;
         // `Store::open` refuses a record with member devices, but one may have landed since.
@@ -349,6 +353,7 @@ impl Disk<'_> {
             self.mark_stuck_before_copy(CHECKPOINT_RECORDS);
             return None;
         };
+
         if self.context.other_layout(&checkpoint).is_some() {
             self.recovery.stage = RecoveryStage::OtherLayout;
             return None;
@@ -358,6 +363,7 @@ impl Disk<'_> {
             self.recovery.stage = self.recovery.read_checkpoints();
             return None;
         }
+
         // If the checkpoint lies in the claimed block set, step 4 would overwrite the log that it is
         // copying, so take another number (S1). With a seat, `choose_recovery_step` decides that.
         let number = match self.context.seat {
@@ -367,6 +373,7 @@ impl Disk<'_> {
                 .rules
                 .number_after_roots(self.context.generation.number, checkpoints.found()),
         };
+
         self.checkpoint.record = checkpoint;
         *self.tree.root = checkpoint.tree;
         *counters = checkpoint.counters;
@@ -374,6 +381,7 @@ impl Disk<'_> {
         self.checkpoint.corrupt_page = checkpoint.damaged;
         let charged_bytes = checkpoint.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
+
         self.recovery.stage = match number {
             Some(_) => RecoveryStage::EpochRecord { is_issued: false },
             None if self.context.seat.is_some() => {
@@ -394,6 +402,7 @@ impl Disk<'_> {
             self.mark_stuck_before_copy(at);
             return false;
         };
+
         let rest = &mut self.tree.space.map[index as usize * MAP_BYTES..];
         let length = rest.len().min(MAP_BYTES);
         rest[..length].copy_from_slice(&part[..length]);
@@ -401,6 +410,7 @@ impl Disk<'_> {
             self.recovery.stage = RecoveryStage::Map { next: index + 1 };
             return true;
         }
+
         self.tree.space.resume_search(self.old_block_set());
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
@@ -416,6 +426,7 @@ impl Disk<'_> {
         let RecoveryStage::Copy(scan) = &mut self.recovery.stage else {
             return false;
         };
+
         match scan.handle_block(context, at, bytes) {
             LogStep::Block(block) => self.log.adopt(block),
             LogStep::Nothing => {}

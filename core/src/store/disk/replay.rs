@@ -66,6 +66,7 @@ impl Replay {
             // Not the copy that is needed next.
             return true;
         }
+
         let block = context.headers.read_log(bytes, at);
         // A valid checksum is not enough: after a lost write, the ring still holds an older block here.
         let is_valid = block.is_some_and(|block| block.name() == LogName { generation, number });
@@ -73,6 +74,7 @@ impl Replay {
             log.buffer[log.slot(number)].copy_from_slice(bytes);
             self.loaded += 1;
         }
+
         self.bad_copies = if is_valid { 0 } else { self.bad_copies + 1 };
         self.bad_copies < context.layout.log_copies()
     }
@@ -87,6 +89,7 @@ impl Replay {
                 self.offset = block.continued.get().into();
                 self.done = 0;
             }
+
             while let bytes @ [_, ..] = &block.records()[self.offset..] {
                 if self.done == 0 {
                     self.begins = self.block;
@@ -101,6 +104,7 @@ impl Replay {
                 rest[..length].copy_from_slice(&bytes[..length]);
                 self.offset += length;
                 self.done += length;
+
                 if let Some(done) = self.done.checked_sub(header_bytes)
                     && done == self.header()?.request_bytes as usize
                 {
@@ -108,6 +112,7 @@ impl Replay {
                     return self.header().map(Some);
                 }
             }
+
             self.block += 1;
             self.offset = 0;
         }
@@ -130,6 +135,7 @@ impl Disk<'_> {
         let (RecoveryStage::Replay(replay), None) = (&mut self.recovery.stage, self.recovery.stuck) else {
             return None;
         };
+
         loop {
             match replay.next(&self.log, request) {
                 // Replay starts at a block boundary, so the tree may already contain the first records.
@@ -172,6 +178,7 @@ impl Disk<'_> {
         let RecoveryStage::Replay(replay) = &self.recovery.stage else {
             return;
         };
+
         let requests = (replay.block..replay.loaded).flat_map(|number| {
             let block = self.log.block(number);
             let offset = if number == replay.block { replay.offset } else { 0 };
@@ -181,6 +188,7 @@ impl Disk<'_> {
                 input.bytes(length.min(input.0.len()))
             })
         });
+
         for request in requests.take(records) {
             read_for(&mut self.tree, request);
         }
@@ -199,6 +207,7 @@ fn is_valid(header: &RecordHeader, request: &[u8], format: Format) -> bool {
         key_bytes: format.key_bytes(),
         list_length: format.list_length(),
     };
+
     let request = request.get(..header.request_bytes as usize);
     header.outcome.revision.max(header.clock) <= crate::bounds::COUNTER_MAX
         && request.and_then(|bytes| Parsed::check(bytes, limits)).is_some()

@@ -68,12 +68,14 @@ impl Disk<'_> {
             self.may_reset(),
             "the intent goes to a checkpoint slot that this leader may write (M2)"
         );
+
         let Context {
             headers,
             layout,
             generation,
             ..
         } = *self.context;
+
         // Clients outlive the reset, so never reuse a revision, session or lease id, even one in an
         // unread log.
         let mut counters = Counters {
@@ -83,6 +85,7 @@ impl Disk<'_> {
         };
         counters.skip_to(old.revision + LOG_RECORDS_MAX, old.applied + LOG_RECORDS_MAX);
         counters.give_up_history(layout.has_private_values());
+
         let store = NewStore {
             headers,
             layout,
@@ -102,6 +105,7 @@ impl Disk<'_> {
             counters,
         );
         checkpoint.layout = self.checkpoint.record.layout;
+
         Reset {
             step: Step::Intent(0),
             issued: None,
@@ -140,6 +144,7 @@ impl Reset {
         if self.issued.is_some() {
             return None;
         }
+
         let (action, first, count) = match self.step {
             Step::Intent(copy) => {
                 let at = self.intent_copies[copy as usize];
@@ -160,6 +165,7 @@ impl Reset {
             }
             Step::Done => return None,
         };
+
         self.issued = Some(Transfer {
             tag: MAINTENANCE_TAG,
             action,
@@ -188,6 +194,7 @@ impl Reset {
         while self.intent_copies.contains(&at) || self.checkpoint_copies.contains(&at) {
             at += 1;
         }
+
         // A store whose label is lost may have been larger than this one.
         if at >= self.store.reserved_blocks {
             return Step::Flush;
@@ -203,6 +210,7 @@ impl Reset {
         let Some(Transfer { first, count, .. }) = self.issued.take() else {
             return Ok(());
         };
+
         let headers = &self.store.headers;
         let end = first + u64::from(count);
         self.step = match (self.step, outcome.write_error()) {

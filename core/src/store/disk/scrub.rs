@@ -82,6 +82,7 @@ impl Disk<'_> {
             } if !self.reads.checks.confirms(check) => return None,
             Stage::Read { link, suspect } => Some((link, suspect.is_some())),
         };
+
         let mut next = self.reads.scrub.cursor.clone();
         let (found, scanned) = self.tree.skip_page(self.reads.scrub.level, &mut next);
         let corrupt_page = match (found, read) {
@@ -98,6 +99,7 @@ impl Disk<'_> {
             // Not on disk yet, or below a corrupt inner page, which the cache's own read reports.
             (Ok(_) | Err(Stall::Corrupt(_)), _) => None,
         };
+
         let is_root = found.map_or_else(
             |stall| stall == Stall::Corrupt(self.tree.root.place),
             |link| link == *self.tree.root,
@@ -111,6 +113,7 @@ impl Disk<'_> {
         let pause = Duration(PASS_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
         let scrub = &mut self.reads.scrub;
         let pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
+
         scrub.failures = 0;
         scrub.steps_left = if scrub.cursor.is_empty() {
             self.tree.space.state.used
@@ -118,6 +121,7 @@ impl Disk<'_> {
             scrub.steps_left.saturating_sub(1)
         };
         let next = if scrub.steps_left > 0 { next } else { None };
+
         scrub.level = if ends_pass {
             0
         } else {
@@ -127,6 +131,7 @@ impl Disk<'_> {
             Some(next) if !ends_pass => next,
             _ => RowKey::new(),
         };
+
         scrub.stage = Stage::Pause(now + if ends_pass { PASS_PAUSE } else { pause });
     }
 
@@ -150,6 +155,7 @@ impl Disk<'_> {
         let Stage::Issued(link) = self.reads.scrub.stage else {
             return;
         };
+
         let spent = self.reads.scrub.failures + retry_cost(outcome);
         let is_corrupt =
             !matches!(outcome, DiskOutcome::Read(bytes) if self.verify_page(bytes, link).is_some());
@@ -159,6 +165,7 @@ impl Disk<'_> {
         } else {
             0
         };
+
         let suspect = is_corrupt.then(|| self.reads.checks.require());
         self.reads.scrub.stage = Stage::Read { link, suspect };
     }

@@ -61,10 +61,12 @@ impl EpochRecordReader {
             self.failed |= u8::from(bytes.is_empty()) << self.done;
             self.done += 1;
         }
+
         self.skip_unreadable();
         if self.done < TURNS * COPIES {
             return None;
         }
+
         let records = self.records;
         let has_skipped = self.unreadable != 0;
         // A record without a valid copy ends the generation, so a skipped copy gets another chance first.
@@ -74,6 +76,7 @@ impl EpochRecordReader {
         } else {
             self.unreadable | self.failed
         };
+
         self.done = 0;
         self.failed = 0;
         self.skip_unreadable();
@@ -168,12 +171,15 @@ impl Disk<'_> {
             .reads
             .epoch_records
             .handle(now, outcome, (&context.headers, seat))?;
+
         // A handover keeps the numbers, so only the holder shows that another host now has the seat (F1).
         if !rules.seat_look_succeeds(context.generation.number, &records) || !seat.is_held(rules, &records) {
             return Some(DiskEvent::Superseded);
         }
+
         self.reads.checks.pass();
         self.confirm_checkpoint();
+
         match self.recovery.stage {
             // No successor existed when the checkpoint records were read, so the log copy cannot overwrite
             // a ring that one needs (F4).
@@ -197,6 +203,7 @@ impl Disk<'_> {
         let rules = self.context.rules;
         let state = &mut self.recovery.seat;
         let found = self.recovery.checkpoints.found();
+
         self.recovery.stage = match rules.after_roots(own, found, true) {
             AfterRoots::CopyLog => RecoveryStage::LostCheckpoint(LossScan::new(&self.recovery.checkpoints)),
             // The newest record has one copy, and this block set holds its fallback's log. Restore the

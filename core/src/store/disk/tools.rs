@@ -205,6 +205,7 @@ impl Codec {
         let Some(newest) = checkpoints.newest else {
             return Ok(None);
         };
+
         let mut losses = LossScan::new(&checkpoints);
         loop {
             let (at, _) = losses.next_read(&context);

@@ -113,6 +113,7 @@ impl Commands {
             }
             return FrameKind::ForStore;
         };
+
         self.all
             .retain(|command| (command.client, command.lane) != (client, lane) || command.ticket == ticket);
         match self
@@ -136,6 +137,7 @@ impl Commands {
                 {
                     self.all.remove(oldest);
                 }
+
                 // A resume mark shows that an earlier attempt sent findings. The client may have missed
                 // some.
                 let note = (kind == Maintenance::Repair && mark.is_some()).then_some(Finding::Interrupted);
@@ -207,7 +209,7 @@ impl Commands {
         note: Option<Finding<'static>>,
     ) {
         for command in &mut self.all {
-            if command.listens() || Some(command.kind) == also && !command.has_ended() {
+            if command.listens() || (Some(command.kind) == also && !command.has_ended()) {
                 command.state = State::Ended { revision, succeeded };
                 command.note = note.or(command.note);
             }
@@ -222,7 +224,7 @@ impl Commands {
         self.chosen = self.all.iter().position(|command| {
             let is_due = command.has_ended()
                 || command.state == State::FindingSent
-                || command.state == State::Listening && has_finding;
+                || (command.state == State::Listening && has_finding);
             is_due && command.seat.is_some_and(&mut *can_send)
         });
         self.all[self.chosen?].seat
@@ -253,6 +255,7 @@ impl Commands {
                 command.state = State::FindingSent;
             }
         }
+
         let pieces_bytes = out.length;
         let mark = command.seat.map(|_| ResumeMark::default());
         let header_bytes = ServerFrame::Pieces {

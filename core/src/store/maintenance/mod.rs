@@ -103,6 +103,7 @@ impl<M: StoreMemory> Maintained<M> {
             }
             return;
         };
+
         let resumes = engine.disk.checkpoint.is_under_repair();
         // An intent means that the old data may be partly erased, so the reset must be finished (M2).
         if engine.disk.has_reset_intent() || next == Some(Maintenance::FactoryReset) {
@@ -124,12 +125,14 @@ impl<M: StoreMemory> Maintained<M> {
         let (Task::Inspect(inspection), Some(mut engine)) = (&mut self.task, self.store.engine()) else {
             return;
         };
+
         self.due_at = inspection.poll(&mut engine, now, is_mounted);
         let is_under_repair = engine.disk.checkpoint.is_under_repair();
         if is_under_repair {
             self.commands
                 .listen(Maintenance::Repair, Some(Finding::Interrupted));
         }
+
         let is_undeliverable = inspection.finding().is_some() && !self.commands.has_listener();
         if let Some(succeeded) = inspection.result() {
             self.commands.end(None, engine.counters.revision, succeeded, None);
@@ -155,6 +158,7 @@ impl<M: StoreMemory> Maintained<M> {
             opening.assume(self.layout);
             self.store.poll(now, None);
         }
+
         let Some(mut engine) = self.store.engine() else {
             return self.end_reset(now, Err(site.first), None);
         };
@@ -162,6 +166,7 @@ impl<M: StoreMemory> Maintained<M> {
             engine.stay_paused(now),
             self.quiet_at.if_ever().filter(|&at| at > now),
         ]);
+
         // A write still in flight, this leader's or a fenced predecessor's, could land after the erasure
         // and bring old data back.
         if engine.disk.may_reset() && self.outstanding == 0 && now >= self.quiet_at {
@@ -251,6 +256,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         let Some(site) = self.site else {
             return self.store.poll(now, is_mounted);
         };
+
         // Recovery may discover unfinished maintenance after an inspection has started.
         if let (Task::Inspect(inspection), Some(engine)) = (&self.task, self.store.engine())
             && inspection.is_outdated(&engine)
@@ -261,6 +267,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         if let Task::None = self.task {
             self.choose_task(now, &site);
         }
+
         match (&self.task, is_mounted) {
             (Task::Inspect(_), Some(is_mounted)) => self.inspect(now, is_mounted),
             (Task::Drain, _) => self.drain(now, &site),
@@ -270,6 +277,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             }
             _ => {}
         }
+
         if let Task::None | Task::Reopen(_) = self.task {
             let was_running = matches!(self.store.lifecycle, Lifecycle::Running(_));
             let phase = self.store.poll(now, is_mounted);
@@ -287,6 +295,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
                 _ => {}
             }
         }
+
         // A store that is off can still be reset.
         self.failure().unwrap_or(Phase::Running)
     }
@@ -326,6 +335,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         if self.site.is_none() {
             return self.store.take(seat, client, frame);
         }
+
         let (lane, decoded) = ClientFrame::decode(frame).ok_or(BadFrame)?;
         match (
             self.commands.handle_frame(seat, client, lane, &decoded),
@@ -340,6 +350,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             // After a reset, the clients send their requests again.
             _ => {}
         }
+
         self.due_at = Some(Instant(0));
         Ok(())
     }
@@ -394,6 +405,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             }
             _ => {}
         }
+
         let transfer = self.store.poll_disk(now, buffer)?;
         self.outstanding += 1;
         Some(transfer)
@@ -405,6 +417,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             self.outstanding = self.outstanding.saturating_sub(1);
             return self.store.handle_disk(now, tag, outcome);
         }
+
         match (&mut self.task, self.store.engine()) {
             (Task::Inspect(inspection), Some(mut engine)) => {
                 inspection.probe.handle_disk(now, &mut engine.disk, outcome);

@@ -83,6 +83,7 @@ impl<'a> Finding<'a> {
         else {
             return None;
         };
+
         Some(match kind {
             1 => Self::Block(BlockNo(number)),
             2 => Self::Keys {
@@ -115,6 +116,7 @@ impl<'a> Finding<'a> {
             Self::Unrepairable(block) => (6, block.0, &[], &[]),
             Self::Interrupted => (7, 0, &[], &[]),
         };
+
         Piece::Item(Item {
             role: Role::Found,
             key,

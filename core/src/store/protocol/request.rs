@@ -388,6 +388,7 @@ impl<'a> Request<'a> {
             op.encode(&mut out);
         }
         let end = out.length;
+
         Output::new(buffer)
             .u8(TXN)
             .u32((then_at - compares_at) as u32)
@@ -431,6 +432,7 @@ impl<'a> Request<'a> {
                 out.u8(kind).u64(number);
             }
         }
+
         if out.fits() {
             Ok(out.length)
         } else {

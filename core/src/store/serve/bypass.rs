@@ -21,6 +21,7 @@ impl Engine<'_> {
     pub(super) fn bypass(&mut self) {
         let now = self.work.times.now;
         self.work.bypass_at.take_if(|at| now >= *at);
+
         let first = self.calls.state.first(Queue::Due);
         let running = if self.work.job_since.is_some() {
             first
@@ -33,10 +34,12 @@ impl Engine<'_> {
             (Mode::Serving, Some(running)) if self.work.bypass_at.is_none() => self.calls.next_call(running),
             _ => return,
         };
+
         while let Some(call) = next {
             next = self.calls.next_call(call);
             self.try_overtake(call, running);
         }
+
         while let (Some(failure), Some(call)) =
             (self.stuck_failure(), self.calls.state.first(Queue::NeedsBuffer))
         {
@@ -68,6 +71,7 @@ impl Engine<'_> {
                 self.conclude(call, Some(failure));
             };
         }
+
         let is_short = matches!(
             request,
             Parsed::Watch(_) | Parsed::Control(Control::Usage) | Parsed::Extension(Extension::Status)
@@ -99,6 +103,7 @@ impl Engine<'_> {
         let Some(mut decider) = self.prepare(call) else {
             return;
         };
+
         let slot = &mut self.calls.slots[call as usize];
         let call_id = slot.call_id;
         let (bytes, response) = slot.split(self.calls.long);
@@ -109,6 +114,7 @@ impl Engine<'_> {
                 break verdict;
             }
         };
+
         let passed = verdict.and_then(|verdict| match (verdict, kept_alive) {
             (Verdict::Record, Some(lease)) => Ok(self.record_keep_alive(call, lease)?),
             _ => Ok(()),
@@ -132,6 +138,7 @@ impl Engine<'_> {
         // The row changes first, because that can stall, and a log record cannot be withdrawn. No
         // checkpoint starts between the two. The record keeps a successor from expiring the lease early.
         Data::new(&mut self.disk, self.counters, self.work.times).keep_alive(lease, clock)?;
+
         let (index, revision) = match &self.work.job {
             // `applied` must not skip the unfinished record. It catches up when that completes.
             Job::Apply(record, _) => {
@@ -143,6 +150,7 @@ impl Engine<'_> {
                 (self.counters.applied, self.counters.revision)
             }
         };
+
         let slot = &self.calls.slots[call as usize];
         let call_id = slot.call_id;
         let request = slot.request(self.calls.long);
@@ -159,6 +167,7 @@ impl Engine<'_> {
             lease: LeaseId::NONE,
             clock,
         };
+
         let is_appended = self.disk.log.append(self.disk.context, (header, request), &mut 0);
         assert!(is_appended, "a keep-alive checks the room of the log first");
         Ok(())

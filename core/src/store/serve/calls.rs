@@ -203,6 +203,7 @@ impl CallsState {
             first: NONE,
             ..SeatSlot::EMPTY
         });
+
         let internal = &mut slots[INTERNAL_CALL as usize];
         *internal = CallSlot::EMPTY;
         internal.queue = Queue::Paused;
@@ -210,6 +211,7 @@ impl CallsState {
         internal.next = NONE;
         internal.client_no = NONE;
         internal.has_greeted = true;
+
         let mut ends = [(NONE, NONE); QUEUES];
         ends[Queue::Paused as usize] = (INTERNAL_CALL, INTERNAL_CALL);
         Self {
@@ -269,6 +271,7 @@ impl Calls<'_> {
             .slots
             .get_mut(next as usize)
             .map_or(&mut ends.1, |slot| &mut slot.previous) = previous;
+
         self.enter(call, queue);
     }
 
@@ -279,6 +282,7 @@ impl Calls<'_> {
             .slots
             .get_mut(last as usize)
             .map_or(&mut ends.0, |slot| &mut slot.next) = call;
+
         let slot = self.slot(call);
         slot.queue = queue;
         slot.previous = last;
@@ -330,13 +334,16 @@ impl Calls<'_> {
             self.enter(self.state.unused, Queue::Free);
             self.state.unused += 1;
         }
+
         let call = self.state.first(Queue::Free)?;
         self.move_to(call, Queue::Receiving);
+
         let sibling = core::mem::replace(&mut self.clients[client_no as usize].first, call);
         self.clients[client_no as usize].busy |= 1 << lane;
         if let Some(after) = self.slots.get_mut(sibling as usize) {
             after.siblings.0 = call;
         }
+
         let slot = &mut self.slots[call as usize];
         slot.has_greeted = self.clients[client_no as usize].has_greeted;
         slot.client_no = client_no;
@@ -401,6 +408,7 @@ impl Calls<'_> {
         let client_no = self.slot(call).client_no;
         let call_id = self.slot(call).call_id;
         self.detach(call);
+
         if let Some(other) = (client_no != NONE)
             .then(|| self.open(client_no, call_id.lane))
             .flatten()
@@ -417,10 +425,12 @@ impl Calls<'_> {
         let Some(slot) = self.clients.get_mut(client_no as usize) else {
             return;
         };
+
         slot.has_greeted = false;
         slot.takes_long_keys = false;
         slot.takes_bare_items = false;
         self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
+
         while self.clients[client_no as usize].first != NONE {
             self.cancel(self.clients[client_no as usize].first);
         }
@@ -435,6 +445,7 @@ impl Calls<'_> {
         else {
             return;
         };
+
         let (before, after) = slot.siblings;
         client.busy &= !(1 << slot.call_id.lane);
         *self

@@ -41,6 +41,7 @@ impl Engine<'_> {
         } else {
             LOG_TIME_MAX
         };
+
         let now = self.work.times.now;
         let at = &mut self.work.checkpoint_at;
         *at = waits.then(|| at.unwrap_or(now + time_max));

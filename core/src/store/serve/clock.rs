@@ -21,6 +21,7 @@ impl Engine<'_> {
         // A timer may have been set for a moment that had passed already.
         let timer = earliest(&[work.tick_at, scan_at]).map(|at| at.max(work.times.now));
         let waits_since = earliest(&[work.job_since, work.unconfirmed_since, timer]);
+
         let times = &mut work.times;
         if let Some(limit) = waits_since
             .map(|since| since + WAIT_MAX)

@@ -57,6 +57,7 @@ impl Engine<'_> {
             (Mode::Stuck(_), _) | (_, None) => return false,
             (_, Some(call)) => call,
         };
+
         match self.work.job {
             Job::None if self.work.closing != Closing::No => return false,
             Job::None => self.begin(call),
@@ -106,6 +107,7 @@ impl Engine<'_> {
             response.note_revisions(&txn);
         }
         self.work.gc.pin(response.oldest_needed());
+
         let failure = if self.counters.is_guarded && !slot.has_greeted {
             Some(Failure::NoStore)
         } else if !slot.resumes {
@@ -123,6 +125,7 @@ impl Engine<'_> {
         let Job::Decide(decider) = &mut self.work.job else {
             return false;
         };
+
         self.disk.tree.space.take_exhaustion();
         let slot = &mut self.calls.slots[call as usize];
         let call_id = slot.call_id;
@@ -130,9 +133,11 @@ impl Engine<'_> {
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
             .with_key_buffer(self.calls.key_buffers.of_call(call))
             .with_list_buffer(list);
+
         let request = Parsed::read(bytes).expect("the request was checked");
         let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (call_id, &request), response));
         let decided = steps.find_map(Result::transpose);
+
         match decided {
             None => {}
             Some(Ok(Verdict::Record)) => {
@@ -148,6 +153,7 @@ impl Engine<'_> {
                     lease: decider.lease,
                     clock: self.record_clock(),
                 };
+
                 let begins = self.disk.log_position();
                 let context = self.disk.context;
                 let fits = self.disk.tree.space.state.used <= context.layout.tree_capacity()
@@ -194,6 +200,7 @@ impl Engine<'_> {
             .disk
             .log
             .append(self.disk.context, (record.header, request), done);
+
         // No row changes before the whole record is in the log. A checkpoint may start at any step, and
         // waits only for the log blocks that exist by then (S4).
         if is_appended {
@@ -211,6 +218,7 @@ impl Engine<'_> {
                 Ok(true) => continue,
                 Err(stall) => return self.stall(call, stall),
             }
+
             let Job::Apply(Record { header, .. }, applier) = &mut self.work.job else {
                 return false;
             };
@@ -219,6 +227,7 @@ impl Engine<'_> {
                 None => &self.calls.long[..header.request_bytes as usize],
             };
             let request = Parsed::read(bytes).expect("the request was checked");
+
             match applier.step(
                 &mut Data::new(&mut self.disk, self.counters, self.work.times)
                     .with_key_buffer(self.calls.key_buffers.of_call(call.unwrap_or(INTERNAL_CALL))),
@@ -249,6 +258,7 @@ impl Engine<'_> {
     fn applied(&mut self, call: Option<u32>) {
         self.work.job = Job::None;
         let Some(call) = call else { return };
+
         // Keep-alives that overtook this record took the following indexes, and are already applied.
         self.counters.applied = self.counters.applied.max(self.work.bypass_index);
         self.finish(call, None);
@@ -275,6 +285,7 @@ impl Engine<'_> {
             }
             Stall::Wait => return false,
         };
+
         let revision = self.counters.revision;
         match call {
             // Keep the job and its request for the retry.
@@ -313,6 +324,7 @@ impl Engine<'_> {
             // The client may have left, and the last mount scan may have missed this saved result.
             self.work.expiry.request_mount_scan();
         }
+
         self.work.unconfirmed_since.get_or_insert(self.work.times.now);
         self.calls.move_to(call, Queue::Unconfirmed);
     }
@@ -333,6 +345,7 @@ impl Engine<'_> {
         if self.work.mode == Mode::Recovering {
             return self.disk.read_ahead(requests, prefetch_leaf);
         }
+
         let mut next = self.calls.state.first(Queue::Due);
         for _ in 0..requests {
             next = next.and_then(|call| self.calls.next_call(call));

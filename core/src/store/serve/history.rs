@@ -110,6 +110,7 @@ impl Engine<'_> {
         if SERVES_LARGE && !self.disk.checkpoint.is_settled() && !self.disk.tree.has_pages_to_spare() {
             return false;
         }
+
         if !gc.collector.has_work_below(gc.needed_from) {
             let recount_at = gc.recount_after;
             if times.now < recount_at {
@@ -119,6 +120,7 @@ impl Engine<'_> {
             gc.recount_after = times.now + RECOUNT_PAUSE;
             self.recompute_pin();
         }
+
         match self.gc_below(due_below.min(self.work.gc.needed_from)) {
             Ok(has_removed) => has_removed || self.work.gc.collector.has_work_below(due_below),
             Err(_) => false,
@@ -135,6 +137,7 @@ impl Engine<'_> {
             // Only history of a fixed size counts against the quota.
             return Ok(!is_elastic && self.trim_history(layout.history_bytes)?);
         }
+
         let kept_bytes = if is_elastic {
             layout.history_bytes_min(self.disk.tree.space.state, self.counters)
         } else {
@@ -162,6 +165,7 @@ impl Engine<'_> {
         if self.gc_below(due_below.min(revision))? {
             return Ok(true);
         }
+
         self.recompute_pin();
         self.gc_below(due_below.min(self.work.gc.needed_from))
     }
@@ -175,6 +179,7 @@ impl Engine<'_> {
         };
         let context = self.disk.context;
         let is_within_key = applier.is_within_key();
+
         // History cannot be collected mid-key, so free the pages for the longest possible value first.
         let value_pages = record.header.request_bytes / VALUE_BYTES_PER_PAGE;
         if !is_within_key
@@ -183,6 +188,7 @@ impl Engine<'_> {
         {
             return Ok(true);
         }
+
         // Dropping history is cheaper than packing, so a small excess waits for the end of the key.
         let packs = if context.rules.hold(Rule::RecordFits) {
             !is_within_key || self.disk.tree.space.state.used > context.layout.admitted_pages_max()

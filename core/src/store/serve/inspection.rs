@@ -158,7 +158,7 @@ impl Inspection {
     /// Whether the newest checkpoint record shows an unfinished reset, or a repair other than this one.
     pub(in crate::store) fn is_outdated(&self, engine: &Engine<'_>) -> bool {
         let has_pruned = self.has_orphans || self.lost != LostTables::NONE;
-        engine.disk.has_reset_intent() || engine.disk.checkpoint.is_under_repair() && !has_pruned
+        engine.disk.has_reset_intent() || (engine.disk.checkpoint.is_under_repair() && !has_pruned)
     }
 
     /// The finding that waits for its client.
@@ -195,10 +195,12 @@ impl Inspection {
             self.probe.wake(now),
             Some(self.quiet_at).filter(|&at| at > now),
         ]);
+
         for _ in 0..ROUNDS_PER_POLL {
             if self.finding().is_some() || matches!(self.stage, Stage::Done { .. }) {
                 return retry_at;
             }
+
             self.report = None;
             self.stage = match self.step(engine, is_mounted) {
                 Ok(stage) => stage,
@@ -304,6 +306,7 @@ impl Inspection {
         if self.restarts == RESTARTS_MAX {
             return self.give_up(block);
         }
+
         engine.pause(engine.work.times.now);
         self.restarts += 1;
         self.reported = heapless::Vec::new();
@@ -317,6 +320,7 @@ impl Inspection {
         let Some((at, target)) = engine.disk.metadata_block(index) else {
             return Ok(Stage::Traverse(Purpose::Check, Visit::Find));
         };
+
         let target = if restores { Target::NewLabel } else { target };
         let is_corrupt = self.probe.check(&engine.disk, at, target)?.is_none();
         let restores = is_corrupt && self.repairs && target == Target::Label;
@@ -401,6 +405,7 @@ impl Inspection {
         tree.prune(&self.traversal, link)?;
         // In the same step, so that no checkpoint can hold the pruned tree without the mark (M6).
         engine.disk.set_under_repair(true);
+
         if self.traversal.level.is_none() && self.has_orphans {
             // Orphans count as used, so the page count cannot rule out that this root was a leaf.
             self.lost = LostTables::ALL;
@@ -445,6 +450,7 @@ impl Inspection {
         if self.reached[(page_no % WINDOW_PAGES) as usize / 8] & 1 << (page_no % 8) != 0 {
             return Ok(self.after_orphan(engine, page_no));
         }
+
         let context = engine.disk.context;
         Ok(
             match self.probe.check(
@@ -478,6 +484,7 @@ impl Inspection {
             lost: self.lost,
             is_mounted,
         };
+
         self.report = match self.row_repair.step(&mut rows, &mut self.candidates)? {
             Mended::More => None,
             Mended::LostValue => Some(Report::Value),

@@ -34,6 +34,7 @@ impl<'a> KeyBuffers<'a> {
         let calls @ 1.. = calls_with_buffers(areas, layout) else {
             return Self(&mut []);
         };
+
         let from = areas.requests.len() - (calls + 1) * KEY_BUFFER_BYTES;
         let _ = areas.calls.split_off_mut(calls..);
         Self(

@@ -204,6 +204,7 @@ impl RunState {
         notices: &'a mut Notices,
     ) -> Option<Engine<'a>> {
         let key_buffers = key_buffers::KeyBuffers::split_from(&mut areas, &self.context.layout);
+
         let map_bytes = self.context.layout.map_bytes();
         let (maps, after_maps) = areas.maps.split_at_mut(2 * map_bytes);
         let (map, frozen_map) = maps.split_at_mut(map_bytes);
@@ -211,6 +212,7 @@ impl RunState {
         if self.context.layout.is_large() {
             meter.set(Some(Meter::new(after_maps, row_charge)));
         }
+
         let frames = areas.frames;
         let pages = areas.pages;
         let tree = &mut self.tree;
@@ -224,6 +226,7 @@ impl RunState {
                 meter,
             },
         };
+
         (self.phase == Phase::Running).then_some(Engine {
             disk: Disk {
                 context: &self.context,
@@ -256,6 +259,7 @@ impl RunState {
             Closing::Draining => self.work.mode != Mode::Serving,
             Closing::Checkpoint => self.checkpoint.is_settled(),
         };
+
         if is_closed && self.phase == Phase::Running {
             Phase::Off
         } else if let Some(block) = self.work.stuck.and_then(|stuck| stuck.steps_down()) {
@@ -313,6 +317,7 @@ impl RunState {
         if work.closing != Closing::No {
             return work.is_busy.then_some(work.times.now);
         }
+
         earliest(&[
             work.is_busy.then_some(work.times.now),
             work.watches_are_due.then_some(work.watch_after),
@@ -360,6 +365,7 @@ impl Engine<'_> {
         if self.work.closing != Closing::No {
             return self.poll_closing();
         }
+
         self.retry_if_due();
         if is_mounted.is_none() || self.work.mode != Mode::Serving {
             // No client can keep a lease alive now, so this time must not count towards an expiry.
@@ -367,6 +373,7 @@ impl Engine<'_> {
             self.work.gc.await_clients(now);
             self.work.may_scan = false;
         }
+
         self.disk.wake(now);
         if self.work.forget_corrupt_at.take_if(|at| now >= *at).is_some() {
             self.disk.tree.cache.forget_corrupt();
@@ -375,10 +382,12 @@ impl Engine<'_> {
             self.work.expiry.request_mount_scan();
             self.work.expiry.scan_leases_by(now);
         }
+
         self.observe_revision();
         // Let reads and keep-alives overtake first. Otherwise the slow request would take all the cache and
         // log space that each checkpoint frees, and starve them.
         self.bypass();
+
         let mut gc_active = true;
         let mut scan_active = true;
         let mut log_first = false;
@@ -394,16 +403,19 @@ impl Engine<'_> {
             !log_first && (executed || gc_active || scan_active)
         });
         self.work.is_busy |= log_first;
+
         if self.work.mode != Mode::Serving {
             // The store may just have become stuck, and must then respond to the queued calls.
             self.bypass();
         }
+
         // Requests may have created background work after its flag was cleared.
         self.work.is_busy |=
             self.gc_step() | is_mounted.is_some_and(|is_mounted| self.scan_expiry(is_mounted));
         self.scrub();
         self.work.is_busy |= self.checkpoint_if_due();
         self.read_ahead();
+
         self.calls.assign_free_slots();
         self.calls.assign_free_buffers();
         self.calls.move_all(Queue::Blocked, Queue::Ready);
@@ -437,6 +449,7 @@ impl Engine<'_> {
         if self.work.mode != Mode::Serving || self.work.closing == Closing::Checkpoint {
             return;
         }
+
         let LogState { durable, end, .. } = *self.disk.log.state;
         if !matches!(self.work.job, Job::None) {
             self.work.is_busy |= self.checkpoint_if_due();
@@ -489,6 +502,7 @@ impl Engine<'_> {
                     // locks at once.
                     self.work.expiry.defer_mount_scan(self.work.times.now);
                 }
+
                 self.work.mode = Mode::Serving;
                 self.calls.state.pool.is_open = true;
                 self.observe_revision();
@@ -525,6 +539,7 @@ impl Engine<'_> {
         if !is_free || !self.work.expiry.start_if_due(self.work.times.now) {
             return is_free && self.has_clock() && self.tick();
         }
+
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
         let Ok(found) = self.work.expiry.step(&mut data, is_mounted) else {
             return false;
@@ -574,6 +589,7 @@ impl Engine<'_> {
         self.advance_clock(now);
         self.work.is_busy = true;
         self.calls.move_all(Queue::Stalled, Queue::Ready);
+
         let event = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
         match event {
             DiskEvent::StillLeader => {

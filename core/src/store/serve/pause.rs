@@ -18,6 +18,7 @@ impl Engine<'_> {
         if self.work.mode == Mode::Serving {
             self.record_clock();
         }
+
         // A repair may remove rows that the decision has already read. Nothing is logged yet, so it can
         // start over. A logged record cannot, because recovery would apply it as it is.
         if let (Job::Decide(_), Some(call)) = (&self.work.job, self.calls.state.first(Queue::Due)) {
@@ -26,6 +27,7 @@ impl Engine<'_> {
             self.work.job_since = None;
             self.work.bypass_at = None;
         }
+
         if let Some(stuck) = &mut self.work.stuck {
             stuck.retry_at = stuck.retry_at.map(|_| now);
         }

@@ -54,6 +54,7 @@ impl RequestPool {
         if !self.is_open {
             return None;
         }
+
         let unit_bytes = self.unit_bytes();
         let mut offset = 0;
         for unit in 0..UNITS_MAX {
@@ -103,6 +104,7 @@ impl Calls<'_> {
         if client_no as usize >= self.clients.len() {
             return Err(BadFrame);
         }
+
         let (lane, frame) = ClientFrame::decode(frame).ok_or(BadFrame)?;
         match (frame, self.find(client_no, lane)) {
             (
@@ -186,6 +188,7 @@ impl Calls<'_> {
         if self.slot(call).length != length {
             self.release_extent(call);
         }
+
         let is_first_to_wait = self.state.first(Queue::NeedsBuffer).is_none();
         let slot = &mut self.slots[call as usize];
         slot.call_id.client = Some(client);
@@ -198,10 +201,12 @@ impl Calls<'_> {
         slot.failure = (length > length_max).then_some(Failure::TooLong(length_max as u64));
         slot.call_id.session = session;
         slot.response.reset(mark);
+
         let needs_buffer = |extent: Option<Extent>| length > SMALL_REQUEST_BYTES && extent.is_none();
         if slot.failure.is_none() && needs_buffer(slot.extent) && is_first_to_wait {
             slot.extent = self.state.pool.allocate(length);
         }
+
         let queue = match slot.failure {
             Some(_) => Queue::Ready,
             None if needs_buffer(slot.extent) => Queue::NeedsBuffer,
@@ -216,12 +221,14 @@ impl Calls<'_> {
         if slot.queue() != Queue::Receiving || slot.awaits_resend || slot.received != offset {
             return Ok(());
         }
+
         let buffer = slot
             .extent
             .map_or(&mut slot.short[..], |extent| &mut self.long[extent.offset..]);
         let target = buffer[..slot.length].get_mut(offset..offset + bytes.len());
         target.ok_or(BadFrame)?.copy_from_slice(bytes);
         slot.received += bytes.len();
+
         if slot.received == slot.length {
             self.admit(call, layout);
         }
@@ -271,6 +278,7 @@ impl Calls<'_> {
                 Some(_) => (None, watched.is_some()),
             }
         };
+
         slot.filter_bit = filter_bit;
         if restarts {
             slot.resumes = false;

@@ -94,6 +94,7 @@ impl Conns {
             unauthenticated_max: u32::try_from(unauthenticated_max).unwrap_or(u32::MAX),
             ..Self::NONE
         };
+
         assert!(u32::try_from(slots.len()).is_ok_and(|slots| slots < NONE));
         slots.fill_with(ConnSlot::default);
         for slot in 0..slots.len().saturating_sub(1) {
@@ -119,6 +120,7 @@ impl Conns {
             slots[slot as usize].queue == Queue::None,
             "a slot is in at most one queue"
         );
+
         let Some(ends) = self.ends(queue) else { return };
         let last = core::mem::replace(&mut ends.tail, slot);
         if last == NONE {
@@ -126,6 +128,7 @@ impl Conns {
         } else {
             slots[last as usize].queue_next = slot;
         }
+
         let conn = &mut slots[slot as usize];
         conn.queue_previous = last;
         conn.queue_next = NONE;
@@ -140,6 +143,7 @@ impl Conns {
         let Some(ends) = self.ends(core::mem::take(&mut conn.queue)) else {
             return;
         };
+
         if previous == NONE {
             ends.head = next;
         } else {
@@ -159,13 +163,16 @@ impl Conns {
             self.congested = true;
             self.close(slots, self.unauthenticated.head);
         }
+
         let slot = self.free.head;
         if slot == NONE {
             return None;
         }
+
         self.begin(now, slots, slot);
         self.add_unauthenticated(slots, slot);
         self.mark(slots, slot, |due| due.challenge = true);
+
         if self.free.head == NONE {
             self.congested = true;
             if !self.will_free_a_slot(slots) {
@@ -234,6 +241,7 @@ impl Conns {
         } else {
             slots[last as usize].age_younger = slot;
         }
+
         let conn = &mut slots[slot as usize];
         conn.age_older = last;
         conn.age_younger = NONE;
@@ -252,6 +260,7 @@ impl Conns {
         if slots[slot as usize].role != Role::Free {
             return None;
         }
+
         self.begin(now, slots, slot);
         let conn = &mut slots[slot as usize];
         conn.role = Role::Authenticated;
@@ -276,6 +285,7 @@ impl Conns {
         if conn.role != Role::Unauthenticated {
             return;
         }
+
         conn.role = Role::Authenticated;
         let older = conn.age_older;
         let younger = conn.age_younger;
@@ -289,6 +299,7 @@ impl Conns {
         } else {
             slots[younger as usize].age_older = older;
         }
+
         self.unauthenticated_count -= 1;
     }
 
@@ -297,6 +308,7 @@ impl Conns {
         if matches!(slots[slot as usize].role, Role::Free | Role::Closing) {
             return;
         }
+
         self.remove_unauthenticated(slots, slot);
         self.unlink(slots, slot);
         slots[slot as usize].role = Role::Closing;
@@ -309,6 +321,7 @@ impl Conns {
         if slots[slot as usize].role == Role::Free {
             return;
         }
+
         self.remove_unauthenticated(slots, slot);
         self.unlink(slots, slot);
         slots[slot as usize] = ConnSlot::default();
@@ -341,6 +354,7 @@ impl Conns {
         if matches!(conn.role, Role::Free | Role::Closing) {
             return;
         }
+
         change(&mut conn.due);
         if conn.queue == Queue::None {
             self.enqueue(slots, slot);
@@ -375,6 +389,7 @@ impl Conns {
         if queue != Queue::Established {
             self.key_exchange_next = queue != Queue::KeyExchange;
         }
+
         self.unlink(slots, slot);
         if more {
             self.enqueue(slots, slot);

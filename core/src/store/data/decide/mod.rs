@@ -126,6 +126,7 @@ impl Decider {
             (_, Parsed::Internal(InternalRequest::Tick)) => Ok(Some(Verdict::Record)),
             (_, &Parsed::Internal(internal)) => self.internal(data, internal, request),
         }?;
+
         if decided.is_some() {
             response.first_change = Some(self.first_change);
             response.begin(Outcome {
@@ -158,6 +159,7 @@ impl Decider {
             // An ended session's results are deleted, so a retry could not be recognized (S8).
             return Err(Failure::NoStore.into());
         }
+
         match data.row(
             &SavedResult::key(client.value(), call_id.lane),
             SavedResult::decode,
@@ -199,6 +201,7 @@ impl Decider {
                 Some(false) => self.succeeded = false,
             }
         }
+
         self.cursor.clear();
         self.go_to(Stage::Op(0))
     }
@@ -216,9 +219,11 @@ impl Decider {
                 Ok(Some(Verdict::Respond))
             };
         };
+
         if !self.changes {
             self.first_change.offset = offset;
         }
+
         match op {
             Op::Range(range) if range.revision == 0 => {}
             Op::Range(range) => check_revision(data, range.revision)?,
@@ -230,6 +235,7 @@ impl Decider {
                 if lease != LeaseId::NONE && !is_own {
                     data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
                 }
+
                 let is_new = !data.has_key(key)?;
                 if is_long(key) {
                     if is_new && self.branches < names::levels(key.len()) {
@@ -240,6 +246,7 @@ impl Decider {
                     self.branches = 0;
                     self.changes_long_key = true;
                 }
+
                 self.demand.add_put(key.len(), value.len(), lease);
                 self.changes = true;
             }
@@ -272,9 +279,10 @@ impl Decider {
         // Garbage collection never frees saved results, so very many mounts could overfill the tree.
         let is_overfull = data.tree.space.state.used > data.context.layout.admitted_pages_max();
         // Deletions and compactions demand no pages, so a full store can still be emptied.
-        if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
+        if (is_full && self.demand.pages > 0) || (is_overfull && self.adds_result) {
             return Err(Failure::Full.into());
         }
+
         // Check the history leaf for corruption, but only now: a small cache cannot hold its path while
         // space is reclaimed.
         if self.changes {
@@ -284,6 +292,7 @@ impl Decider {
         if data.context.layout.is_large() && self.changes_long_key {
             data.verify_next_history_node()?;
         }
+
         if self.demand.pages > 0 && !self.demand.uses_reserve {
             data.tree.space.state.refused_at = None;
         }
@@ -512,6 +521,7 @@ fn begin_watch(data: &Data<'_, '_>, watch: &Watch<'_>, response: &mut ResponseCu
     if revision < data.counters.oldest_change() {
         return Err(Failure::Compacted(data.counters.oldest_change()).into());
     }
+
     // `changed` pins the history from this revision on, as for a transaction that created it.
     response.begin(Outcome {
         revision,

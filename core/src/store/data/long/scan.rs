@@ -38,6 +38,7 @@ impl<'a> Data<'a, '_> {
         if !is_long(key) {
             return set_key(cursor, &[prefix, key]);
         }
+
         if self.follows_branches() {
             self.key_buffer[..prefix.len()].copy_from_slice(prefix);
             self.key_buffer[prefix.len()..][..key.len()].copy_from_slice(key);
@@ -75,6 +76,7 @@ impl<'a> Data<'a, '_> {
                 Some(Flow::Stop)
             }
         })?;
+
         if !within(cursor) {
             return Ok(Scanned::End);
         }
@@ -101,6 +103,7 @@ impl<'a> Data<'a, '_> {
         if !within(full_key(buffer, &node, node.segment)) {
             return Ok(Scanned::End);
         }
+
         let scanned = self.tree.scan(cursor, &mut |row, value| {
             let Some(segment) = row.strip_prefix(node.node) else {
                 return Some(Flow::Stop);
@@ -112,6 +115,7 @@ impl<'a> Data<'a, '_> {
             Tail { segment, ..node }.key_bytes()?;
             visit(key, value)
         })?;
+
         let segment = if scanned == Scanned::End {
             None
         } else {
@@ -150,6 +154,7 @@ impl<'a> Data<'a, '_> {
         if !self.follows_branches() {
             return self.tree.skip_corrupt(cursor);
         }
+
         let start = cursor.clone();
         let scanned = self.tree.skip_corrupt(cursor);
         match Tail::of(&start) {

@@ -28,6 +28,7 @@ impl Emitter {
             self.long_keys = LongKeys::Refused;
             return false;
         }
+
         for (index, bytes) in item
             .key
             .chunks(CHUNK_BYTES)
@@ -41,6 +42,7 @@ impl Emitter {
             self.count_piece();
             self.key_parts += 1;
         }
+
         // A lease's key list restarts after a reconnect, so its item and `Done` must share a frame.
         if self.skip == 0 && out.remaining() < ITEM_HEADER_BYTES + item.value.len() + DONE_BYTES {
             return false;
@@ -83,6 +85,7 @@ impl ResponseCursor {
             self.emitter
                 .emit(out, &Piece::Item(version.item(Role::Found, key, false)))
         });
+
         if is_emitted && self.emitter.emit(out, &Piece::Done { count: 1, more: true }) {
             Progress::Ended
         } else {

@@ -248,6 +248,7 @@ impl ResponseCursor {
         let mut out = Output::new(&mut bytes);
         piece.encode(&mut out);
         let length = out.length;
+
         let reserved = if matches!(piece, Piece::Done { .. }) {
             0
         } else {
@@ -281,6 +282,7 @@ impl ResponseCursor {
             self.emitter
                 .emit(out, &Piece::Item(version.item(Role::Found, key, false)));
         }
+
         let count = self.count;
         let more = self.items > 0;
         self.emitter.emit(out, &Piece::Done { count, more });
@@ -361,6 +363,7 @@ impl ResponseCursor {
                 )
             }
         };
+
         // An operation sees the changes of the earlier ones in its transaction, but not its own.
         let before = match (range.revision, changed) {
             (0, true) => Stamp {
@@ -393,11 +396,13 @@ impl ResponseCursor {
             }
             (_, Some(query)) => query,
         };
+
         // Check at every step: when space runs short, garbage collection overtakes open responses.
         if data.counters.swept >= query.before.revision {
             let Op::Delete { previous: false, .. } = op else {
                 return Err(Failure::Compacted(data.counters.oldest()).into());
             };
+
             // A large deletion may have dropped its own history to free space. Only its count is affected.
             let known = self.first_change.filter(|first| first.offset == self.offset);
             let known = known.map(|first| first.deleted_keys).or_else(|| {
@@ -413,6 +418,7 @@ impl ResponseCursor {
             };
             return Ok(Progress::More);
         }
+
         let read = match self.stage {
             ResponseStage::Chunk(value, index) => self.chunk(data, value, index, out),
             ResponseStage::Before(stamp) => self.undo(data, &query, stamp, out),
@@ -424,6 +430,7 @@ impl ResponseCursor {
                 Ok(Progress::More)
             }
         };
+
         match read {
             // Not while resuming: the earlier attempt may have read this page, so skipping it now would
             // shift the piece count, and silently drop or repeat keys.
@@ -461,6 +468,7 @@ impl ResponseCursor {
         if core::mem::take(&mut self.items) > 0 {
             skip_row(&mut self.cursor);
         }
+
         let mut stop = None;
         let emitter = &mut self.emitter;
         let count = &mut self.count;
@@ -468,6 +476,7 @@ impl ResponseCursor {
             stop = query.visit(key, &version, (emitter, count), out);
             stop.map_or(Flow::Next, |_| Flow::Stop)
         })?;
+
         Ok(match (scanned, stop) {
             (Scanned::End, _) => self.stop_at(Stop::At(ResponseStage::Done { more: false })),
             (_, Some(stop)) => self.stop_at(stop),
@@ -491,6 +500,7 @@ impl ResponseCursor {
         } else {
             stamp
         };
+
         let state = (&mut self.emitter, &mut self.count);
         let stop = data.with_row(&self.cursor, |data, row| {
             let key = &row[1..];
@@ -524,6 +534,7 @@ impl ResponseCursor {
         } else {
             ResponseStage::Chunk(value, index + 1)
         };
+
         if self.emitter.skip > 0 {
             return Ok(self.emit(out, &Piece::Value(&[]), then));
         }
@@ -572,10 +583,12 @@ impl Query<'_> {
         } else if limit > 0 && *count == limit {
             return Some(Stop::At(ResponseStage::Done { more: true }));
         }
+
         let item = Piece::Item(version.item(self.role, key, detail == Detail::Values));
         if detail != Detail::Count && !emitter.emit(out, &item) {
             return Some(Stop::Full);
         }
+
         *count += 1;
         if detail == Detail::Values {
             chunks_of(version)

@@ -29,6 +29,7 @@ impl ResponseCursor {
         if data.counters.private_version != self.count {
             return Err(Failure::STALE.into());
         }
+
         let index = self.offset as u16;
         let key = PrivatePart::key(slot, index);
         if self.items == 0 {
@@ -41,6 +42,7 @@ impl ResponseCursor {
                 value_bytes: length.unwrap_or(0),
                 ..Version::default()
             };
+
             if !self
                 .emitter
                 .emit(out, &Piece::Item(version.item(Role::Found, &[], true)))
@@ -50,6 +52,7 @@ impl ResponseCursor {
             self.items = 1;
             return Ok(length.map_or(Progress::Ended, |_| Progress::More));
         }
+
         Ok(data.needed_row(&key, |row| {
             let part = PrivatePart::decode(index, row)?;
             if !self.emitter.emit(out, &Piece::Value(part.bytes)) {

@@ -23,18 +23,21 @@ impl ResponseCursor {
         if !is_due {
             return;
         }
+
         let (rest, is_undoing) = match self.stage {
             ResponseStage::Chunk(value, index) => (Some((value, index)), false),
             ResponseStage::Scan => (None, false),
             ResponseStage::Before(_) if SERVES_LARGE => (None, true),
             _ => return,
         };
+
         // A leaf fills about four frames, so this repeats after a quarter of the window. A response that
         // emits nothing scans many leaves per frame, and repeats every time.
         let frames = data.tree.cache.state.leaves_ahead() as u8;
         let frames_if = |sends: bool| if sends { frames } else { 1 };
         let scan = ReadAheadScan::new(data);
         let mut cursor = self.cursor.clone();
+
         if SERVES_LARGE && let Parsed::Watch(watch) = request {
             self.ahead_in = frames_if(self.count > 0) * u8::from(scan.search_history(watch, rest, cursor));
         } else if let Parsed::Txn(txn) = request

@@ -24,6 +24,7 @@ impl ResponseCursor {
         if data.counters.swept >= revision {
             return Err(Failure::Compacted(data.counters.oldest_change()).into());
         }
+
         match self.stage {
             ResponseStage::Chunk(value, index) => return Ok(self.chunk(data, value, index, out)?),
             ResponseStage::Scan => {}
@@ -32,6 +33,7 @@ impl ResponseCursor {
                 self.stage = ResponseStage::Scan;
             }
         }
+
         let mut stop = None;
         let emitter = &mut self.emitter;
         let items = &mut self.items;
@@ -52,6 +54,7 @@ impl ResponseCursor {
             }
             Some(stop.map_or(Flow::Next, |_| Flow::Stop))
         })?;
+
         Ok(match (scanned, stop) {
             (Scanned::End, _) => self.catch_up(confirmed, data.counters.oldest(), out),
             (_, Some(Stop::Full)) => Progress::Full,
@@ -103,6 +106,7 @@ fn report(
         (previous && change.old.exists(), Role::Previous, &change.old),
         (true, role, &change.new),
     ];
+
     for &(is_wanted, role, version) in &both[usize::from(*items)..] {
         if is_wanted && !emitter.emit(out, &Piece::Item(version.item(role, change.key, true))) {
             return Some(Stop::Full);

@@ -41,7 +41,9 @@ impl Layout {
     /// Whether a volume with these reserved blocks can have this store. An online growth leaves the
     /// superblock alone, because a late write could undo the change.
     pub(in crate::store) fn fits(&self, reserved_blocks: u64) -> bool {
-        self.blocks() <= reserved_blocks || SERVES_LARGE && self.online_growths() > 0 || !self.is_supported()
+        self.blocks() <= reserved_blocks
+            || (SERVES_LARGE && self.online_growths() > 0)
+            || !self.is_supported()
     }
 
     /// Whether both layouts keep checkpoint records, epoch records and pages at the same addresses.
@@ -76,6 +78,7 @@ impl Layout {
             0
         };
         let left = blocks.checked_sub(u64::from(self.pages_from) + gap)?;
+
         let mut grown = Self {
             pages: left.min(PAGES_LIMIT.into()) as u32,
             maps_from: 0,
@@ -87,6 +90,7 @@ impl Layout {
             has_elastic_history: self.has_elastic_history,
             ..like.in_format(self.format)
         };
+
         grown.pages = left.checked_sub(grown.rings_end())?.min(PAGES_LIMIT.into()) as u32;
         grown.maps_from = grown.pages_from.checked_add(grown.pages + gap as u32)?;
         grown.history_bytes = if self.has_default_history() {
@@ -94,6 +98,7 @@ impl Layout {
         } else {
             self.history_bytes
         };
+
         (grown.is_valid() && grown.pages >= self.pages && grown.tree_capacity() > self.tree_capacity())
             .then_some(grown)
     }

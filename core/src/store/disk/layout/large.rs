@@ -68,7 +68,7 @@ impl Layout {
     /// Whether the store is for firmware, and so stays in format 3: it was planned for small caches,
     /// or has a fence and requests of at most 32 KiB.
     pub const fn is_for_firmware(&self) -> bool {
-        self.has_small_caches || self.request_bytes <= FIRMWARE_REQUEST_BYTES_MAX && !self.has_seats
+        self.has_small_caches || (self.request_bytes <= FIRMWARE_REQUEST_BYTES_MAX && !self.has_seats)
     }
 
     /// Whether firmware may lead the store, as far as its label tells. Releases before 0.6.0 let it lead
@@ -110,6 +110,7 @@ impl Layout {
         if self.has_newest_format() {
             return self;
         }
+
         let mut new = self.in_format(self.newest_format());
         new.has_elastic_history = new.is_large() && self.has_default_history();
         if self.request_bytes() == REQUEST_BYTES_LIMIT {

@@ -40,6 +40,7 @@ impl Layout {
         if !self.is_large() {
             return space.used;
         }
+
         let history = if self.has_elastic_history() {
             0
         } else {
