@@ -192,8 +192,8 @@ impl<S: Service> Parts<'_, S> {
         };
         self.run.refused.forget(greeting.rid);
 
-        let own = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
-        let voter = greeting.voter && self.take_voter_slot(client as u32, own);
+        let is_own_client = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
+        let voter = greeting.voter && self.take_voter_slot(client as u32, is_own_client);
         let record = ClientRecord {
             rid: greeting.rid,
             barrier: self.run.publisher.barrier,

@@ -124,13 +124,13 @@ impl<S: Service> Parts<'_, S> {
         }
 
         let counts = self.member_counts();
-        let mut barrier = false;
-        let own = self.find(self.config.rid);
-        let mut one = None;
+        let mut needs_barrier = false;
+        let own_slot = self.find(self.config.rid);
+        let mut spare_voter = None;
 
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
-            let who = match client.state {
+            let kind = match client.state {
                 MemberState::EvictedVoter => ClientKind::Evicted,
                 MemberState::Mounted if client.is_voter() => ClientKind::Voter,
                 MemberState::Mounted => ClientKind::Plain,
@@ -140,26 +140,26 @@ impl<S: Service> Parts<'_, S> {
                 continue;
             }
 
-            match decide(&counts, who) {
+            match decide(&counts, kind) {
                 Decision::Now => self.begin_removal(slot as u32),
                 Decision::One => {
                     self.run.farewells.waiting = true;
                     // Prefer the leader's own client, because nothing runs on its host any more.
-                    if one.is_none() || own == Some(slot as u32) {
-                        one = Some(slot as u32);
+                    if spare_voter.is_none() || own_slot == Some(slot as u32) {
+                        spare_voter = Some(slot as u32);
                     }
                 }
-                Decision::Barrier => barrier = true,
+                Decision::Barrier => needs_barrier = true,
                 Decision::Hold => self.run.farewells.waiting = true,
             }
         }
 
         // The counts show only that the quorum can spare one voter. The others wait for new counts.
-        if let Some(slot) = one {
+        if let Some(slot) = spare_voter {
             self.begin_removal(slot);
         }
 
-        if barrier {
+        if needs_barrier {
             // The publisher ignores this request during another update, so be ready to repeat it.
             self.run.farewells.waiting = true;
             self.run.publisher.begin(Update::Barrier);

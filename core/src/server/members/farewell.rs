@@ -41,8 +41,8 @@ pub(crate) enum Decision {
 
 /// A voter stays while the remaining clients need it to elect a server. A voter still votes while
 /// its farewell waits. So if there are more voters than a quorum, one can always go.
-pub(crate) const fn decide(counts: &MemberCounts, who: ClientKind) -> Decision {
-    match who {
+pub(crate) const fn decide(counts: &MemberCounts, kind: ClientKind) -> Decision {
+    match kind {
         ClientKind::Plain | ClientKind::Evicted => Decision::Now,
         ClientKind::Voter if counts.voters_staying >= counts.quorum_count as u32 => Decision::Now,
         ClientKind::Voter if counts.leaving == counts.mounted => Decision::Barrier,

@@ -171,19 +171,19 @@ impl Loader {
         self.tries = 0;
         self.copies[copy] = ChunkRead::Done;
 
-        let both = self.copies == [ChunkRead::Done; 2];
+        let has_both_copies = self.copies == [ChunkRead::Done; 2];
         for index in 0..self.count {
             let block = bytes.map_or(&[][..], |bytes| {
                 let from = index as usize * BLOCK_BYTES;
                 &bytes[from..from + BLOCK_BYTES]
             });
-            if both {
+            if has_both_copies {
                 self.merge_later(copy, index, block, clients);
             } else {
                 self.load_earlier(copy, index, block, clients);
             }
         }
-        if !both {
+        if !has_both_copies {
             return LoadProgress::More;
         }
 

@@ -292,16 +292,16 @@ impl Mender {
         missing: usize,
     ) -> Result<Option<Task>, R::Error> {
         let found = find(rows, &self.cursor, |row| match row {
-            Row::Private(of, _, part) if of == slot => Some((part.record, part.bytes.len())),
+            Row::Private(found_in, _, part) if found_in == slot => Some((part.record, part.bytes.len())),
             _ => None,
         })?;
-        let Some((key, Some((of, bytes)))) = found else {
+        let Some((key, Some((found_in, bytes)))) = found else {
             return Ok((missing == 0).then_some(Task::Next));
         };
 
         self.cursor = key;
         // The parts belong to two different updates.
-        if of != record {
+        if found_in != record {
             return Ok(None);
         }
         Ok(missing.checked_sub(bytes).map(|missing| {
