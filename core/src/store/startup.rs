@@ -36,6 +36,7 @@ impl<M: StoreMemory> Store<M> {
             };
             return;
         }
+
         // Without any epoch record either, the volume simply has no store, which needs no notice.
         let Some(layout) = opening.layout else {
             if opening.last_generation.is_some() {
@@ -49,6 +50,7 @@ impl<M: StoreMemory> Store<M> {
             self.lifecycle = Lifecycle::Off;
             return;
         }
+
         let mut claim = None;
         if let Some((seat, records)) = self.seat.zip(opening.seat_records) {
             claim = seat.choose_block_set(self.rules, &records, None);
@@ -58,6 +60,7 @@ impl<M: StoreMemory> Store<M> {
                 return;
             }
         }
+
         let context = Context {
             headers: opening.headers,
             layout,
@@ -103,6 +106,7 @@ impl<M: StoreMemory> Store<M> {
             self.lifecycle = Lifecycle::Off;
             return;
         }
+
         let clients = opening.site.clients;
         if !self.acquire_memory(&layout, clients) {
             self.notices
@@ -110,6 +114,7 @@ impl<M: StoreMemory> Store<M> {
             self.lifecycle = Lifecycle::Opening(opening.repeat_soon(now));
             return;
         }
+
         if let Some(growth) = self.growth.get_mut() {
             growth.begin(&layout);
         }

@@ -139,6 +139,7 @@ impl SuperReader {
         if !self.running {
             return None;
         }
+
         let copy = self.reads.iter().position(|&read| read == Read::Due)?;
         self.reads[copy] = Read::Issued(id);
         Some(DiskRequest::Read {
@@ -170,6 +171,7 @@ impl SuperReader {
     ) -> Option<Result<Reading, SuperError>> {
         let copy = self.reads.iter().position(|&read| read == Read::Issued(id))?;
         self.reads[copy] = Read::Done;
+
         let found = match outcome {
             DiskOutcome::Read(bytes) => Some(SuperBlock::decode(
                 bytes,
@@ -181,11 +183,13 @@ impl SuperReader {
             DiskOutcome::Failed(error) => return self.fail(SuperError::Io(error)),
             DiskOutcome::Done => return self.fail(SuperError::Io(DiskError::Failed)),
         };
+
         if let (Some(_), DiskOutcome::Read(bytes)) = (valid(&found), outcome)
             && let Some(leader) = SuperBlock::leader(bytes)
         {
             merge(leader);
         }
+
         self.repeats &= valid(&self.found[copy]) == valid(&found);
         self.found[copy] = found;
         if self.reads[1 - copy] != Read::Done {
@@ -208,12 +212,14 @@ impl SuperReader {
             self.volume = Some(view.state.volume);
             return Some(Ok(Reading::new(view)));
         }
+
         self.passes += 1;
         if self.passes < PASSES_MAX {
             self.reads = [Read::Due, Read::Due];
             self.repeats = true;
             return None;
         }
+
         self.fail(match (a, b) {
             (&Some(Err(a)), &Some(Err(b))) => SuperError::Invalid([a, b]),
             _ if valid(a).or(valid(b)).is_none() => SuperError::Medium,

@@ -105,6 +105,7 @@ impl SuperStore {
             !writes || safety::left_out(Rule::StopLast),
             "one writer at a time"
         );
+
         let mut writer = SuperWriter::new(&reading);
         if let Some(earlier) = &self.writer {
             writer.continue_after(earlier.current());

@@ -34,6 +34,7 @@ impl Engine<'_> {
         if !self.disk.may_begin_check() {
             return;
         }
+
         let rules = self.disk.context.rules;
         let durable = self.disk.log.state.durable;
         while let Some(call) = self.calls.state.first(Queue::Unconfirmed)
@@ -41,6 +42,7 @@ impl Engine<'_> {
         {
             self.calls.move_to(call, Queue::Confirming);
         }
+
         self.disk
             .begin_check(self.calls.state.first(Queue::Confirming).is_some());
     }
@@ -51,6 +53,7 @@ impl Engine<'_> {
         while let Some(call) = self.calls.state.first(Queue::Confirming) {
             let others_wait = self.calls.state.first(Queue::Unconfirmed).is_some();
             self.work.unconfirmed_since = others_wait.then_some(self.work.times.now);
+
             let slot = self.calls.slot(call);
             debug_assert!(
                 self.disk
@@ -59,6 +62,7 @@ impl Engine<'_> {
                     .look_confirms(self.disk.log.state.durable, slot.depends_on.log_end),
                 "a response reflects only durable log records (S5)"
             );
+
             has_advanced |= slot.depends_on.revision > self.work.confirmed;
             self.work.confirmed = self.work.confirmed.max(slot.depends_on.revision);
             match slot.client_no {
@@ -66,6 +70,7 @@ impl Engine<'_> {
                 _ => self.calls.move_to(call, Queue::Ready),
             }
         }
+
         let oldest = self.counters.oldest();
         has_advanced |= core::mem::replace(&mut self.work.oldest_seen, oldest) != oldest;
         self.work.watches_are_due |= has_advanced;
@@ -90,6 +95,7 @@ impl Engine<'_> {
             above <= confirmed,
             "watches never pass the confirmed revision (S5)"
         );
+
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
         let filter = (self.calls.state.watches > 1)
             .then(|| ChangeFilter::of(&mut data, above, confirmed))
@@ -132,19 +138,23 @@ impl Engine<'_> {
         let slot = self.calls.slot(call);
         let lane = slot.call_id.lane;
         let ticket = slot.call_id.ticket;
+
         if slot.awaits_resend {
             self.calls.move_to(call, Queue::Receiving);
             return Some(ServerFrame::Resend.encode(lane, frame));
         }
+
         let slot = &self.calls.slots[call as usize];
         let is_locked_out = self.counters.is_guarded && !slot.has_greeted;
         if let Some(failure) = is_locked_out.then_some(Failure::NoStore).or(slot.failure) {
             self.end_call(call);
             return Some(ServerFrame::Failed { ticket, failure }.encode(lane, frame));
         }
+
         let mut out = Output::new(&mut frame[PIECES_FROM..]);
         let read = self.fill_frame(call, &mut out);
         let length = out.length;
+
         let slot = self.calls.slot(call);
         let mark = (!matches!(read, Ok(Progress::Ended))).then(|| slot.response.mark());
         slot.failure = match read {
@@ -154,6 +164,7 @@ impl Engine<'_> {
             Err(StepError::Failure(failure)) => Some(failure),
             _ => None,
         };
+
         match read {
             Ok(Progress::Ended) => self.end_call(call),
             Ok(Progress::CaughtUp) => self.calls.move_to(call, Queue::CaughtUp),
@@ -162,6 +173,7 @@ impl Engine<'_> {
         }
         // A page read may need a checkpoint to free cache frames, and only a poll starts one.
         self.work.is_busy |= read.is_err() && self.disk.is_checkpoint_due(0, false);
+
         let header = ServerFrame::Pieces {
             ticket,
             mark,
@@ -185,6 +197,7 @@ impl Engine<'_> {
         }
         slot.response
             .set_bare_items(self.calls.clients[slot.client_no as usize].takes_bare_items);
+
         let (bytes, list, response) = slot.split_with_list(self.calls.long);
         let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
@@ -198,6 +211,7 @@ impl Engine<'_> {
         if response.is_refused() {
             return Err(Failure::Malformed.into());
         }
+
         // Read-ahead must not overwrite the key buffer, which the response's cursor still needs.
         response.read_ahead(
             &mut data.with_key_buffer(&mut []),

@@ -65,6 +65,7 @@ impl Engine<'_> {
             let revision = self.counters.revision;
             self.emit(Notice::Stuck { block, revision });
         }
+
         let (since, pause) = before.map_or((now, PAUSE_MIN), |before| {
             (before.since, before.pause.times(2).min(PAUSE_MAX))
         });
@@ -73,6 +74,7 @@ impl Engine<'_> {
             None => UNKNOWN_LEADER_TIMEOUT,
             Some(true) => LATER_LEADER_TIMEOUT,
         };
+
         self.work.mode = Mode::Stuck(block);
         self.work.stuck = Some(Stuck {
             block,

@@ -34,11 +34,13 @@ impl Tree<'_> {
     pub(in crate::store) fn put_at(&mut self, end: ZoneEnd, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
         let bytes = row_bytes(key.len(), value.len());
         assert!(bytes <= ROW_BYTES_MAX, "long values are cut into chunks");
+
         let mut path = Path::new();
         let Hop { frame, index } = self.descend(key, &mut path)?;
         let leaf = self.cache.page(frame);
         let old_bytes = leaf.has(index, key).then(|| leaf.bytes_of(index));
         let splits = leaf.used() - old_bytes.unwrap_or(0) + bytes > PAGE_CAPACITY;
+
         // Reserve for the worst case, in which every level splits and a new root is added. A split cannot
         // stall halfway, because a checkpoint would then capture a tree with unreachable rows.
         let new_pages = if splits { path.len() + 1 } else { 0 };
@@ -48,6 +50,7 @@ impl Tree<'_> {
             self.space
                 .meter_row(key, old_bytes.map(|_| page.value(index)), Some(value));
         }
+
         match old_bytes {
             Some(old_bytes) if old_bytes == bytes => page.value_mut(index).copy_from_slice(value),
             _ => {
@@ -68,12 +71,14 @@ impl Tree<'_> {
         if !leaf.has(index, key) {
             return Ok(false);
         }
+
         let merges = leaf.count() > 1 && leaf.used() - leaf.bytes_of(index) < LEAF_BYTES_MIN;
         // Wait for the neighbour now, because a stall must leave the row in place. A corrupt neighbour only
         // prevents the merge.
         if merges && let Some(Err(Stall::Wait)) = self.neighbour(&path) {
             return Err(Stall::Wait);
         }
+
         let leaf = self.make_dirty(&mut path, 0)?;
         if SERVES_LARGE {
             self.space
@@ -81,6 +86,7 @@ impl Tree<'_> {
         }
         self.cache.page_mut(leaf.frame).remove(index);
         self.note_gap();
+
         // Look it up again: `make_dirty` may have evicted it. The leaf then stays sparse, which is valid.
         if merges && let Some(Ok(neighbour)) = self.neighbour(&path) {
             self.merge(&path, neighbour);
@@ -105,12 +111,14 @@ impl Tree<'_> {
         if path.is_empty() || !(0..leaf.count()).all(|row| is_removable(leaf.key(row), leaf.value(row))) {
             return Ok(false);
         }
+
         let parent = self.make_dirty(&mut path, 0)?;
         self.space.release(link.place);
         // The copy of a frozen parent may have evicted the leaf.
         if self.cache.link(frame) == link {
             self.cache.drop_page(frame);
         }
+
         self.cache.page_mut(parent.frame).remove(parent.index);
         self.drop_empty(&path);
         Ok(true)
@@ -136,6 +144,7 @@ impl Tree<'_> {
             self.space.state.is_exhausted = lacks_pages && self.cache.state.changed_pages() == 0;
             return Err(Stall::Wait);
         }
+
         if moves > 0 {
             // Copying a frozen page (one that a running checkpoint is writing) takes a frame, and may evict
             // any clean page, even one of these. So the clean ones are made dirty first.
@@ -160,6 +169,7 @@ impl Tree<'_> {
             path.iter().all(|hop| self.cache.is_dirty(hop.frame)),
             "only dirty pages change in place"
         );
+
         *self.root = self.cache.link(path[0].frame);
         for pair in path.windows(2) {
             let child = self.cache.link(pair[1].frame);
@@ -192,12 +202,14 @@ impl Tree<'_> {
             path.iter().all(|hop| self.cache.is_dirty(hop.frame)),
             "only dirty pages change in place"
         );
+
         let Some((leaf, above)) = path.split_last() else {
             return;
         };
         let Some(mut right) = self.insert(*leaf, end, key, value) else {
             return;
         };
+
         let left = self.cache.page(leaf.frame);
         let first = self.cache.page(right).key(0);
         let mut separator = separator(left.key(left.count() - 1), first);
@@ -212,6 +224,7 @@ impl Tree<'_> {
             // arbitrarily close to it.
             set_key(&mut separator, &[self.cache.page(right).key(0)]);
         }
+
         let old_root = self.root.to_bytes();
         let right = self.cache.link(right).to_bytes();
         let frame = self.new_page(path.len() as u8, end);
@@ -227,6 +240,7 @@ impl Tree<'_> {
             page.insert(index, key, value);
             return None;
         }
+
         let level = page.level;
         self.note_gap();
         let new = self.new_page(level, end);
@@ -253,10 +267,12 @@ impl Tree<'_> {
         if own.used() + other.used() > MERGED_BYTES_MAX {
             return;
         }
+
         let is_right = neighbour.index > parent.index;
         // The neighbour is only read and then dropped, so it needs no copy-on-write.
         own.copy_rows(if is_right { own.count() } else { 0 }, other, 0);
         self.drop_page(neighbour.frame);
+
         // The parent keeps the left one of the two rows, whose key is the lower bound of both leaves.
         let left = parent.index.min(neighbour.index);
         let link = self.cache.link(leaf.frame);
@@ -274,6 +290,7 @@ impl Tree<'_> {
             self.drop_page(pair[1].frame);
             self.cache.page_mut(pair[0].frame).remove(pair[0].index);
         }
+
         let root = self.cache.page_mut(path[0].frame);
         match (root.level, root.count()) {
             // An inner page must have a child, so the empty tree is one empty leaf.

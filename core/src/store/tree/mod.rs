@@ -135,6 +135,7 @@ impl Tree<'_> {
             let hop = Hop { frame, index };
             let page = self.cache.page(frame);
             path.push(hop).map_err(|_| Stall::Corrupt(self.root.place))?;
+
             let Some(level) = page.level.checked_sub(1) else {
                 return Ok(hop);
             };
@@ -179,6 +180,7 @@ impl Tree<'_> {
                 return flow.map(|_| Scanned::Stopped).ok_or(corrupt);
             }
         }
+
         path.pop();
         Ok(self.leave(&path, cursor))
     }
@@ -227,6 +229,7 @@ impl Tree<'_> {
                 .expect("a valid page has a level below the limit");
             link = self.cache.page(frame).link(index);
         }
+
         self.space
             .is_in_range(link.place)
             .then_some(link)

@@ -51,6 +51,7 @@ impl Packer {
             // A logged record cannot be refused, so the search for gaps covers the whole tree (S10).
             tree.space.state.pack_budget = u32::MAX;
         }
+
         self.passed = 0;
         Ok(excess > 0 && self.step(tree, rules)?)
     }
@@ -63,11 +64,13 @@ impl Packer {
         if budget == 0 || self.passed >= LEAVES_PER_REQUEST {
             return Ok(false);
         }
+
         let packed = match tree.pack(&mut self.cursor, rules) {
             // One corrupt page must not keep the rest of the tree from being packed.
             Err(Stall::Corrupt(_)) => Packed::Passed(tree.skip_corrupt(&mut self.cursor)),
             packed => packed?,
         };
+
         match packed {
             Packed::Stays => {}
             Packed::FreedPage => {
@@ -104,6 +107,7 @@ impl Tree<'_> {
         {
             path.pop();
         }
+
         let above = path.len() - 1;
         if let Some((next, rows)) = self.rows_to_move(&path)? {
             self.space.take_exhaustion();
@@ -115,6 +119,7 @@ impl Tree<'_> {
                 Err(stall) => return Err(stall),
             }
         }
+
         Ok(Packed::Passed(self.leave(&path[..above], cursor)))
     }
 
@@ -140,6 +145,7 @@ impl Tree<'_> {
             // this page may evict it, so the rows move in the next step.
             return self.make_dirty(path, 0).map(|_| Some(Packed::Stays));
         }
+
         let parent = path[above - 1];
         // Nothing stalls from here on, so no checkpoint can capture a row in both pages, or in neither.
         let mut bound = RowKey::new();
@@ -149,11 +155,13 @@ impl Tree<'_> {
         for row in 0..rows {
             own.insert(own.count(), moved_key(other, row, &bound), other.value(row));
         }
+
         if takes_all {
             self.drop_page(sibling.frame);
             self.drop_empty(path);
             return Ok(Some(Packed::FreedPage));
         }
+
         let bound = bound_at(other, rows);
         let is_inner = other.level > 0;
         for row in (0..rows).rev() {
@@ -163,6 +171,7 @@ impl Tree<'_> {
         self.cache
             .page_mut(parent.frame)
             .insert(parent.index + 1, &bound, &link);
+
         // After an inner page gains children, the cursor's page below it has a right sibling.
         Ok(is_inner.then_some(Packed::Stays))
     }
@@ -172,6 +181,7 @@ impl Tree<'_> {
         let [.., parent, last] = *path else {
             return Ok(None);
         };
+
         let page = self.cache.page(parent.frame);
         let own = self.cache.page(last.frame);
         let level = own.level;
@@ -180,10 +190,12 @@ impl Tree<'_> {
             return Ok(None);
         }
         gap -= usize::from(level > 0) * GAP_BYTES_MIN;
+
         let next = match self.fetch(page.link(parent.index + 1), Some(level)) {
             Err(Stall::Corrupt(_)) => return Ok(None),
             next => next?,
         };
+
         let [page, own, other] = [parent.frame, last.frame, next].map(|frame| self.cache.page(frame));
         let bound = page.key(parent.index + 1);
         let fits = |&row: &usize| {
@@ -195,6 +207,7 @@ impl Tree<'_> {
             .is_some()
         };
         let rows = (0..other.count()).take_while(fits).count();
+
         // Valid checksums do not prove that the two pages' keys are in order.
         let ignored = usize::from(level > 0);
         let is_in_order = (own.count() == ignored || own.key(own.count() - 1) < bound)
@@ -203,6 +216,7 @@ impl Tree<'_> {
         if !is_in_order {
             return Ok(None);
         }
+
         // The sibling's new separator may be longer than its old one. Move fewer rows rather than split the
         // parent, which would take a page instead of freeing one.
         let parent_bytes = page.used() - page.bytes_of(parent.index + 1);

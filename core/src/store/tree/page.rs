@@ -157,6 +157,7 @@ impl Page {
                 core::cmp::Ordering::Greater => high = middle,
             }
         }
+
         // `low` is the first row above the key. In an inner page, the child before it covers the key.
         low - inner
     }
@@ -171,6 +172,7 @@ impl Page {
             self.used() + row_bytes(key.len(), value.len()) <= PAGE_CAPACITY,
             "the row fits"
         );
+
         let count = self.count();
         let end = usize::from(self.rows_from.get());
         let offset = end - ROW_HEADER_BYTES - key.len() - value.len();
@@ -181,6 +183,7 @@ impl Page {
         self.set_u16(offset + 2, value.len());
         self.body[offset + ROW_HEADER_BYTES..][..key.len()].copy_from_slice(key);
         self.body[end - value.len()..end].copy_from_slice(value);
+
         self.count = (count as u16 + 1).into();
         self.rows_from = (offset as u16).into();
         self.next_insert = (index as u16 + 1).into();
@@ -191,9 +194,11 @@ impl Page {
         let from = usize::from(self.rows_from.get());
         let offset = self.offset(index);
         let length = self.bytes_of(index) - SLOT_BYTES;
+
         // Close the gap by moving up the rows that lie before it. Their slots are corrected below.
         self.body.copy_within(from..offset, from + length);
         self.body[from..from + length].fill(0);
+
         self.body.copy_within(
             (index + 1) * SLOT_BYTES..(count + 1) * SLOT_BYTES,
             index * SLOT_BYTES,
@@ -203,6 +208,7 @@ impl Page {
             let shift = if other < offset as u16 { length as u16 } else { 0 };
             *slot = (other + shift).to_le_bytes();
         }
+
         self.count = (count as u16).into();
         self.rows_from = ((from + length) as u16).into();
     }
@@ -223,6 +229,7 @@ impl Page {
         for row in (first_moved..self.count()).rev() {
             self.remove(row);
         }
+
         match index.checked_sub(kept) {
             None => self.insert(index, key, value),
             Some(index) => right.insert(index, key, value),
@@ -236,6 +243,7 @@ impl Page {
             // Sequential inserts: split at the new row, because the left page is unlikely to get more.
             return index + usize::from(before + new_bytes <= PAGE_CAPACITY);
         }
+
         let old = |rows: core::ops::Range<usize>| rows.map(|row| self.bytes_of(row));
         let all = old(0..index).chain([new_bytes]).chain(old(index..self.count()));
         let half = (self.used() + new_bytes) / 2;
@@ -286,6 +294,7 @@ impl Page {
             offset = offset + ROW_HEADER_BYTES + key + value;
             rows += 1;
         }
+
         let mut claim = |offset: usize| {
             let byte = starts.get_mut(offset / 8);
             let bit = 1 << (offset % 8);

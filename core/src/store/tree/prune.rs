@@ -108,6 +108,7 @@ impl Tree<'_> {
         if let Some(level) = traversal.level {
             self.link_at(level, &traversal.from, &mut path)?;
         }
+
         // Secure the parent's copy, or a page for a new root, before freeing anything. A stall after that
         // would leave a link to a free page.
         if !path.is_empty() {
@@ -116,6 +117,7 @@ impl Tree<'_> {
             self.cache.state.needs_checkpoint = true;
             return Err(Stall::Wait);
         }
+
         self.free(link.place)?;
         if let Some(parent) = path.last() {
             self.cache.page_mut(parent.frame).remove(parent.index);
@@ -136,11 +138,13 @@ impl Tree<'_> {
         if page.level > 0 || index >= page.count() {
             return Ok(false);
         }
+
         // Copy the row out, because the lookup and the insertion may evict the orphan from the cache.
         let (key, rest) = row.split_at_mut(page.key(index).len());
         let value = &mut rest[..page.value(index).len()];
         key.copy_from_slice(page.key(index));
         value.copy_from_slice(page.value(index));
+
         if self.get(key)?.is_none() {
             self.put(key, value)?;
         }

@@ -23,10 +23,11 @@ impl Tree<'_> {
             let (Ok(_), Some(parent)) = (found, path.pop()) else {
                 return has_missed || found == Err(Stall::Wait);
             };
+
             // A read may evict a page of the path, but the frame keeps its bytes until that read ends.
             for index in parent.index..self.cache.page(parent.frame).count() {
                 let page = self.cache.page(parent.frame);
-                if leaves == 0 || index > parent.index && !within(page.key(index)) {
+                if leaves == 0 || (index > parent.index && !within(page.key(index))) {
                     return has_missed;
                 } else if !self.cache.may_read_ahead() || self.cache.state.reads_left() <= reads_kept {
                     return true;
@@ -34,6 +35,7 @@ impl Tree<'_> {
                 leaves -= 1;
                 has_missed |= !self.prefetch(page.link(index));
             }
+
             if self.leave(&path, &mut cursor) == Scanned::End {
                 break;
             }

@@ -180,6 +180,7 @@ impl Space<'_> {
         let valid = self.state.first..pages;
         let retired = self.state.retired;
         let (zones, bits) = self.split();
+
         // The other zones keep their entries and their bits, because their leaders' delayed writes may
         // still land there (S1).
         let zone = &mut zones[block_set as usize * size..][..size];
@@ -192,6 +193,7 @@ impl Space<'_> {
                 filled += 1;
             }
         }
+
         // Search at most one lap of the bitmap. In a nearly full store, the zone stays short.
         let mut unseen = i64::from(pages);
         while filled < size && unseen > 0 {
@@ -207,6 +209,7 @@ impl Space<'_> {
             cursor = (cursor + step) % pages;
             unseen -= i64::from(step);
         }
+
         let first = block_set as usize * size;
         self.state.left = first..first + filled;
         self.state.cursor = cursor;

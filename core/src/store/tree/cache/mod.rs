@@ -90,6 +90,7 @@ impl CacheState {
         if let Some(last) = last {
             last.next = NONE;
         }
+
         Self {
             empty: 0,
             untouched: 0,
@@ -212,6 +213,7 @@ impl<'a> Cache<'a> {
             }
             index = frame.chain;
         }
+
         self.load(link);
         Err(Stall::Wait)
     }
@@ -231,6 +233,7 @@ impl<'a> Cache<'a> {
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
+
         let frame = self.evict();
         let stage = LoadStage::Due;
         self.enter(frame, link, State::Loading);
@@ -249,6 +252,7 @@ impl<'a> Cache<'a> {
         if self.state.loading == 0 {
             return None;
         }
+
         let (mut first, mut page_no, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
         let mut last = first;
         let mut count = 1;
@@ -260,6 +264,7 @@ impl<'a> Cache<'a> {
             last = next;
             count += 1;
         }
+
         // History pages are allocated in descending order, so merge downwards too.
         while SERVES_LARGE
             && stage == LoadStage::Due
@@ -271,6 +276,7 @@ impl<'a> Cache<'a> {
             page_no -= 1;
             count += 1;
         }
+
         Some((first, page_no, count))
     }
 
@@ -328,6 +334,7 @@ impl<'a> Cache<'a> {
         let Some(Load { frame, .. }) = self.state.loads[usize::from(number)].take() else {
             return;
         };
+
         self.state.loading -= 1;
         if let Some(block) = block {
             self.pages[frame as usize] = *block;
@@ -442,6 +449,7 @@ impl<'a> Cache<'a> {
         self.state.frozen = core::mem::replace(&mut self.state.dirty, List::EMPTY);
         self.state.unwritten = self.state.frozen.head;
         self.state.needs_checkpoint = false;
+
         let mut next = self.state.frozen.head;
         while let Some(frame) = self.frames.get_mut(next as usize) {
             if frame.state == State::Dirty {
@@ -509,6 +517,7 @@ impl<'a> Cache<'a> {
 
     fn enter_dirty(&mut self, frame: u32, link: Link, end: ZoneEnd) {
         self.enter(frame, link, State::Dirty);
+
         let dirty = &mut self.state.dirty;
         match (self.frames.get_mut(dirty.tail as usize), end) {
             (None, _) => {
@@ -535,6 +544,7 @@ impl<'a> Cache<'a> {
             self.frames[bucket].bucket = chain;
             return;
         }
+
         while let Some(frame) = self.frames.get_mut(before as usize) {
             before = frame.chain;
             if before == index {
@@ -557,6 +567,7 @@ impl<'a> Cache<'a> {
             self.state.untouched += u32::from(SERVES_LARGE && self.state.empty == self.state.untouched);
             return core::mem::replace(&mut self.state.empty, frame.next);
         }
+
         loop {
             let index = self.state.hand;
             self.state.hand = (index + 1) % self.frames.len();
