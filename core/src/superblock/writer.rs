@@ -123,6 +123,7 @@ impl SuperWriter {
         self.state.seq = seq;
         self.idle_since_read = false;
         self.undone = false;
+
         self.state.alone |= self.first_failed;
         self.second_due = !self.state.alone;
         self.update = Some(Step::Due(if self.state.alone {
@@ -158,6 +159,7 @@ impl SuperWriter {
         let Some(Step::Due(copy)) = self.update else {
             return None;
         };
+
         self.state.encode_led(
             leader,
             SUPER_COPIES[copy],
@@ -187,10 +189,12 @@ impl SuperWriter {
         if issued != id {
             return None;
         }
+
         self.update = None;
         if let Some(error) = outcome.write_error() {
             return Some(Err(Refused { copy, error }));
         }
+
         if core::mem::take(&mut self.second_due) {
             debug_assert!(!self.state.alone, "R8: no second write follows the flag alone");
             self.update = Some(Step::Due(1 - copy));

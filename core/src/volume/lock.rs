@@ -139,6 +139,7 @@ impl Lock {
     pub(super) fn encode(&mut self, geometry: Geometry, checksum: Checksum, block: &mut [u8]) {
         self.seq += 1;
         self.is_stale = false;
+
         let mut state = SuperBlock::of_new_volume(VolumeId([0; 16]), VolumeKey([0; 32]), 1, geometry);
         state.seq = self.seq;
         state.server = self.is_wanted.then_some(self.own.ballot);
@@ -162,6 +163,7 @@ impl Lock {
         // A renewal waits for one request, and then takes a read and a write.
         let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
         let clear_readings = core::mem::take(&mut self.clear_readings) + 1;
+
         if self.is_stale {
             return LockAction::Want(true);
         }

@@ -47,6 +47,7 @@ impl VolumePlan {
         if clients_max > CLIENTS_LIMIT {
             return Err(PlanError::Clients(clients_max));
         }
+
         match Geometry::plan(blocks, clients_max) {
             Ok(geometry) => Ok(Self {
                 geometry,
@@ -72,6 +73,7 @@ impl VolumePlan {
         } else if request_bytes > REQUEST_BYTES_LIMIT {
             return Err(PlanError::RequestBytes(request_bytes));
         }
+
         let first = self.geometry.reserved.0;
         let blocks = self.geometry.reserved_blocks;
         match Layout::plan_for(blocks, request_bytes) {

@@ -88,11 +88,13 @@ impl Survey {
             self.locks_read += 1;
             return;
         };
+
         let at = BlockNo(at);
         self.blocks_read += 1;
         if is_blank(bytes) {
             return;
         }
+
         match <&[u8; BLOCK_BYTES]>::try_from(bytes).map(claimed_kind) {
             // A power cut may leave a lock block unreadable, but not with foreign bytes.
             Ok(Some(_)) | Err(_) if Slot::owns(at) => return,
@@ -100,6 +102,7 @@ impl Survey {
             Ok(None) => self.foreign = self.foreign.or(Some(at)),
             Err(_) => self.unreadable = self.unreadable.or(Some(at)),
         }
+
         self.suspect_blocks += 1;
         self.has_suspect_start |=
             at < plan.geometry().region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
@@ -118,10 +121,11 @@ impl Survey {
     pub(super) fn verdict(&self) -> OpenError {
         let is_only_torn = self.suspect_blocks <= TORN_BLOCKS_MAX
             && !self.has_suspect_start
-            && (self.has_own_blocks || self.foreign.is_none() && self.suspect_blocks <= 1);
+            && (self.has_own_blocks || (self.foreign.is_none() && self.suspect_blocks <= 1));
         if self.locks.contains(&true) && !self.was_used && is_only_torn {
             return OpenError::Unfinished;
         }
+
         if let Some(at) = self.unreadable {
             OpenError::Unreadable(at, DiskError::Medium)
         } else if self.has_own_blocks {

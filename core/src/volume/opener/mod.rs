@@ -145,6 +145,7 @@ impl Opener {
         let voter = config.voter.as_ref();
         let mut supers = SuperReader::new(None);
         supers.start();
+
         Self {
             stage: Stage::Supers { is_surveyed: false },
             renewal: Renewal::None,
@@ -251,6 +252,7 @@ impl Opener {
             }
             _ => None,
         };
+
         let until = match self.stage {
             Stage::Fence {
                 until: Some(until), ..
@@ -260,6 +262,7 @@ impl Opener {
         if now < until {
             return Some(Step::Wait(earliest(&[renews_at, Some(until)])));
         }
+
         self.step_of_stage(now, buffer.as_chunks_mut().0)
     }
 
@@ -268,9 +271,11 @@ impl Opener {
         let limit = blocks.len().min(self.transfer_blocks as usize) as u64;
         let state = self.opened.state;
         let scan_limit = limit.min(SURVEY_READ_BLOCKS_MAX);
+
         if let Some(control_read) = self.control_read(scan_limit) {
             return Some(control_read);
         }
+
         match self.stage {
             Stage::Supers { .. } => {
                 return self
@@ -343,6 +348,7 @@ impl Opener {
             ),
             _ => return None,
         };
+
         rate.selects(lock.own.ballot.rid, self.requests)
             .then(|| {
                 self.purpose = Purpose::Control;

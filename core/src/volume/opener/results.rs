@@ -14,6 +14,7 @@ impl Opener {
         let Some(request) = self.issued.take_if(|request| request.id() == id) else {
             return;
         };
+
         let outcome: DiskOutcome<'_> = match (request, outcome) {
             (DiskRequest::Read { first, .. }, DiskOutcome::Read(bytes))
                 if self.mark().remains_in(bytes)
@@ -26,6 +27,7 @@ impl Opener {
             }
             _ => outcome,
         };
+
         match (request, self.stage) {
             (_, Stage::Done(_)) => self.renewal = Renewal::None,
             (DiskRequest::Flush { .. }, _) => {}
@@ -112,7 +114,7 @@ impl Opener {
                     }
                 }
                 (LockBlock::Wanted { by, .. }, _)
-                    if self.has_lost_lock && by.ballot != lock.own.ballot
+                    if (self.has_lost_lock && by.ballot != lock.own.ballot)
                         || by.fence_param != lock.own.fence_param =>
                 {
                     self.abandon(OpenError::SlotInUse);
@@ -164,6 +166,7 @@ impl Opener {
         } else if outcome == FenceOutcome::Failed {
             return self.fail(OpenError::FenceFailed);
         }
+
         // Wait even after `Drained`, which does not cover writes from this board's previous boot.
         self.paused_until = now + self.write_time_max;
         if self.holds_lock {
@@ -180,11 +183,12 @@ impl Opener {
     fn finish_survey(&mut self, now: Instant) {
         let verdict = self.survey.verdict();
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
-        let may_format = self.peer.is_some() || self.formats_blank && !self.must_erase;
+        let may_format = self.peer.is_some() || (self.formats_blank && !self.must_erase);
         let lock = match &mut self.lock {
             Some(lock) if may_format => lock,
             _ => return self.fail(verdict),
         };
+
         if !self.holds_lock {
             // A write from this board's previous boot may still land (V3). Reads are not trusted yet, so
             // always pause. An old lock block stays in force until the pause ends.
