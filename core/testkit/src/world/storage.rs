@@ -185,7 +185,7 @@ impl World {
         };
 
         for slot in [writer, peer(writer)] {
-            if slot == writer || cut.cuts_both && has_peer {
+            if slot == writer || (cut.cuts_both && has_peer) {
                 self.note(slot, "POWER CUT, and the power returns");
                 self.reset(slot);
             }

@@ -17,6 +17,7 @@ impl Wire {
         if bytes.is_empty() {
             return None;
         }
+
         let start = self.bursts.back().map_or(now, |burst| burst.0.max(now));
         let time = Duration(bytes.len() as u64 * 10_000_000 / u64::from(bits_per_second));
         self.bursts.push_back((start + time, bytes.into()));
@@ -49,6 +50,7 @@ impl Wire {
         let Some((_, burst)) = self.bursts.front_mut().filter(|burst| burst.0 <= now) else {
             return 0;
         };
+
         let length = burst.len().min(buffer.len());
         buffer[..length].copy_from_slice(&burst[..length]);
         burst.drain(..length);
