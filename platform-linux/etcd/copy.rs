@@ -76,6 +76,7 @@ fn convert(input: File, checks_hash: bool) -> io::Result<()> {
         }
         .write(&mut out),
     })?;
+
     Copied::End { revision }.write(&mut out)?;
     out.flush()
 }
@@ -157,10 +158,12 @@ impl Etcd {
             format!("cannot connect to {url}: {}", tls::explain(error))
         };
         let tls = tls::connector(source)?;
+
         let socket = TcpStream::connect((url.host.as_str(), url.port))
             .await
             .map_err(|error| failed(&error))?;
         socket.set_nodelay(true).map_err(|error| failed(&error))?;
+
         let stream: Box<dyn Transport> = match tls {
             None => Box::new(socket),
             Some(tls) => {
@@ -168,6 +171,7 @@ impl Etcd {
                 Box::new(tls.connect(name, socket).await.map_err(|error| failed(&error))?)
             }
         };
+
         let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
         let (calls, connection) = handshake.map_err(|error| failed(&error))?;
         tokio::spawn(connection);
@@ -184,6 +188,7 @@ impl Etcd {
             .header("te", "trailers")
             .body(Full::from(Wire::Grpc.encode(request).to_vec()))
             .map_err(|error| transport_error(&error))?;
+
         let response = in_time(self.calls.send_request(request)).await?;
         let response = response.map_err(|error| transport_error(&error))?;
         if let Some(status) = Status::from_header_map(response.headers()) {
@@ -218,6 +223,7 @@ impl Etcd {
             count_only: true,
             ..RangeRequest::default()
         };
+
         let response: Option<RangeResponse> = next(&mut self.call("KV/Range", &request).await?).await?;
         let header = response.and_then(|response| response.header);
         Ok(header.ok_or_else(|| Status::aborted("empty response"))?.revision as u64)

@@ -228,6 +228,7 @@ impl Claim {
             }
             return Err(Error::TooManyRequests);
         }
+
         self.overdraw(more);
         Ok(())
     }

@@ -49,6 +49,7 @@ impl RateLimitedLog {
             warnings: 0,
         });
         window.warnings = window.warnings.saturating_add(1);
+
         if window.warnings == self.lines_max && self.lines_max > 1 {
             warn(format_args!(
                 "{text}. Similar messages are suppressed for up to {INTERVAL:?}"

@@ -54,12 +54,14 @@ fn main() -> ExitCode {
 fn run(job: Job) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot create an event queue: {error}"))?;
+
     let done = match job {
         Job::Serve(settings, target) => runtime.block_on(serve::run(settings, target)),
         Job::Examine(settings) => tls::examine(&settings),
         Job::Copy(source, url) => runtime.block_on(copy::run(&source, &url)),
         Job::Load { checks_hash } => copy::load(checks_hash).map_err(|error| error.to_string()),
     };
+
     // Do not wait for blocking tasks: a reconnect may be stuck on a hung device.
     runtime.shutdown_background();
     done

@@ -29,6 +29,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
     let ports = open_ports(&mut settings, tls.as_ref()).await?;
     let mut stop = ShutdownSignal::new()
         .map_err(|error| format!("cannot monitor the parent process, `ostrakon etcd`: {error}"))?;
+
     let link =
         Link::open(target.device.clone(), target.term, target.layout).map_err(|error| error.to_string())?;
     let gateway = Arc::new(Gateway::new(settings, &target, link));
@@ -37,6 +38,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         tokio::spawn(port.serve(Arc::clone(&server)));
     }
     log_startup(&gateway.settings, &target);
+
     let itself = Caller::internal(Arc::clone(&gateway));
     tokio::select! {
         () = cluster::keep_registered(&itself) => {}
@@ -46,6 +48,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         () = keep_reporting(&gateway.settings, target.voter, tls, gateway.is_auth_off()) => {}
         () = stop.wait(&gateway) => {}
     }
+
     server.stop().await;
     gateway.store.link.close().await;
     Ok(())
@@ -138,6 +141,7 @@ impl ShutdownSignal {
     fn new() -> io::Result<Self> {
         let parent = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         parent.set_nonblocking(true)?;
+
         let kinds = [
             SignalKind::terminate(),
             SignalKind::interrupt(),
@@ -163,6 +167,7 @@ impl ShutdownSignal {
                     Heartbeat::Serves
                 };
                 let _ = self.parent.try_write(&[heartbeat as u8]);
+
                 let Ok(ready) = tokio::time::timeout(HEARTBEAT_INTERVAL, self.parent.readable()).await else {
                     continue;
                 };
@@ -173,6 +178,7 @@ impl ShutdownSignal {
                 }
             }
         };
+
         tokio::select! {
             _ = line_ends => {}
             _ = select_all(self.signals.iter_mut().map(|signal| Box::pin(signal.recv()))) => {}

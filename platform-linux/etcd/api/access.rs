@@ -87,6 +87,7 @@ fn identify(caller: &Caller, registry: &Registry, expiry: Expiry) -> Result<Iden
     let Some(token) = &credentials.token else {
         return Ok(users.identity(credentials.common_name.as_deref().map(str::as_bytes)));
     };
+
     let tokens = &registry.tokens;
     let user = match expiry {
         Expiry::Enforced => caller
@@ -114,9 +115,10 @@ where
                 done => return done,
             },
         };
+
         let fresh = cache.fresh().await?;
-        if Arc::ptr_eq(&fresh, &registry) && !matches!(refusal, Error::Outdated)
-            || fresh.is_enabled && fresh.users().is_err()
+        if (Arc::ptr_eq(&fresh, &registry) && !matches!(refusal, Error::Outdated))
+            || (fresh.is_enabled && fresh.users().is_err())
         {
             return Err(if fresh.users().is_err() {
                 Error::Corrupt
@@ -160,9 +162,10 @@ pub(crate) async fn demand_root(caller: &Caller) -> Result<()> {
 pub(super) async fn fresh_or_cached(caller: &Caller) -> Option<Arc<Registry>> {
     let cache = &caller.gateway.registry;
     let link = &caller.store().link;
-    if link.is_leaderless() || !link.has_leader() && cache.last().is_some() {
+    if link.is_leaderless() || (!link.has_leader() && cache.last().is_some()) {
         return cache.last();
     }
+
     let fresh = tokio::time::timeout(HEALTH_TIMEOUT, cache.fresh()).await;
     fresh.ok().and_then(Result::ok).or_else(|| cache.last())
 }

@@ -120,6 +120,7 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
         {
             return Err(AuthError::NoRootRole.into());
         }
+
         // Replace the signing key first, so that tokens from an earlier enabled period stay invalid. That
         // changes the metadata version, hence the retry.
         if !has_new_key.load(Ordering::Relaxed) {
@@ -129,6 +130,7 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
             has_new_key.store(true, Ordering::Relaxed);
             return Err(Error::Outdated);
         }
+
         store.set_guard(requester, true).await?;
         log("authentication is enabled");
         Ok(())
@@ -145,6 +147,7 @@ pub(crate) async fn disable(caller: &Caller, _: Empty) -> Result<Done> {
                 .set_guard(context.caller.requester(), false)
                 .await?;
             log("authentication is disabled");
+
             // Best effort: only etcd's auth revision remains to be incremented, and nothing depends on it.
             // The client itself may no longer be admitted.
             let itself = Caller::internal(Arc::clone(&caller.gateway));
@@ -178,6 +181,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
     if !registry.is_enabled {
         return Err(AuthError::NotEnabled.into());
     }
+
     let user = match registry.users()?.directory.user(login.name.as_bytes()) {
         Ok(user) if !user.has_password() => return Err(AuthError::NoPassword.into()),
         Ok(user) if password::matches(login.password, user.password.clone()).await? => user.clone(),
@@ -190,6 +194,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
             return Err(AuthError::Failed.into());
         }
     };
+
     loop {
         if let Some(token) = registry.tokens.issue(&user, unix_ms()) {
             return Ok(LoginResponse {
@@ -197,6 +202,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
                 token,
             });
         }
+
         // There is no signing key yet, as when an import has enabled authentication.
         let stamped = caller.stamped(&registry);
         let tokens = SharedTokens::fresh().encode_to_vec();
@@ -220,6 +226,7 @@ pub(crate) async fn publish_token_uses(caller: &Caller) {
         let Some(registry) = gateway.registry.last() else {
             continue;
         };
+
         if let Some(next) = gateway.token_uses.share(&registry.tokens, unix_ms()) {
             // After a failure, the next round tries again.
             let _ = gateway
@@ -248,6 +255,7 @@ pub(crate) async fn add_user(caller: &Caller, request: NewUser) -> Result<Done> 
             "the name has {length} bytes, expected at most {NAME_BYTES_MAX}"
         )));
     }
+
     let mut user = User {
         name: request.name.into(),
         options: Some(request.options.unwrap_or_default()),
@@ -256,6 +264,7 @@ pub(crate) async fn add_user(caller: &Caller, request: NewUser) -> Result<Done> 
     if user.has_password() {
         user.password = hash(caller, request.password).await?;
     }
+
     change(caller, Change::AddUser(user)).await
 }
 
@@ -363,6 +372,7 @@ pub(crate) async fn role(caller: &Caller, request: RoleName) -> Result<Permissio
     let name = request.role.as_bytes();
     let context = root_or_user(caller, |user| user.has_role(name)).await?;
     let role = context.registry.users()?.directory.role(name)?;
+
     let all = Permission {
         perm_type: PermissionType::ReadWrite.into(),
         key: Bytes::new(),

@@ -56,6 +56,7 @@ pub(crate) async fn proclaim(caller: &Caller, request: AsLeader) -> Result<Done>
         ignore_lease: leader.lease == 0,
         ..put
     };
+
     let response = as_leader(caller, leader, put.into()).await?;
     response
         .succeeded
@@ -87,11 +88,13 @@ pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Out
         Some(request) => request?.decode()?,
         None => return Ok(()),
     };
+
     let queue = Queue::named(&request.name);
     let need = queue.read_permission();
     let mut standing = Standing::new(caller);
     let (mut revision, mut leader) = queue.first(caller).await?;
     let mut last_sent: Option<KeyValue> = None;
+
     loop {
         if leader.is_some() && last_sent != leader {
             last_sent.clone_from(&leader);
@@ -102,6 +105,7 @@ pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Out
                 })
                 .await?;
         }
+
         let span = leader.map_or_else(|| queue.span(caller), |leader| Span::One(leader.key));
         let change = caller.subscribe().until(&span, revision, Some::<Event>);
         let mut change = pin!(access::keeping_token(caller, change));

@@ -53,6 +53,7 @@ pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -
             () = caller.gateway.grace_ended() => return Err(Error::Stopped),
         };
         let Some(backlog) = backlog else { return Ok(()) };
+
         let is_last = caller.gateway.is_stopping();
         let mut rest: &[LeaseName] = &backlog.messages;
         while !rest.is_empty() {
@@ -60,6 +61,7 @@ pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -
             Box::pin(respond(caller, &mut rest, outbox)).await?;
         }
         has_responded = true;
+
         if is_last {
             return match requests.next::<LeaseName>(1).now_or_never() {
                 Some(Ok(None)) => Ok(()),
@@ -76,6 +78,7 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
     let mut memory = caller.account.open(Resource::StreamBytes);
     let mut revision: Option<u64> = None;
     let mut stalled = Duration::ZERO;
+
     while let Some(first) = rest.first() {
         let part = &rest[..rest.len().min(RESPONSES_AT_ONCE)];
         let began = Instant::now();
@@ -85,6 +88,7 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
             let renewed = renew_prefix(caller, &due).await?;
             renewals.extend(renewed.into_iter().map(|renewal| (renewal.id, renewal)));
         }
+
         for lease in part {
             let Some(renewal) = renewals.get(&lease.id) else {
                 break;
@@ -98,6 +102,7 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
                 return Ok(());
             }
         }
+
         let bytes = renewals.capacity() * size_of::<(i64, Renewal)>();
         if began.elapsed() >= LEADER_STALL_TIME || memory.grow(bytes.saturating_sub(memory.amount())).is_err()
         {
@@ -132,6 +137,7 @@ async fn renew_prefix(caller: &Caller, ids: &[i64]) -> Result<Vec<Renewal>> {
         until_failure(&ids[..permitted], |id| renew(context, id).boxed()).await
     })
     .await;
+
     if let Err(Error::Auth(cause)) = renewed {
         log_refused_keep_alive(caller, ids[0], cause);
     }
@@ -154,6 +160,7 @@ fn until_failure<'a, T: Send + 'a>(
         .map(move |(id, permit)| work(id).inspect(move |_| drop(permit)))
         .buffered(REQUESTS_AT_ONCE)
         .boxed();
+
     Box::pin(async move {
         let mut results: Vec<T> = Vec::new();
         while let Some(result) = running.next().await {
@@ -209,6 +216,7 @@ async fn renew(context: &AuthContext, id: i64) -> Result<Renewal> {
         Err(Error::LeaseNotFound) => (caller.store().known_revision(), 0),
         Err(error) => return Err(error),
     };
+
     Ok(Renewal {
         id,
         revision,
@@ -232,6 +240,7 @@ fn log_refused_keep_alive(caller: &Caller, id: i64, cause: AuthError) {
             "Grant its user write permission on each key of the lease",
         ),
     };
+
     REFUSED.log(format_args!(
         "refused a keep-alive for lease {id:x} from {}: {why}. {remedy}",
         caller.origin

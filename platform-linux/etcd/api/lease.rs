@@ -45,6 +45,7 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
     if request.ttl > TTL_MAX_SECONDS {
         return Err(Error::TtlTooLarge);
     }
+
     let ttl = request.ttl.max(TTL_MIN_SECONDS);
     loop {
         let id = match request.id {
@@ -63,6 +64,7 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
                 .await
         })
         .await?;
+
         if reply.succeeded {
             return Ok(LeaseResponse {
                 header: caller.header(reply.revision),
@@ -86,6 +88,7 @@ pub(super) async fn demand_keys(
     if context.rights().is_unlimited() {
         return Ok(());
     }
+
     let mut attached = context
         .caller
         .store()
@@ -142,6 +145,7 @@ pub(crate) async fn time_to_live(caller: &Caller, request: TimeToLiveRequest) ->
 
 async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<TimeToLiveResponse> {
     context.rights().demand_authenticated()?;
+
     let caller = &context.caller;
     let (revision, found) = find(caller, lease_id::in_store(request.id)).await?;
     let ended = TimeToLiveResponse {
@@ -151,6 +155,7 @@ async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<T
         ..TimeToLiveResponse::default()
     };
     let Some(lease) = found else { return Ok(ended) };
+
     let mut keys = Vec::<Bytes>::new();
     let mut memory = caller.account.open(Resource::ResponseBytes);
     let mut attached = request.keys.then(|| {
@@ -173,6 +178,7 @@ async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<T
         memory.grow(next.iter().map(|key| size_of::<Bytes>() + key.len()).sum())?;
         keys.extend(next);
     }
+
     Ok(TimeToLiveResponse {
         ttl: seconds(lease.left_ms),
         granted_ttl: granted_seconds(&lease),
@@ -188,6 +194,7 @@ pub(crate) async fn leases(caller: &Caller, _: Empty) -> Result<LeasesResponse> 
 /// Sorted by expiry, as in etcd.
 async fn list(context: AuthContext) -> Result<LeasesResponse> {
     context.rights().demand_authenticated()?;
+
     let caller = &context.caller;
     let mut all = Vec::<Lease>::new();
     let mut memory = caller.account.open(Resource::ResponseBytes);
@@ -214,6 +221,7 @@ async fn list(context: AuthContext) -> Result<LeasesResponse> {
         )
         .await?;
     }
+
     all.sort_by_key(|lease| lease.left_ms);
     let leases: Vec<_> = all
         .iter()

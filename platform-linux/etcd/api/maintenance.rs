@@ -47,6 +47,7 @@ pub(crate) async fn store_problems(caller: &Caller) -> Vec<StoreProblem> {
 pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> {
     let (problems, registry) = tokio::join!(store_problems(caller), access::fresh_or_cached(caller));
     access::demand_name_if_known(caller, registry.clone())?;
+
     let store = caller.store();
     let member_id = caller.gateway.member.id;
     let leader = if problems.contains(&StoreProblem::NoLeader) {
@@ -60,6 +61,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
             _ => member_id,
         }
     };
+
     let error = |problem| match problem {
         StoreProblem::NoLeader => Error::NoLeader.status().message().to_owned(),
         StoreProblem::UnfinishedImport => Error::UnfinishedImport.status().message().to_owned(),
@@ -67,6 +69,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
             format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize])
         }
     };
+
     let unknown = (0, caller.gateway.capacity_bytes);
     let (used, quota) = store
         .known_usage()
@@ -74,6 +77,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
     // etcdctl divides by the size. Even a new store has a page and a revision.
     let used = used.max(BLOCK_BYTES as u64);
     let revision = store.known_revision().max(1);
+
     Ok(StatusResponse {
         header: caller.header(revision),
         version: VERSION.to_owned(),
@@ -96,6 +100,7 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
     } else {
         access::demand_root(caller).await?
     }
+
     let found = match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Get) => alarms_now(caller).await?,
         Ok(AlarmAction::Deactivate) => {
@@ -111,6 +116,7 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
             ));
         }
     };
+
     let is_asked = |&alarm: &AlarmType| [AlarmType::None.into(), i32::from(alarm)].contains(&request.alarm);
     let alarms = found.into_iter().filter(is_asked).map(|alarm| Alarm {
         member_id: caller.gateway.member.id,
@@ -132,6 +138,7 @@ pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashRes
     let store = caller.store();
     let revision = request.revision.try_into().unwrap_or(0);
     let (newest, usage) = store.usage(&caller.account).await?;
+
     let all = [Op::Range(Range {
         revision,
         ..Range::of(Keys::From(b""))
@@ -141,6 +148,7 @@ pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashRes
             store.send(&Request::of(&all))
         })
         .await;
+
     let mut hash = 0;
     let mut newest = newest;
     while let Some(part) = in_flight.next().await {
@@ -162,6 +170,7 @@ pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashRes
             _ => {}
         }
     }
+
     let compact_revision = if usage.oldest > 1 { usage.oldest as i64 } else { -1 };
     Ok(HashResponse {
         header: caller.header(newest),

@@ -60,6 +60,7 @@ impl Pipeline {
         let Some(first) = self.requests.next().await else {
             return Ok(None);
         };
+
         let mut batch = Requests {
             messages: Vec::new(),
             memory: self.account.open(Resource::StreamBytes),
@@ -71,6 +72,7 @@ impl Pipeline {
         {
             has_memory = request.and_then(|request| batch.push(request));
         }
+
         self.error = has_memory.err();
         Ok(Some(batch))
     }

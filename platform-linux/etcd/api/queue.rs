@@ -83,6 +83,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         }
         id => id,
     };
+
     let sign = if lease < 0 { "-" } else { "" };
     let key = [
         &queue.prefix,
@@ -97,6 +98,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         ..PutRequest::default()
     };
     let waiter = Waiter::enqueue(caller, put).await?;
+
     loop {
         // Read our own key and its predecessor. Watching only that one avoids a thundering herd.
         let before = RangeRequest {
@@ -107,6 +109,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         };
         let found = kv::range(caller, before).await?;
         let revision = revision_of(found.header.as_ref());
+
         let Some(ahead) = found.kvs.iter().find(|kv| kv.create_revision < waiter.created) else {
             waiter.note_first();
             let head = Head {
@@ -117,6 +120,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
             };
             return Ok(found.kvs.iter().any(|kv| kv.key == waiter.key).then_some(head));
         };
+
         waiter.note_waiting();
         let ahead = Span::One(ahead.key.clone());
         let leaves = caller

@@ -34,6 +34,7 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
     if let Some(request) = requests.next().await {
         let Empty {} = request?.decode()?;
     }
+
     let permit = PERMITS.acquire().await;
     let store = caller.store().link.connection().await;
     let (send, mut chunks) = mpsc::channel(4);
@@ -41,6 +42,7 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         let _permit = permit;
         produce(&store, &send)
     });
+
     while let Some((blob, remaining_bytes, revision)) = chunks.recv().await {
         let response = SnapshotResponse {
             header: caller.header(revision),
@@ -50,6 +52,7 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         let sent = tokio::time::timeout(STALL_TIME_MAX, outbox.send(response)).await;
         sent.map_err(|_| Error::TimedOut)??;
     }
+
     match producer.await.unwrap_or(Err(SaveError::Abandoned)) {
         Ok(()) => Ok(()),
         Err(SaveError::Store(error)) => Err(error.into()),
@@ -73,6 +76,7 @@ fn produce(store: &Connection, chunks: &mpsc::Sender<Chunk>) -> Result<(), SaveE
             captured => break captured?,
         }
     };
+
     let revision = capture.revision;
     let send = |blob, remaining| chunks.blocking_send((blob, remaining, revision));
     Ok(capture

@@ -82,6 +82,7 @@ impl Waiter {
             key: put.key.clone(),
             created: 0,
         };
+
         // A separate task records the outcome even if the call is cancelled.
         let taken = tokio::spawn(async move {
             let _claim = claim;
@@ -90,6 +91,7 @@ impl Waiter {
             let (created, version) = response.prev_kv.map_or((modified, 1), |earlier| {
                 (earlier.create_revision, earlier.version + 1)
             });
+
             waiter.created = created;
             waiter.note(|key| {
                 key.own_puts += 1;
@@ -119,6 +121,7 @@ impl Waiter {
                 ..KnownKey::default()
             };
         }
+
         if key.created == self.created {
             change(key);
         }
@@ -134,6 +137,7 @@ impl Waiter {
             ..Compare::default()
         };
         let leave = only_if(is_unchanged, deletion(self.key.clone()).into());
+
         let mut claim = self.caller.account.open(Resource::Requests);
         claim.overdraw(1);
         let cleanup = Self {

@@ -107,6 +107,7 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
     let interval = caller.gateway.settings.watch_progress_notify_interval;
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut stream = Stream {
         caller,
         outbox,
@@ -126,6 +127,7 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
     };
     let mut requests = Pipeline::new(requests, &caller.account);
     let mut changes = caller.gateway.registry.changes();
+
     loop {
         tokio::select! {
             batch = requests.next(REQUESTS_AT_ONCE), if stream.has_requests => match batch? {
@@ -233,6 +235,7 @@ impl Stream<'_> {
                 self.baseline.insert(self.read_baseline().await?)
             }
         };
+
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
         }
@@ -245,6 +248,7 @@ impl Stream<'_> {
             Err(refusal) => return self.refuse(denial(&refusal.into())).await,
             Ok(baseline) => baseline,
         };
+
         let (id, from) = match self.add(request, revision, oldest) {
             Ok(added) => added,
             Err(reason) => return self.refuse(reason).await,
@@ -254,6 +258,7 @@ impl Stream<'_> {
             ..self.response(id, revision)
         })
         .await?;
+
         // Check compaction here, because the event cache may still hold compacted revisions.
         if from < oldest {
             return self.cancel(id, oldest).await;
@@ -274,6 +279,7 @@ impl Stream<'_> {
             &Bytes::copy_from_slice(&key),
             &Bytes::copy_from_slice(&request.range_end),
         );
+
         let from = match u64::try_from(request.start_revision) {
             Ok(0) => revision + 1,
             Ok(from) => from,
@@ -289,6 +295,7 @@ impl Stream<'_> {
             }
             id => id,
         };
+
         let key_bytes = self.caller.key_bytes();
         if key.len().max(request.range_end.len()) > key_bytes {
             self.shortened_to.get_or_insert(key_bytes);
@@ -300,6 +307,7 @@ impl Stream<'_> {
             deletions: lacks(Filter::NoDelete),
             previous: request.prev_kv,
         };
+
         self.subscription
             .add(id, &span, from, selection, revision)
             .map_err(reason)?;
@@ -334,6 +342,7 @@ impl Stream<'_> {
         if self.watches.remove(&id).is_none() {
             return Ok(());
         }
+
         self.subscription.remove(id);
         if self.watches.is_empty() {
             // The feed may have stopped, and would then reach no horizon.
@@ -341,6 +350,7 @@ impl Stream<'_> {
             self.next_horizon = None;
             self.owed_progress = None;
         }
+
         let response = self.response(id, self.current_revision());
         self.respond(WatchResponse {
             canceled: true,
@@ -370,7 +380,9 @@ impl Stream<'_> {
 
         let is_identified = context.is_ok_and(|context| context.rights().demand_authenticated().is_ok());
         match denied.into_iter().next() {
-            Some((_, error)) if !is_identified || self.watches.is_empty() && !self.has_requests => Err(error),
+            Some((_, error)) if !is_identified || (self.watches.is_empty() && !self.has_requests) => {
+                Err(error)
+            }
             _ => Ok(()),
         }
     }
@@ -401,11 +413,13 @@ impl Stream<'_> {
         if let Some(revision) = self.next_horizon.take() {
             self.subscription.reach(revision).await;
         }
+
         let horizon = self.horizon().await?;
         let behind = self.subscription.behind(horizon);
         if !behind.is_empty() {
             self.standing.catch_up(horizon).await?;
         }
+
         Ok(Round {
             horizon,
             unserved: behind.into_iter(),
@@ -432,12 +446,14 @@ impl Stream<'_> {
                 delivered => delivered?,
             }
         }
+
         if round.unserved.len() > 0 && !self.watches.is_empty() {
             round.has_paused = true;
             self.is_lagging = true;
             self.paused = Some(round);
             return Ok(());
         }
+
         self.is_lagging = round.has_paused;
         if let Some((oldest, newest)) = self.owed_progress
             && oldest <= horizon
@@ -457,6 +473,7 @@ impl Stream<'_> {
         let Some(watch) = self.watches.get_mut(&id) else {
             return Ok(());
         };
+
         let backlog_through = watch.backlog_through;
         let fragments = watch.fragments;
         let size = backlog_through.map_or(BatchSize::DEFAULT, |_| BACKLOG);
@@ -464,6 +481,7 @@ impl Stream<'_> {
             return Ok(());
         };
         self.pacer.count(1 + batch.events.len()).await;
+
         batch.events.retain(|event| watch.selection.includes(event));
         watch
             .backlog_through
@@ -476,6 +494,7 @@ impl Stream<'_> {
             event.prev_kv = None;
         }
         watch.is_quiet &= batch.events.is_empty();
+
         let merges = self.is_lagging || batch.through < horizon;
         let mut events = batch.events.into_iter();
         while let rest @ [_, ..] = events.as_slice() {
@@ -504,6 +523,7 @@ impl Stream<'_> {
             }
             watch.is_quiet = true;
         }
+
         for id in quiet {
             self.outbox.send(self.response(id, horizon)).await?;
         }

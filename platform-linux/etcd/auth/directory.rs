@@ -125,6 +125,7 @@ impl Directory {
                 if user.has_role(role) {
                     return Ok(None);
                 }
+
                 user.roles.push(role.clone());
                 user.roles.sort();
             }
@@ -152,6 +153,7 @@ impl Directory {
                 remove(next.permissions_mut(role)?, is_match).ok_or(PermissionNotGranted)?;
             }
         }
+
         Ok(Some(next))
     }
 
@@ -159,10 +161,11 @@ impl Directory {
     /// the same start key, and otherwise leaves the old permission in force.
     fn permit(&mut self, role: &[u8], new: &Permission) -> Result<(), AuthError> {
         if new.key.is_empty()
-            || !new.range_end.is_empty() && new.range_end != NO_END && new.range_end <= new.key
+            || (!new.range_end.is_empty() && new.range_end != NO_END && new.range_end <= new.key)
         {
             return Err(InvalidChange);
         }
+
         let all = self.permissions_mut(role)?;
         let is_same = |own: &Permission| own.key == new.key && own.range_end == new.range_end;
         let index = all

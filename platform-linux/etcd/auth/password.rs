@@ -28,6 +28,7 @@ pub(crate) async fn hash(password: String, cost: u32) -> Result<Bytes> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(AuthError::PasswordTooLong.into());
     }
+
     match run_blocking(move || bcrypt::hash_with_result(password, cost)).await? {
         Ok(hash) => Ok(hash.format_for_version(bcrypt::Version::TwoA).into()),
         Err(error) => Err(Error::Unavailable(format!(

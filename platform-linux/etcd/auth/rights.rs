@@ -115,6 +115,7 @@ impl Users {
                     .collect(),
             )
         };
+
         &self.keys[index].get_or_init(|| [PermissionType::Read, PermissionType::Write].map(with))
             [right as usize]
     }
@@ -180,6 +181,7 @@ impl<'a> Rights<'a> {
         if self.is_unlimited() {
             return Ok(None);
         }
+
         let end = match self {
             Self::Of(users, Identity::User(index)) => users.keys_of(index, right).end_around(key),
             _ => None,
@@ -195,6 +197,7 @@ impl<'a> Rights<'a> {
         if self.is_unlimited() {
             return Ok(());
         }
+
         match self {
             Self::Of(users, Identity::User(index))
                 if users

@@ -121,6 +121,7 @@ impl TokenUses {
             .uses
             .get(&id)
             .map_or(issued_ms, |&used_ms| used_ms.max(issued_ms));
+
         let mut by_id = self.by_id();
         let last_ms = by_id.get(&id).map_or(shared_ms, |own| own.last_ms.max(shared_ms));
         (now_ms.saturating_sub(last_ms) <= self.ttl_ms).then(|| {
@@ -141,6 +142,7 @@ impl TokenUses {
         let is_valid = |used_ms: u64| now_ms.saturating_sub(used_ms) <= self.ttl_ms;
         let mut by_id = self.by_id();
         by_id.retain(|_, own| is_valid(own.last_ms));
+
         let lag_ms = |id, own: &Use| {
             own.last_ms
                 .saturating_sub(own.shared_ms.max(*shared.uses.get(id).unwrap_or(&0)))
@@ -148,6 +150,7 @@ impl TokenUses {
         if by_id.iter().all(|(id, own)| lag_ms(id, own) < self.ttl_ms / 4) {
             return None;
         }
+
         let mut uses = shared.uses.clone();
         uses.extend(
             by_id
@@ -155,6 +158,7 @@ impl TokenUses {
                 .filter(|(id, own)| lag_ms(id, own) > 0)
                 .map(|(&id, own)| (id, own.last_ms)),
         );
+
         let mut uses: Vec<_> = uses
             .into_iter()
             .filter(|&(_, used_ms)| is_valid(used_ms))

@@ -22,6 +22,7 @@ pub(crate) async fn run(store: &Store, account: &Arc<Account>, retention: Option
         return std::future::pending().await;
     };
     log(format_args!("automatic compaction keeps {retention} of history"));
+
     let mut schedule = Schedule::new(retention);
     let began = Instant::now();
     loop {
@@ -45,6 +46,7 @@ async fn step(store: &Store, account: &Arc<Account>, schedule: &mut Schedule, be
         revision,
         oldest,
     };
+
     if let Some(target) = schedule.observe(sample) {
         let reply = store
             .control(account.into(), Lanes::Ordinary, Control::Compact(target))

@@ -70,10 +70,12 @@ impl Schedule {
             self.last_target = now.oldest;
         }
         self.samples.push_back(now);
+
         let target = self.target(now)?;
         if now.time < self.next_turn {
             return None;
         }
+
         self.next_turn = now.time + self.interval();
         let previous = std::mem::replace(&mut self.last_target, target.max(now.oldest));
         (now.oldest <= previous && now.oldest < target).then_some(target)
@@ -86,6 +88,7 @@ impl Schedule {
             Retention::Revisions(count) => (Duration::ZERO, count),
             _ => return None,
         };
+
         let expired = self
             .samples
             .partition_point(|sample| now.time - sample.time >= time);

@@ -184,6 +184,7 @@ impl Error {
         static LONG_KEY: RateLimitedLog = RateLimitedLog::new();
         static LONG_REQUEST: RateLimitedLog = RateLimitedLog::new();
         static LONG_LIST: RateLimitedLog = RateLimitedLog::new();
+
         let log = match limit {
             Limit::Key => &LONG_KEY,
             Limit::Request => &LONG_REQUEST,

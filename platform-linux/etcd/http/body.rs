@@ -125,6 +125,7 @@ impl RequestBody {
                     allowed: bytes_max,
                 });
             }
+
             let length = expected.clamp(found, bytes_max);
             claim.grow(length.saturating_sub(claim.amount()))?;
             bytes.reserve(length - bytes.len());

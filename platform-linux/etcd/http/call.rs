@@ -118,11 +118,13 @@ impl Call {
                 bytes = work => bytes?,
                 error = self.timed_out() => return Err(error),
             };
+
             let mut memory = self.caller.account.open(Resource::ResponseBytes);
             memory.overdraw(bytes.len());
             self.recorder.traffic().sent_bytes.add(bytes.len());
             Ok(with_guard(bytes, (claim, memory.into_unsent())))
         };
+
         let result = respond.await.inspect_err(log_refusal);
         self.recorder.end(result.as_ref().err());
         result
@@ -139,6 +141,7 @@ impl Call {
         if self.timeout.deadline.is_some() {
             return Error::DeadlineExceeded;
         }
+
         Box::pin(self.caller.store().link.leaderless()).await;
         Error::TimedOut
     }
@@ -147,9 +150,11 @@ impl Call {
     pub(super) fn stream(mut self, handler: Streaming, requests: Inbound) -> Result<Responses> {
         // JSON streams always end without a leader, because Patroni trusts its cache while its watch is open.
         self.timeout.needs_leader |= self.wire == Wire::Json;
+
         let claim = self
             .admit(Resource::Streams)
             .inspect_err(|error| self.recorder.end(Some(error)))?;
+
         let (queue, responses) = mpsc::unbounded_channel();
         let traffic = Arc::clone(self.recorder.traffic());
         let counting = Arc::clone(&traffic);
@@ -158,6 +163,7 @@ impl Call {
                 counting.received_bytes.add(bytes.len());
             }
         });
+
         let task = tokio::spawn(async move {
             let outbox = Outbox::new(self.wire, Arc::clone(&self.caller.account), queue.clone());
             let ended = tokio::select! {
@@ -171,6 +177,7 @@ impl Call {
             // The client may be gone.
             let _ = ended.map_err(|error| queue.send(Err(error)));
         });
+
         Ok(Responses {
             responses,
             task: task.abort_handle(),

@@ -169,10 +169,12 @@ async fn run(
         Arc::clone(server).handle(caller.clone(), config.apis, config.tls.is_some(), request)
     };
     let gateway = &server.gateway;
+
     let is_http2 = tokio::select! {
         matches = cork.starts_with(http2::PREFACE) => matches?,
         () = gateway.grace_ended() => return Ok(Ending::Unused),
     };
+
     let connection: BoxFuture<'_, Result<(), Failure>> = if is_http2 {
         let asked_streams = server.gateway.settings.max_concurrent_streams;
         let streams_max = asked_streams.filter(|&streams| streams > 0).unwrap_or(u32::MAX);
@@ -185,6 +187,7 @@ async fn run(
             serve_http1(cork.clone(), caller.origin, handle, gateway).map(|end| end.map_err(Failure::Http1)),
         )
     };
+
     tokio::select! {
         biased;
         ended = cork.drive(connection) => ended?,
@@ -207,6 +210,7 @@ async fn serve_http1(
         input.defer_eof(request.method().is_safe() && request.body().is_end_stream());
         let is_read = Arc::new(AtomicBool::new(request.body().is_end_stream()));
         let request = request.map(|body| RequestBody::Http1(body, Arc::clone(&is_read)));
+
         handle(request).map(move |mut response: Response| {
             input.defer_eof(false);
             // The rest of the request is in the way of the next one, so the client must reconnect.
@@ -223,12 +227,14 @@ async fn serve_http1(
             Ok::<Response, Infallible>(response)
         })
     });
+
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIME)
         .max_buf_size(HEADER_BYTES_MAX);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+
     tokio::select! {
         biased;
         ended = connection.as_mut() => return ended,

@@ -68,6 +68,7 @@ impl Corked {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+
         self.inner().peeked = buffer.filled().to_vec();
         Ok(buffer.filled() == prefix)
     }
@@ -114,9 +115,11 @@ impl Inner {
             claim.overdraw(self.unsent.capacity() - claim.amount());
             return Poll::Pending;
         }
+
         // An idle connection keeps no memory.
         self.unsent = Vec::new();
         self.claim = None;
+
         if self.needs_flush {
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
             self.needs_flush = false;
@@ -142,6 +145,7 @@ impl AsyncRead for Corked {
             let length = inner.peeked.len().min(before);
             buffer.put_slice(inner.peeked.drain(..length).as_slice());
         }
+
         inner
             .account
             .note_moved(Direction::FromClient, before - buffer.remaining());
@@ -163,6 +167,7 @@ impl AsyncWrite for Corked {
         if inner.unsent.len() == UNSENT_BYTES_MAX {
             ready!(inner.send(context))?;
         }
+
         let before = inner.unsent.len();
         for part in parts {
             let free = UNSENT_BYTES_MAX - inner.unsent.len();

@@ -73,6 +73,7 @@ fn unreadable(status: Status, bytes_max: usize) -> Error {
     if status.message() == Error::TooManyRequests.status().message() {
         return Error::TooManyRequests;
     }
+
     match status.code() {
         Code::OutOfRange | Code::ResourceExhausted => {
             // Only tonic's text has the length. It stops decompressing at the first byte beyond the limit.
@@ -115,6 +116,7 @@ pub(super) fn handle(call: Result<Call>, request: Request) -> BoxFuture<'static,
         Ok(both) => both,
         Err(error) => return Box::pin(ready(finish(Err(error)))),
     };
+
     let body = request.into_body();
     match call.route.handler {
         Handler::Unary(handler) => Box::pin(async move {
@@ -153,6 +155,7 @@ async fn only_message(
     let (mut bytes, mut claim) = body
         .read(caller, GRPC_PREFIX_BYTES + bytes_max, announced)
         .await?;
+
     match bytes.split_first_chunk() {
         // Fast path: exactly one uncompressed message.
         Some((&[0, a, b, c, d], message)) if u32::from_be_bytes([a, b, c, d]) as usize == message.len() => {
@@ -160,6 +163,7 @@ async fn only_message(
         }
         _ => bytes = Box::pin(unpack(bytes, compression, bytes_max)).await?,
     }
+
     claim.grow(bytes.len().saturating_sub(claim.amount()))?;
     Ok((Incoming::Protobuf(bytes), claim))
 }
@@ -188,6 +192,7 @@ fn begin_stream(
             .map(Incoming::Protobuf)
             .map_err(|status| unreadable(status, STREAMED_BYTES_MAX))
     });
+
     let responses = call.stream(handler, requests.boxed())?;
     // The stream ends at its first trailers.
     let frames =

@@ -88,6 +88,7 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
         Handler::Streaming(handler) => {
             let chunks = request.into_body().into_chunks(&call.caller.account);
             let mut responses = call.stream(handler, objects(chunks).boxed())?;
+
             // Wait for the first response, so that an early error can still set the HTTP status.
             let first = responses.next().await.transpose()?;
             let lines = stream::iter(first)
@@ -118,6 +119,7 @@ fn objects(body: BoxStream<'static, Result<Bytes>>) -> impl Stream<Item = Result
                 Some(Err(error)) => Some(error),
                 None => None,
             };
+
             if incomplete.is_none() {
                 text.clear();
             }

@@ -63,6 +63,7 @@ impl Page {
             );
             all = count;
         }
+
         self.sample(&format!("{name}_sum"), labels, times.sum_seconds());
         self.sample(&format!("{name}_count"), labels, all);
     }
@@ -81,6 +82,7 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
             .await
             .contains(&StoreProblem::NoLeader);
     let is_leader = has_leader && cluster::leader(caller).await == Some(caller.gateway.member.id);
+
     page.gauge(
         "etcd_server_has_leader",
         "Whether a leader is reachable",
@@ -91,6 +93,7 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
         "Whether this gateway's voter is the leader",
         u8::from(is_leader),
     );
+
     page.label(
         "etcd_server_id",
         "server_id",
@@ -110,6 +113,7 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
         "The major and minor etcd version that the gateway implements",
         cluster_version,
     );
+
     leader_metrics(&mut page, store);
     store_metrics(&mut page, store);
     quota_metrics(&mut page, &caller.gateway.ledger);
@@ -138,6 +142,7 @@ fn leader_metrics(page: &mut Page, store: &Store) {
         "Lost connections to a leader",
         link.leaders_lost.get(),
     );
+
     page.counter(
         "etcd_network_peer_sent_bytes_total",
         TO_LEADER,
@@ -167,6 +172,7 @@ fn leader_metrics(page: &mut Page, store: &Store) {
             &meters.changes,
         );
     }
+
     page.counter(
         "ostrakon_etcd_history_scans_total",
         "",
@@ -179,6 +185,7 @@ fn leader_metrics(page: &mut Page, store: &Store) {
         "Keys counted by the leader for paginated range requests",
         meters.counted_keys.get(),
     );
+
     let pending = meters.changes_begun.get() - meters.changes_ended.get();
     page.gauge(
         "etcd_server_proposals_pending",
@@ -195,6 +202,7 @@ fn leader_metrics(page: &mut Page, store: &Store) {
 
 fn store_metrics(page: &mut Page, store: &Store) {
     let Some(usage) = store.known_usage() else { return };
+
     for name in [
         "etcd_mvcc_db_total_size_in_bytes",
         "etcd_mvcc_db_total_size_in_use_in_bytes",
@@ -206,6 +214,7 @@ fn store_metrics(page: &mut Page, store: &Store) {
         "Store quota in bytes, above which puts are rejected",
         usage.used_bytes_max,
     );
+
     for name in [
         "etcd_debugging_mvcc_current_revision",
         "etcd_server_proposals_committed_total",
@@ -213,6 +222,7 @@ fn store_metrics(page: &mut Page, store: &Store) {
     ] {
         page.gauge(name, "The current revision", store.known_revision());
     }
+
     page.gauge(
         "etcd_debugging_mvcc_compact_revision",
         "The oldest revision that is not compacted",
@@ -240,12 +250,14 @@ fn quota_metrics(page: &mut Page, ledger: &Ledger) {
         "Active watches on this gateway",
         used(Resource::Watches),
     );
+
     page.gauge(
         "ostrakon_etcd_requests",
         "Requests in flight",
         used(Resource::Requests),
     );
     page.gauge("ostrakon_etcd_streams", "Open streams", used(Resource::Streams));
+
     page.gauge(
         "ostrakon_etcd_request_bytes",
         "Bytes of requests in flight",
@@ -281,6 +293,7 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
         "Response bytes sent to clients",
         traffic.sent_bytes.get(),
     );
+
     let all = stats.calls();
     let each = || ROUTES.iter().map(|route| (labels(route), &all[route.grpc]));
     let name = "grpc_server_started_total";
@@ -288,6 +301,7 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
     for (labels, calls) in each() {
         page.sample(name, &labels, calls.started);
     }
+
     let name = "grpc_server_handled_total";
     page.head(name, "counter", "RPCs completed, over gRPC or JSON");
     for (labels, calls) in each() {
@@ -300,6 +314,7 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
             page.sample(name, &format!(r#"grpc_code="{code}",{labels}"#), count);
         }
     }
+
     let name = "grpc_server_handling_seconds";
     page.head(name, "histogram", "RPC latency, excluding streams and lock waits");
     for (labels, calls) in each() {
@@ -330,6 +345,7 @@ fn process_metrics(page: &mut Page) {
             page.gauge(name, help, kib * 1024);
         }
     }
+
     let used = clock_gettime(ClockId::ProcessCPUTime);
     let seconds = used.tv_sec as f64 + used.tv_nsec as f64 / 1e9;
     page.counter(
@@ -338,6 +354,7 @@ fn process_metrics(page: &mut Page) {
         "CPU time of the gateway",
         seconds,
     );
+
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
         page.gauge("process_open_fds", "Open files and sockets", files.count());
     }

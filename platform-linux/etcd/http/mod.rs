@@ -92,6 +92,7 @@ impl Server {
                 "closing all client connections ({open}), because the gateway is stopping"
             )),
         }
+
         self.gateway.begin_stop();
         let drained = async {
             loop {
@@ -125,6 +126,7 @@ impl Server {
         if !grpc::is_grpc(&request) {
             return Box::pin(self.handle_non_grpc(caller, apis, has_tls, request));
         }
+
         let call = if !matches!(apis, ServedApis::All | ServedApis::Grpc) {
             Err(Error::Unimplemented(
                 "this port does not serve gRPC. Use one of --listen-client-urls",
@@ -158,6 +160,7 @@ impl Server {
                 "the Host header is not in --host-whitelist",
             );
         }
+
         let origin = browsers::allowed_origin(&request, &settings.cors);
         let mut response = if request.method() == Method::OPTIONS && origin.is_some() {
             body::full(StatusCode::OK, TEXT, "")
@@ -187,6 +190,7 @@ impl Server {
             }
             _ => (!self.gateway.settings.enable_grpc_gateway).then_some("--enable-grpc-gateway is false"),
         };
+
         match routes::find(Wire::Json, path) {
             Ok(_) if lacking.is_none() && request.method() != Method::POST => Ok(wrong_method()),
             Ok(route) if lacking.is_none() => {

@@ -56,6 +56,7 @@ fn listen_tcp(addr: SocketAddr) -> io::Result<TcpListener> {
     } else {
         TcpSocket::new_v6()
     }?;
+
     // Each connection inherits these.
     socket.set_nodelay(true)?;
     socket.set_keepalive(true)?;
@@ -88,6 +89,7 @@ impl Listener {
         if let Some(path) = url.path() {
             return listen_unix(path).map(Self::Unix);
         }
+
         let listener = listen_tcp(url.addr().expect("`ostrakon etcd` has checked the URL"))?;
         url.port = listener.local_addr()?.port();
         Ok(Self::Tcp(listener))
@@ -149,6 +151,7 @@ impl Port {
                 () = server.gateway.stopping() => return,
             };
             late_accepts += u32::from(server.gateway.is_stopping());
+
             match (accepted, Arc::clone(&server.connections).try_acquire_owned()) {
                 (Ok(client), Ok(permit)) => {
                     let served = connection::serve(Arc::clone(&server), client, self.config.clone());

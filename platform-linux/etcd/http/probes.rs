@@ -29,6 +29,7 @@ pub(super) async fn handle(server: &Server, caller: &Caller, uri: &Uri) -> Optio
     let mut parts = uri.path().split('/').skip(1);
     let first = parts.next()?;
     let second = parts.next();
+
     Some(match (first, second, parts.next()) {
         ("version", None, _) => {
             let versions = json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION });
@@ -86,6 +87,7 @@ async fn health(caller: &Caller, query: Query<'_>) -> Response {
     } else {
         maintenance::store_problems(caller).await.into_iter().find(counts)
     };
+
     let object =
         json!({ "health": problem.is_none().to_string(), "reason": problem.map(reason).unwrap_or_default() });
     body::full(status(problem.is_none()), JSON, object.to_string())
@@ -97,11 +99,13 @@ async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Que
     if only.is_some() && checks.is_empty() {
         return None;
     }
+
     let found = if checks.iter().any(|(_, fails_by)| !fails_by.is_empty()) {
         maintenance::store_problems(caller).await
     } else {
         Vec::new()
     };
+
     let failure = |&&(_, fails_by): &&Check| fails_by.iter().copied().find(|problem| found.contains(problem));
     let lines: String = checks
         .iter()
@@ -110,6 +114,7 @@ async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Que
             None => format!("[+]{} ok\n", check.0),
         })
         .collect();
+
     let is_healthy = checks.iter().all(|check| failure(check).is_none());
     let text = match (is_healthy, query.has("verbose", None)) {
         (true, true) => lines + "ok\n",

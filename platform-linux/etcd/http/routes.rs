@@ -178,6 +178,7 @@ pub(super) fn find(wire: Wire, path: &str) -> Result<&'static Route, Unrouted> {
             suffix.ok_or(Unrouted::Unknown)?
         }
     };
+
     let is_route = |route: &&Route| {
         if wire == Wire::Grpc {
             route.grpc == path

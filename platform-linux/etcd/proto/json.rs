@@ -89,6 +89,7 @@ impl<M: Message> Field for M {
         let Value::Object(fields) = value else {
             return Err(unexpected(&value, "an object"));
         };
+
         let mut message = Self::default();
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
             message

@@ -43,6 +43,7 @@ pub(crate) fn load(
         };
         let reader = Reader::open(&file)?;
         check_length(&file, reader.meta.file_bytes(), checks_hash)?;
+
         let (mut locations, revision) = std::thread::scope(|scope| {
             let check = || checks_hash.then(|| check_hash(&file)).transpose();
             let hashing = std::thread::Builder::new().spawn_scoped(scope, check)?;
@@ -50,6 +51,7 @@ pub(crate) fn load(
             // A wrong hash explains any other error.
             hashing.join().expect("hashing does not panic").and(found)
         })?;
+
         take(Loaded::Users(users(&reader)?))?;
         each_of(&reader, schema::LEASES, |item| {
             let Lease { id, seconds } = decode(item.value)?;
@@ -58,6 +60,7 @@ pub(crate) fn load(
         keys(&file, &mut locations, |key| take(Loaded::Key(key)))?;
         Ok(revision.max(compacted(&reader)?))
     };
+
     read().map_err(|error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             io::Error::other("the snapshot is truncated within its header. Use another copy")
@@ -76,6 +79,7 @@ fn spool(mut input: impl Read) -> io::Result<File> {
     input.read_exact(&mut first)?;
     let page_bytes = u64::from(Meta::decode(&first)?.page_bytes);
     let mut input = first.chain(input);
+
     let file = tempfile::tempfile().map_err(temp_file_error)?;
     let mut copy = |bytes| {
         let mut out = BufWriter::new(&file);
@@ -84,6 +88,7 @@ fn spool(mut input: impl Read) -> io::Result<File> {
             .and_then(|_| Ok(out.into_inner().map(drop)?))
             .map_err(temp_file_error)
     };
+
     copy(2 * page_bytes)?;
     let rest = Reader::open(&file)?
         .meta
@@ -124,6 +129,7 @@ fn check_hash(file: &File) -> io::Result<()> {
         file.read_exact_at(part, at)?;
         hash.update(part);
     }
+
     let mut stored = [0; HASH_BYTES];
     file.read_exact_at(&mut stored, hash_at)?;
     if hash.finish().as_ref() != stored {
@@ -149,6 +155,7 @@ fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
     let foreign = || io::Error::other("this bbolt file has no bucket \"key\", expected an etcd v3 snapshot");
     let mut locations = Sorter::default();
     let mut revision = 1;
+
     reader.each(&reader.bucket(schema::KEYS)?.ok_or_else(foreign)?, |item| {
         let change = RevisionKey::decode(item.key)?;
         let Named { name: key } = decode(item.value)?;
@@ -162,6 +169,7 @@ fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
         }
         .map_err(temp_file_error)
     })?;
+
     Ok((locations.finish().map_err(temp_file_error)?, revision))
 }
 
@@ -214,6 +222,7 @@ fn users(reader: &Reader<'_>) -> io::Result<Users> {
             decode::<Named>(item.value).map(|_| list.push(Bytes::copy_from_slice(item.value)))
         })?;
     }
+
     each_of(reader, schema::AUTH, |item| {
         match (item.key, item.value.try_into()) {
             (schema::AUTH_ENABLED, _) => users.is_enforced = item.value == [1],
@@ -222,6 +231,7 @@ fn users(reader: &Reader<'_>) -> io::Result<Users> {
         }
         Ok(())
     })?;
+
     if bytes > 0 {
         users.directory = directory.encode_to_vec();
     }

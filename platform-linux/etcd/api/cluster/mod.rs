@@ -105,11 +105,13 @@ pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Re
     loop {
         let context = access::fresh_context(caller).await?;
         context.rights().demand_root()?;
+
         let mut records = context.registry.members.clone();
         records.all.retain(|record| record.id != id);
         if context.registry.stamp.has_values() && records == context.registry.members {
             return Err(Error::MemberNotFound);
         }
+
         match caller
             .store()
             .set_private(
@@ -122,6 +124,7 @@ pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Re
             Err(Error::Outdated) => continue,
             saved => saved?,
         }
+
         log(format_args!("member {id:x} was removed from the member list"));
         return Ok(response(caller, &records));
     }
@@ -139,6 +142,7 @@ pub(crate) async fn leader(caller: &Caller) -> Option<u64> {
 pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> Result<Done> {
     let context = access::fresh_context(caller).await?;
     context.rights().demand_root()?;
+
     if !context.registry.stamp.has_values() {
         return Err(Error::Unimplemented(
             "store format 2 has no member list. Run `ostrakon move`, or see `ostrakon upgrade`",
@@ -153,12 +157,14 @@ pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> 
             .iter()
             .find(|record| record.id == request.target_id);
         let addr = target.and_then(Record::voter).ok_or(Error::BadTransferee)?;
+
         let guard = std::sync::Arc::clone(&caller.gateway.move_leader_lock)
             .lock_owned()
             .await;
         let device = caller.store().link.device.clone();
         let moved = tokio::task::spawn_blocking(move || (front::hand_over(&device, addr), guard).0);
         moved.await.or(Err(Error::Stopped))?.map_err(Error::Unavailable)?;
+
         let reached = async {
             while leader(caller).await != Some(request.target_id) {
                 tokio::time::sleep(LEADER_POLL_INTERVAL).await;
@@ -166,5 +172,6 @@ pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> 
         };
         let _ = tokio::time::timeout(HEALTH_TIMEOUT, reached).await;
     }
+
     Ok(caller.done(caller.store().known_revision()))
 }

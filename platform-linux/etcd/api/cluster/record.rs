@@ -61,6 +61,7 @@ impl Record {
         let listening = texts(&settings.listen_client_urls);
         let network = std::fs::metadata("/proc/self/ns/net").map_or(0, |namespace| namespace.ino());
         let alone = format!("{} {hostname} {name} {}", target.number, listening.concat());
+
         Self {
             id: target
                 .voter
@@ -90,8 +91,8 @@ impl Record {
 
     fn replaces(&self, other: &Self) -> bool {
         other.id == self.id
-            || self.seat != 0 && other.seat == self.seat
-            || other.listening == self.listening && self.shares_loopback_with(other)
+            || (self.seat != 0 && other.seat == self.seat)
+            || (other.listening == self.listening && self.shares_loopback_with(other))
     }
 
     /// The URLs by which a client of the gateway `serving` reaches this member, and no other.
@@ -103,6 +104,7 @@ impl Record {
                 reached.is_loopback() || peer.ip().to_canonical() == reached,
             ),
         };
+
         let is_same_host = self.shares_loopback_with(serving);
         let for_client = |mut url: Url| {
             if url.addr().is_some_and(|addr| addr.ip().is_unspecified()) {
@@ -116,8 +118,9 @@ impl Record {
                 };
             }
             let is_usable = url.path().is_none() || matches!(origin, Origin::Unix);
-            (is_usable && (!url.is_local() || is_same_host && is_client_here)).then(|| url.to_string())
+            (is_usable && (!url.is_local() || (is_same_host && is_client_here))).then(|| url.to_string())
         };
+
         urls.iter()
             .filter_map(|url| for_client(url.parse().ok()?))
             .collect()
@@ -128,6 +131,7 @@ impl Record {
         if client_urls.is_empty() {
             client_urls = self.urls_for(&self.listening, serving, origin);
         }
+
         let peer: Vec<_> = self
             .voter()
             .map(|addr| format!("http://{addr}"))
@@ -150,6 +154,7 @@ impl Records {
         let longer = format!("{}-{:04x}", own.name, own.id as u16);
         let is_taken =
             all.iter().any(|other| other.name == own.name) || earlier.iter().any(|same| same.name == longer);
+
         all.push(Record {
             name: if may_rename && is_taken {
                 longer

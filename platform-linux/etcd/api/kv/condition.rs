@@ -31,6 +31,7 @@ impl Condition {
     /// Validates a compare. `None` if it is always true.
     pub(super) fn check(compare: Compare, key_bytes: usize) -> Result<Option<Self>> {
         demand_key(&compare.key)?;
+
         let unknown = |error| Error::Invalid(format!("invalid compare: {error}"));
         let relation = match CompareResult::try_from(compare.result).map_err(unknown)? {
             CompareResult::Equal => Relation::Equal,
@@ -38,6 +39,7 @@ impl Condition {
             CompareResult::Less => Relation::Less,
             CompareResult::Greater => Relation::Greater,
         };
+
         let is_ordered = matches!(relation, Relation::Less | Relation::Greater);
         let number = |number: i64| u64::try_from(number).ok();
         let operand = match CompareTarget::try_from(compare.target).map_err(unknown)? {
@@ -48,6 +50,7 @@ impl Condition {
             CompareTarget::Lease => Some(Operand::Lease(lease_id::in_store(compare.lease))),
             CompareTarget::Value => Some(Operand::Value(compare.value)),
         };
+
         let span = Span::new(compare.key, compare.range_end, key_bytes);
         Ok(match operand {
             Some(operand) => Some(Self {
@@ -116,6 +119,7 @@ impl Condition {
         if entries.is_empty() {
             return (!holds(None)).then(|| vec![Self::is_empty(self.span.clone())]);
         }
+
         let counterexample = entries.iter().find(|&entry| !holds(Some(entry)))?;
         let relation = match (self.relation, self.order(Some(counterexample))?) {
             (Relation::Equal, _) => Relation::NotEqual,
@@ -123,6 +127,7 @@ impl Condition {
             (_, Ordering::Less) => Relation::Less,
             (_, Ordering::Greater) => Relation::Greater,
         };
+
         let key = Bytes::copy_from_slice(&counterexample.key);
         let opposite = Self {
             span: Span::One(key.clone()),

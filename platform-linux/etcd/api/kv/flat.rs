@@ -135,6 +135,7 @@ pub(super) async fn run(
     let layout = caller.store().link.layout();
     let txn: StoreTxn<'_> = StoreTxn::new(&layout, conditions, plans);
     Error::check_limit(Limit::List, txn.longest_list(), &layout)?;
+
     let StoreTxn {
         compares,
         lists,
@@ -146,6 +147,7 @@ pub(super) async fn run(
         ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(requester, page)).await?,
         _ => store.txn(requester, &compares, [&lists[0], &lists[1]]).await?,
     };
+
     let chosen = usize::from(!reply.succeeded);
     let has_changed = lists[chosen]
         .iter()

@@ -30,6 +30,7 @@ pub(super) async fn get(caller: &Caller, request: &RangeRequest) -> Result<Range
             .await
     })
     .await?;
+
     Ok(RangeResponse {
         header: caller.header(revision),
         count: entry.is_some().into(),

@@ -23,6 +23,7 @@ use crate::store::Span;
 pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     let mut needed = HashMap::new();
     collect_dependencies(txn, &mut needed);
+
     loop {
         let (seen, _memory) = read(caller, &needed).await?;
         let nothing: Plan<'_> = Plan::default();
@@ -31,6 +32,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
         if !flat::fits(&layout, &path.guards, [&path.plan, &nothing]) {
             (path, followed) = Path::choose(txn, &seen, Guards::OnePerKey);
         }
+
         let Path { guards, plan, .. } = path;
         let then = if followed.is_ok() { &plan } else { &nothing };
         let refusal = match (flat::run(caller, &guards, [then, &nothing]).await, followed) {
@@ -51,6 +53,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
             }
             (Err(error), _) => return Err(error),
         };
+
         // etcd validates the puts in order, and then the ranges, so a missing lease takes precedence.
         let leases: Vec<_> = plan.leases().filter(|&id| id != LeaseId::NONE).collect();
         for id in leases {
@@ -65,6 +68,7 @@ fn collect_dependencies(txn: &Txn, needed: &mut HashMap<Span, bool>) {
     for condition in &txn.conditions {
         *needed.entry(condition.span.clone()).or_default() |= matches!(condition.operand, Operand::Value(_));
     }
+
     for step in txn.success.iter().chain(&txn.failure) {
         match step {
             TxnOp::Put(put) if put.keeps_value_or_lease() => {
@@ -92,6 +96,7 @@ async fn read<'a>(caller: &Caller, needed: &'a HashMap<Span, bool>) -> Result<(S
                 })
             })
             .collect();
+
         let reply = caller.store().txn(caller.requester(), &[], [&ops, &[]]).await?;
         seen.extend(
             part.iter()
@@ -147,6 +152,7 @@ impl<'a> Path<'a> {
         } else {
             conditions.into_iter().collect()
         };
+
         for condition in conditions {
             if !self.guards.contains(&condition) {
                 self.guards.push(condition);
@@ -171,6 +177,7 @@ impl<'a> Path<'a> {
                 }
             }
         }
+
         let steps = if succeeded { &txn.success } else { &txn.failure };
         self.plan.0.push(Action::Nested {
             succeeded,
@@ -211,6 +218,7 @@ impl<'a> Path<'a> {
                 (Bytes::copy_from_slice(&old.value), lease.unwrap_or(old.lease))
             }
         };
+
         self.plan.0.push(Action::Put { put, value, lease });
         Ok(())
     }

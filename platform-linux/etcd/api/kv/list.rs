@@ -54,10 +54,12 @@ impl EntrySink for Encoder<'_> {
 pub(super) async fn list(caller: &Caller, request: &RangeRequest) -> Result<Encoded> {
     let read = Read::check(request.clone(), caller.key_bytes())?;
     let ops: &[Op<'_>] = &read.ops(Counting::ByReading).collect::<Vec<_>>();
+
     access::permitted(caller, move |context| async move {
         context
             .rights()
             .demand(&Right::Read.on(&request.key, &request.range_end))?;
+
         let mut encoder: Encoder<'_> = Encoder {
             caller,
             writer: GrpcWriter::new(),
@@ -67,6 +69,7 @@ pub(super) async fn list(caller: &Caller, request: &RangeRequest) -> Result<Enco
             .store()
             .txn_into(context.caller.requester(), &[], [ops, &[]], Some(&mut encoder))
             .await?;
+
         encoder.part.count = reply.results.first().ok_or(kv::Error::BadAnswer)?.count as i64;
         encoder.writer.append(&encoder.part);
         Ok(encoder.writer.finish())

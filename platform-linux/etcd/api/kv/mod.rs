@@ -49,6 +49,7 @@ pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<Rang
     if get::is_get(&request) {
         return get::get(caller, &request).await;
     }
+
     let (revision, response) = Box::pin(run_single(caller, request.into())).await?;
     let header = caller.header(revision);
     Ok(RangeResponse {
@@ -64,6 +65,7 @@ pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutRespo
     if id != 0 && matches!(result, Err(Error::KeyNotFound)) {
         Box::pin(lease::demand_exists(caller, lease_id::in_store(id))).await?;
     }
+
     let (revision, response) = result?;
     let header = caller.header(revision);
     Ok(PutResponse {
@@ -106,6 +108,7 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         .link
         .layout_for(request::longest_key(&request))
         .await;
+
     // etcd applies this limit only to writes.
     let only_reads = request
         .success
@@ -113,6 +116,7 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         .chain(&request.failure)
         .all(|op| op.request_range.is_some());
     let is_too_large = !only_reads && request.encoded_len() > settings.max_request_bytes;
+
     let needs = &TxnPermissions::of(&request);
     let txn = &Txn::check(request, settings.max_txn_ops.max(1), &layout).inspect_err(|error| {
         if matches!(error, Error::TooManyOps) {
@@ -125,6 +129,7 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         log_refusal(&LOGGED, "--max-request-bytes", settings.max_request_bytes);
         return Err(Error::RequestTooLarge);
     }
+
     access::permitted(caller, move |context| async move {
         needs.demand(&context).await?;
         let response = run(&context.caller, txn).await?;
@@ -159,6 +164,7 @@ async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     let (Some(success), Some(failure)) = (Plan::of_plain(&txn.success), Plan::of_plain(&txn.failure)) else {
         return Box::pin(guarded::run(caller, txn)).await;
     };
+
     // Resolving the compares here leaves out their values, and the branch that is not executed.
     if !txn.conditions.is_empty()
         && !flat::fits(
@@ -169,6 +175,7 @@ async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     {
         return Box::pin(guarded::run(caller, txn)).await;
     }
+
     match flat::run(caller, &txn.conditions, [&success, &failure]).await {
         // etcd reports a missing lease before a bad revision. The guarded path checks in that order.
         Err(Error::Compacted(_) | Error::FutureRevision)
@@ -190,6 +197,7 @@ pub(crate) async fn compact(caller: &Caller, request: AtRevision) -> Result<Done
         .store()
         .control(caller.requester(), Lanes::Ordinary, compact)
         .await?;
+
     let is_new = match revision {
         0 | 1 => {
             caller

@@ -28,6 +28,7 @@ fn changed_by(steps: &[TxnOp]) -> Result<Changed<'_>> {
         TxnOp::Delete(delete) if !matches!(delete.span, Span::From(_)) => Some(&delete.span),
         _ => None,
     }));
+
     for step in steps {
         if let TxnOp::Txn(txn) = step {
             let success = changed_by(&txn.success)?;
@@ -39,6 +40,7 @@ fn changed_by(steps: &[TxnOp]) -> Result<Changed<'_>> {
                 .extend(success.deleted.into_iter().chain(failure.deleted));
         }
     }
+
     for step in steps {
         if let TxnOp::Put(put) = step {
             all.add_put(&put.key)?;

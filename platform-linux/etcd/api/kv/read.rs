@@ -64,6 +64,7 @@ impl Read {
         if is_whole {
             return None;
         }
+
         match (self.limit?, self.order, self.target) {
             // Without a sort order, etcd limits before it sorts. The extra key determines `more`.
             (limit, SortOrder::None, _) | (limit, SortOrder::Ascend, SortTarget::Key) => Some(limit + 1),
@@ -89,6 +90,7 @@ impl Read {
             detail: Detail::Count,
             ..all
         });
+
         [Range {
             limit: limit.unwrap_or(0),
             detail,
@@ -117,10 +119,12 @@ impl Read {
                 count = results.next()?.count;
             }
         }
+
         entries.retain(|entry| {
             self.created.contains(&(entry.created as i64)) && self.modified.contains(&(entry.modified as i64))
         });
         self.sort(&mut entries);
+
         let limit = usize::try_from(self.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
         let more = entries.len() > limit;
         entries.truncate(limit);
@@ -129,6 +133,7 @@ impl Read {
                 entry.value = Vec::new();
             }
         }
+
         Some(RangeResponse {
             header,
             kvs: entries.into_iter().map(key_value).collect(),

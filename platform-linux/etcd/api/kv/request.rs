@@ -103,6 +103,7 @@ impl Txn {
             );
             return Err(Error::logged_over_limit(Limit::List, why));
         }
+
         let conditions = request
             .compare
             .into_iter()
@@ -149,6 +150,7 @@ impl Put {
             return Err(Error::LeaseProvided);
         }
         Error::check_limit(Limit::Key, request.key.len(), layout)?;
+
         Ok(Self {
             key: request.key,
             value: (!request.ignore_value).then_some(request.value),

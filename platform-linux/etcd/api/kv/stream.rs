@@ -27,6 +27,7 @@ struct Chunk {
 
 fn check(request: &RangeRequest) -> Result<()> {
     demand_key(&request.key)?;
+
     let order = SortOrder::try_from(request.sort_order);
     let target = SortTarget::try_from(request.sort_target);
     let filters = [
@@ -51,6 +52,7 @@ fn check(request: &RangeRequest) -> Result<()> {
 pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
     let mut request = wire::single_request(requests).await?;
     check(&request)?;
+
     let send = |response| {
         outbox.send(RangeChunk {
             range_response: Some(response),
@@ -59,6 +61,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
     if request.count_only || request.range_end.is_empty() {
         return send(super::range(caller, request).await?).await;
     }
+
     let first = &request;
     let mut chunk = access::permitted(caller, move |context| async move {
         context
@@ -67,11 +70,13 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         read(&context.caller, first).await
     })
     .await?;
+
     let header = caller.header(chunk.newest);
     let mut count = 0;
     if request.revision <= 0 {
         request.revision = chunk.newest as i64;
     }
+
     loop {
         let kvs = chunk.kvs.len() as i64;
         let taken = chunk.kvs.last();
@@ -79,6 +84,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         let is_at_limit = request.limit > 0 && request.limit == kvs;
         count += kvs;
         request.limit = (request.limit.max(0) - kvs).max(0);
+
         if chunk.is_truncated && !is_at_limit {
             send(RangeResponse {
                 kvs: chunk.kvs,
@@ -88,6 +94,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
             chunk = read(caller, &request).await?;
             continue;
         }
+
         // Count the rest with a one-key page, which unlike a plain count can reuse cached counts.
         let left = if chunk.is_truncated {
             super::range(
@@ -116,6 +123,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
 /// Reads one chunk, and cancels the rest of the request, so that a slow client holds no request slot.
 async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
     let _memory = caller.account.reserve(Resource::ResponseBytes, CHUNK_BYTES).await;
+
     let layout = caller
         .store()
         .link
@@ -132,11 +140,13 @@ async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
         },
         ..Range::of(span.keys())
     })];
+
     let range = Request::of(&range);
     let mut in_flight = caller
         .store()
         .begin_stamped(caller.requester(), Lanes::Ordinary, StoreRequest::Request(&range))
         .await?;
+
     let mut chunk = Chunk {
         kvs: Vec::new(),
         newest: 0,

@@ -104,10 +104,12 @@ impl Filter {
                 input = rest;
                 continue;
             }
+
             self.fill_frame(&mut input, HEAD_BYTES);
             let Some(head) = self.frame.first_chunk().map(FrameHead::decode) else {
                 break;
             };
+
             if self.is_in_block(head)? {
                 self.fill_frame(&mut input, HEAD_BYTES + head.length);
                 if self.frame.len() < HEAD_BYTES + head.length {
@@ -139,6 +141,7 @@ impl Filter {
             }
             Some(_) => return Err(violation("another frame within a header block")),
         };
+
         if received_bytes + HEAD_BYTES + head.length <= BLOCK_BYTES_MAX {
             Ok(true)
         } else {
@@ -158,10 +161,12 @@ impl Filter {
         let fragment = fragment.ok_or_else(|| violation("a HEADERS frame that is too short"))?;
         block.fields.extend_from_slice(fragment);
         block.received_bytes += self.frame.len();
+
         if head.flags & END_HEADERS == 0 {
             self.block = Some(block);
             return Ok(());
         }
+
         let mut fields: Vec<u8> = Vec::with_capacity(block.fields.len());
         let rewritten = self.remover.rewrite(&block.fields, &mut fields);
         rewritten.ok_or_else(|| violation("a header block that is not valid HPACK"))?;
@@ -187,6 +192,7 @@ fn write_block(first: FrameHead, mut fields: &[u8], output: &mut Vec<u8>) {
         };
         head.encode(output);
         output.extend_from_slice(fragment);
+
         if rest.is_empty() {
             return;
         }
@@ -232,6 +238,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
             this.filter.pass(input, &mut this.filtered)?;
             buffer.set_filled(start);
         }
+
         let length = this.filtered.len().min(buffer.remaining());
         buffer.put_slice(&this.filtered[..length]);
         // A copy of the rest, so that an idle connection keeps no memory.

@@ -89,6 +89,7 @@ fn write_integer(output: &mut Vec<u8>, flags: u8, mask: u8, number: u32) {
     let Some(mut rest) = number.checked_sub(mask.into()) else {
         return output.push(flags | number as u8);
     };
+
     output.push(flags | mask);
     while rest >= HIGH_BIT.into() {
         output.push(rest as u8 | HIGH_BIT);
@@ -115,6 +116,7 @@ impl AuthorityRemover {
                 write_integer(output, flags, mask, number);
                 continue;
             }
+
             let mut literal_if = |is_present: bool| -> Option<Option<StringLiteral<'_>>> {
                 if is_present {
                     StringLiteral::read(&mut block).map(Some)
@@ -125,6 +127,7 @@ impl AuthorityRemover {
             let is_literal = kind != Representation::Indexed;
             let name: Option<StringLiteral<'_>> = literal_if(is_literal && number == 0)?;
             let value: Option<StringLiteral<'_>> = literal_if(is_literal)?;
+
             let is_removed = self.is_authority(number)? || name.is_some_and(StringLiteral::is_authority);
             if !is_removed {
                 write_integer(output, flags, mask, self.server_index(number));

@@ -41,6 +41,7 @@ impl Queue {
                 self.chunks.push_back((data.to_vec(), claim));
             }
         }
+
         if let Some(waker) = self.reader.take() {
             waker.wake();
         }
@@ -79,6 +80,7 @@ impl BufferedBody {
                 waker.wake();
             }
         };
+
         Self {
             queue,
             window,
@@ -100,6 +102,7 @@ impl Stream for BufferedBody {
         } else if let Some(end) = &mut queue.end {
             return Poll::Ready(std::mem::replace(end, Ok(())).err().map(Err));
         }
+
         queue.reader = Some(context.waker().clone());
         Poll::Pending
     }

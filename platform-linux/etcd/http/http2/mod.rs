@@ -73,6 +73,7 @@ pub(super) async fn serve(
     let mut connection = builder(streams_max).handshake(AnyAuthority::new(stream)).await?;
     let mut stopping = pin!(stopping);
     let mut is_stopping = false;
+
     loop {
         tokio::select! {
             biased;
@@ -104,6 +105,7 @@ async fn respond(
         response = handler => response.into_parts(),
         reset = poll_fn(|context| reply.poll_reset(context)) => return reset.map(drop),
     };
+
     let mut has_ended = body.is_end_stream();
     if let Some(length) = body.size_hint().exact()
         && !has_ended
@@ -112,6 +114,7 @@ async fn respond(
     }
     has_ended |= is_head;
     let mut stream = reply.send_response(hyper::Response::from_parts(head, ()), has_ended)?;
+
     while !has_ended {
         let frame = tokio::select! {
             biased;
@@ -121,6 +124,7 @@ async fn respond(
             },
             reset = poll_fn(|context| stream.poll_reset(context)) => return reset.map(drop),
         };
+
         has_ended = body.is_end_stream();
         match frame.into_data() {
             Ok(data) => stream.send_data(data, has_ended)?,

@@ -59,6 +59,7 @@ impl Meta {
             pages: u64_at(body, 40),
             transaction: u64_at(body, 48),
         };
+
         if u32_at(body, 0) != MAGIC || u64_at(body, 56) != fnv1a(&body[..56]) {
             Err(corrupt("header checksum mismatch"))
         } else if u32_at(body, 4) != VERSION {

@@ -96,6 +96,7 @@ impl<'a> Reader<'a> {
         if !(2..self.meta.pages).contains(&page) || depth > DEPTH_MAX {
             return Err(wrong());
         }
+
         let page_bytes = u64::from(self.meta.page_bytes);
         let offset = page.checked_mul(page_bytes).ok_or_else(wrong)?;
         let mut header = [0; UNIT_BYTES];
@@ -108,6 +109,7 @@ impl<'a> Reader<'a> {
         if u64_at(&header, 0) != page || pages > self.meta.pages - page || pages * page_bytes > bytes_max {
             return Err(wrong());
         }
+
         traversal.pages_left = traversal.pages_left.checked_sub(pages).ok_or_else(wrong)?;
         let mut node = vec![0; (pages * page_bytes) as usize];
         self.file.read_exact_at(&mut node, offset)?;
@@ -120,18 +122,21 @@ impl<'a> Reader<'a> {
             let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
             node.get(range)
         };
+
         let fields = u32_at(node.get(..UNIT_BYTES).ok_or_else(wrong)?, 8);
         let kind = fields as u16;
         let count = u64::from(fields >> 16);
         if kind != LEAF && (kind != BRANCH || count == 0) {
             return Err(wrong());
         }
+
         for at in (1..=count).map(|index| index * UNIT_BYTES as u64) {
             let element = part(at..at + UNIT_BYTES as u64).ok_or_else(wrong)?;
             if kind == BRANCH {
                 self.visit_page(traversal, u64_at(element, 8), depth + 1)?;
                 continue;
             }
+
             let [position, key_bytes, value_bytes] =
                 [4, 8, 12].map(|field| u64::from(u32_at(element, field)));
             let key_at = at + position;
@@ -144,6 +149,7 @@ impl<'a> Reader<'a> {
             {
                 return Err(wrong());
             }
+
             (traversal.take)(Item {
                 key,
                 value: part(value_at..value_at + value_bytes).ok_or_else(wrong)?,

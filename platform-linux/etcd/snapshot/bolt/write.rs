@@ -97,6 +97,7 @@ impl<W: Write> Writer<W> {
             levels: vec![Node::default()],
             buckets: Vec::new(),
         };
+
         for transaction in [0, 1] {
             writer.write(META, 0, &Meta { transaction, ..meta }.encode())?;
         }
@@ -116,6 +117,7 @@ impl<W: Write> Writer<W> {
             self.close(level)?;
             level += 1;
         }
+
         let root = std::mem::replace(&mut self.levels, vec![Node::default()]).swap_remove(level);
         let page = self.write_node(&root, level)?;
         self.buckets.push((name, page));
@@ -185,6 +187,7 @@ impl<W: Write> Writer<W> {
         bytes.extend((pages as u32 - 1).to_le_bytes());
         bytes.extend_from_slice(body);
         bytes.extend_from_slice(&[0; PAGE_BYTES][..pages * PAGE_BYTES - bytes.len()]);
+
         self.pages += pages as u64;
         self.out.write_all(&bytes).map(|()| first)
     }
