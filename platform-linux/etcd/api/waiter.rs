@@ -113,8 +113,8 @@ impl Waiter {
 
     /// Does nothing if the key was deleted and created again since the put of this call.
     fn note(&self, change: impl FnOnce(&mut KnownKey)) {
-        let mut members = self.caller.gateway.waiters.all();
-        let key = &mut members.get_mut(&self.key).expect("an open call has a member").key;
+        let mut waiters = self.caller.gateway.waiters.all();
+        let key = &mut waiters.get_mut(&self.key).expect("an open call has a member").key;
         if key.created < self.created {
             *key = KnownKey {
                 created: self.created,
@@ -154,18 +154,18 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        let mut members = self.caller.gateway.waiters.all();
-        let member = members.get_mut(&self.key).expect("an open call has a member");
-        if member.calls > 1 {
-            member.calls -= 1;
-        } else if member.key.should_delete() {
-            let modified = member.key.modified;
-            member.key.abandoned = modified;
+        let mut waiters = self.caller.gateway.waiters.all();
+        let entry = waiters.get_mut(&self.key).expect("an open call has a member");
+        if entry.calls > 1 {
+            entry.calls -= 1;
+        } else if entry.key.should_delete() {
+            let modified = entry.key.modified;
+            entry.key.abandoned = modified;
             // Unlock first: during shutdown, the runtime drops the new task at once, which re-enters here.
-            drop(members);
+            drop(waiters);
             self.abandon(modified);
         } else {
-            members.remove(&self.key);
+            waiters.remove(&self.key);
         }
     }
 }
