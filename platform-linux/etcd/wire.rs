@@ -100,6 +100,7 @@ impl GrpcWriter {
             bytes[..start.len()].copy_from_slice(start);
             return Self(Encoded::HugePages(bytes, start.len()));
         }
+
         let mut bytes: Vec<u8> = Vec::with_capacity(capacity.min(HUGE_BYTES_MIN));
         bytes.extend_from_slice(start);
         Self(Encoded::Heap(bytes))
@@ -115,6 +116,7 @@ impl GrpcWriter {
         if must_move {
             *self = Self::starting_with(&self.0, end.max(HUGE_GROWTH_BYTES));
         }
+
         self.write(part);
     }
 
@@ -173,6 +175,7 @@ pub(crate) fn with_guard(bytes: Encoded, held: impl Send + 'static) -> Bytes {
             &self.0
         }
     }
+
     Bytes::from_owner(Holding(bytes, held))
 }
 
@@ -280,6 +283,7 @@ impl Outbox {
                 Encoded::Heap([&b"{\"result\":"[..], &self.wire.encode(&response), b"}\n"].concat())
             }
         };
+
         claim.overdraw((bytes.len() + OVERHEAD_BYTES).saturating_sub(claim.amount()));
         self.queue
             .send(Ok(with_guard(bytes, (claim.into_unsent(), permit))))

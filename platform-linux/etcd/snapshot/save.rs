@@ -60,11 +60,13 @@ impl Capture {
         let mut order = Sorter::default();
         let mut leases = Sorter::default();
         let mut newest = 0;
+
         for part in store.send(&Request::of(&[Op::Range(Range::of(Keys::Prefix(b"")))])) {
             let part = part?;
             if is_abandoned() {
                 return Err(SaveError::Abandoned);
             }
+
             match part {
                 Part::Outcome { revision, .. } => newest = revision,
                 // This key lives only as long as a node's session, which a restored store does not have.
@@ -74,6 +76,7 @@ impl Capture {
                         // Without its lease, etcd would keep the key forever.
                         add_lease(&mut leases, entry.lease, ENDED_LEASE_MS)?;
                     }
+
                     let modified = entry.modified;
                     record.clear();
                     key_value(entry).encode(&mut record).expect("a vector grows");
@@ -85,6 +88,7 @@ impl Capture {
                 _ => {}
             }
         }
+
         store
             .each_lease(|lease| add_lease(&mut leases, lease.id, lease.time_ms).map_err(SaveError::Files))?;
         Ok(Self {
@@ -99,6 +103,7 @@ impl Capture {
     /// Passes the file to `send` in chunks, each with the number of bytes remaining. The hash comes last.
     pub(crate) fn stream(mut self, mut send: impl FnMut(Vec<u8>, u64) -> io::Result<()>) -> io::Result<()> {
         let meta = self.write(io::sink(), None)?;
+
         let parts = ChunkWriter {
             send: &mut send,
             hash: Context::new(&SHA256),
@@ -107,6 +112,7 @@ impl Capture {
         let mut parts = BufWriter::with_capacity(PART_BYTES, parts);
         let written = self.write(&mut parts, Some(meta))?;
         assert_eq!(written, meta, "both passes have the same content");
+
         let hash = parts
             .into_inner()
             .map_err(io::IntoInnerError::into_error)?
@@ -119,11 +125,13 @@ impl Capture {
     fn write(&mut self, out: impl Write, meta: Option<Meta>) -> io::Result<Meta> {
         let mut writer = Writer::begin(out, meta.unwrap_or_default())?;
         self.write_keys(&mut writer, meta.is_some())?;
+
         for lease in self.leases.iter() {
             let (id, lease) = lease?;
             writer.put(&id, &lease)?;
         }
         writer.end_bucket(schema::LEASES)?;
+
         // The snapshot has no history. A new etcd has the revision 1, and no compaction.
         if self.revision > 1 {
             for key in schema::COMPACTIONS {
@@ -131,6 +139,7 @@ impl Capture {
             }
         }
         writer.end_bucket(schema::META)?;
+
         write_users(&mut writer, &self.users)?;
         for name in schema::EMPTY_BUCKETS {
             writer.end_bucket(name)?;
@@ -142,6 +151,7 @@ impl Capture {
         let mut records = Window::new(&self.records)?;
         let mut blank = Vec::new();
         let mut last = RevisionKey::first_of(1);
+
         for entry in self.order.iter() {
             let (location, _) = entry?;
             let [revision, offset, length] =
@@ -163,6 +173,7 @@ impl Capture {
             };
             writer.put(&last.encode(), record)?;
         }
+
         // etcd's tools take the revision from the last change, so add a tombstone for the empty key,
         // which no client can use.
         if last.revision < self.revision {
@@ -198,6 +209,7 @@ fn write_users(writer: &mut Writer<impl Write>, users: &Users) -> io::Result<()>
         }
         writer.end_bucket(bucket)?;
     }
+
     writer.put(schema::AUTH_ENABLED, &[users.is_enforced.into()])?;
     writer.put(schema::AUTH_REVISION, &directory.revision.max(1).to_be_bytes())?;
     writer.end_bucket(schema::AUTH)

@@ -66,6 +66,7 @@ impl Alarms {
         let mut causes = self.causes();
         let was_full = causes.is_full();
         change(&mut causes);
+
         match (was_full, causes.is_full()) {
             (false, true) => warn(
                 "alarm NOSPACE: the store is full, and refuses puts. Delete keys and compact, or expand the \

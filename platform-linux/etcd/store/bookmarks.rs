@@ -47,6 +47,7 @@ impl Bookmarks {
         if mark.count < COUNT_MIN || self.marks.contains(&mark) {
             return;
         }
+
         self.bytes += mark.bytes();
         self.marks.push_back(mark);
         while self.bytes > BYTES_MAX

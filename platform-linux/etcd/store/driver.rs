@@ -29,6 +29,7 @@ pub(super) async fn run(mount: PolledMount) {
     let Ok(mut mount) = AsyncFd::with_interest(mount, Interest::READABLE) else {
         return;
     };
+
     let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
     while let Some(wait) = turn(mount.get_mut()) {
         if wait.is_zero() {
@@ -37,6 +38,7 @@ pub(super) async fn run(mount: PolledMount) {
             mount.get_mut().take_input();
             continue;
         }
+
         timer.as_mut().reset(Instant::now() + wait);
         poll_fn(|context| {
             if let Poll::Ready(Ok(mut input)) = mount.poll_read_ready_mut(context) {
@@ -51,6 +53,7 @@ pub(super) async fn run(mount: PolledMount) {
         })
         .await;
     }
+
     // Closing the device may block.
     let mount = mount.into_inner();
     let _ = tokio::task::spawn_blocking(|| drop(mount)).await;

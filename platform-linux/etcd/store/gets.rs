@@ -127,14 +127,18 @@ impl Store {
                 Err(_) => None,
             },
         };
+
         let lanes = [own_lane, self.ordinary.acquire().await.ok()];
+        // Admit no followers from here on: the leader must read the key after each of them began.
         let followers = unsent.as_mut().map(Unsent::close).unwrap_or_default();
+
         let get = [Op::get(key)];
         let request = Request::of(&get);
         self.meters.traffic.sent_bytes.add(encoded_bytes(&request));
         let in_flight = self
             .send(requester, lanes, StoreRequest::Request(&request))
             .await?;
+
         let is_small = |bytes: usize| -> bool { bytes <= LARGE_READ_BYTES };
         let Reply {
             revision,
@@ -148,10 +152,12 @@ impl Store {
             // A large value queues with the other large reads.
             None => Box::pin(self.txn(requester, &[], [&get, &[]])).await?,
         };
+
         let found = (revision, results.pop().and_then(|mut found| found.entries.pop()));
         if followers.is_empty() {
             return Ok(found);
         }
+
         let shared = Arc::new(found);
         share(&shared, followers);
         Ok(Arc::unwrap_or_clone(shared))

@@ -129,6 +129,7 @@ impl Link {
         if !self.may_be_upgraded() || Arc::strong_count(&self.layout) > 1 {
             return;
         }
+
         let seen = Arc::clone(&self.layout);
         let device = self.device.clone();
         tokio::task::spawn_blocking(move || {
@@ -180,6 +181,7 @@ impl Link {
         if let Some(addr) = addr_of_leader(*located) {
             return Some(addr);
         }
+
         let read = tokio::task::spawn_blocking(move || {
             let state = *Volume::open(&device, Access::Read).ok()?.state();
             *located = state.server.zip(state.server_addr);
@@ -222,6 +224,7 @@ impl Link {
         let mut last_message = String::new();
         let mut logged_leader = LoggedLeader::Nothing;
         let mut counted_leader = None;
+
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let leaderless_for = leaderless.update(self.has_leader());
@@ -232,12 +235,14 @@ impl Link {
                 self.follow_upgrade(leader.term.0);
             }
             self.set_leaderless(leaderless_for >= no_leader_time, no_leader_time);
+
             let Some(ended) = self.current().ended().cloned() else {
                 continue;
             };
             if Instant::now() < remount_at {
                 continue;
             }
+
             // Keep updating the no-leader state, because the remount may hang on the device.
             let mut remount = std::pin::pin!(self.remount());
             let remounted = loop {
@@ -246,6 +251,7 @@ impl Link {
                     Err(_) => self.set_leaderless(leaderless.update(false) >= no_leader_time, no_leader_time),
                 }
             };
+
             let message = match remounted {
                 Ok(()) => format!("the gateway has rejoined the cluster: {ended}"),
                 Err(error) => format!("the gateway cannot rejoin the cluster, and keeps retrying: {error}"),
@@ -264,6 +270,7 @@ impl Link {
             None if logged == LoggedLeader::Nothing && leaderless_for < START_TIME => LoggedLeader::Nothing,
             None => LoggedLeader::NoLeader,
         };
+
         if logged != now {
             match (logged, now) {
                 (_, LoggedLeader::Term(term)) => log(format_args!("the leader of term {term} is reachable")),
@@ -288,11 +295,13 @@ impl Link {
 
     async fn remount(&self) -> Result<(), kv::Error> {
         self.close().await;
+
         let device = self.device.clone();
         let opened = tokio::task::spawn_blocking(move || Connection::open_polled(&device));
         let (new, mount) = opened.await.unwrap_or(Err(kv::Error::Closed))?;
         *self.driver.lock().await = Some(tokio::spawn(driver::run(mount)));
         self.connection.send_replace(Arc::new(new));
+
         // A repair disconnects all nodes, so the corruption may now be fixed.
         self.alarms.clear_corruption();
         Ok(())

@@ -241,6 +241,7 @@ impl Store {
         {
             return Err(Error::Outdated);
         }
+
         let answer = match (request, requester.stamp.and_then(|stamp| stamp.version)) {
             (StoreRequest::Request(request), None) => store.send(request),
             (StoreRequest::Request(request), Some(version)) => store.send_if(version, request),
@@ -273,6 +274,7 @@ impl Store {
             then,
             otherwise,
         };
+
         let changes = |succeeded: bool| {
             lists[usize::from(!succeeded)]
                 .iter()
@@ -281,6 +283,7 @@ impl Store {
         let proposal = (changes(true) || changes(false)).then(|| Proposal::begin(&self.meters));
         let bytes = encoded_bytes(&request);
         let account = requester.account;
+
         let mut turn: ReadTurn<'_> = self.bulk.read_turn();
         let reply = loop {
             let copy: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
@@ -288,6 +291,7 @@ impl Store {
                 .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
                 .await?;
             self.meters.traffic.sent_bytes.add(bytes);
+
             // A write must not be sent twice.
             let may_grow = |collected: usize| -> bool { proposal.is_some() || turn.allows(collected) };
             if let Some(reply) = self
@@ -297,18 +301,21 @@ impl Store {
             {
                 break reply;
             }
+
             drop(copy);
             for sink in sink.iter_mut() {
                 sink.discard();
             }
             turn.wait().await;
         };
+
         if let Some(mut proposal) = proposal {
             proposal.is_answered = !matches!(
                 reply,
                 Err(Error::ConnectionLost | Error::Stopped | Error::Unavailable(_))
             );
         }
+
         let has_put = |reply: &Reply| {
             lists[usize::from(!reply.succeeded)]
                 .iter()
@@ -317,6 +324,7 @@ impl Store {
         if reply.as_ref().is_ok_and(has_put) {
             self.link.alarms.note_put(bytes);
         }
+
         self.handle_rejection(account, reply, bytes).await
     }
 
@@ -335,6 +343,7 @@ impl Store {
                 &self.link.layout(),
             ));
         }
+
         if matches!(reply, Err(Error::NoSpace))
             && let Ok((_, usage)) = Box::pin(self.usage(account)).await
         {

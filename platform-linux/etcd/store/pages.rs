@@ -34,6 +34,7 @@ impl Store {
             Keys::From(start) => (start, None),
             keys => return self.read_and_count(requester, page, keys, 0).await,
         };
+
         let epoch = self.link.epoch();
         let derived = match epoch.and_then(|epoch| self.nearest(epoch, (start, end), page.revision)) {
             Some(mark) => match self.page_after(requester, page, &mark).await {
@@ -43,6 +44,7 @@ impl Store {
             },
             None => None,
         };
+
         let reply = if let Some(reply) = derived
             && self.link.epoch() == epoch
         {
@@ -50,6 +52,7 @@ impl Store {
         } else {
             self.read_and_count(requester, page, page.keys, 0).await?
         };
+
         if let (Some(epoch), [found, all]) = (epoch, &reply.results[..])
             && found.more
             && self.link.epoch() == Some(epoch)
@@ -107,6 +110,7 @@ impl Store {
         let reply = self
             .txn(requester, &[], [&[page, count].map(Op::Range), &[]])
             .await?;
+
         let counted = reply.results.last().map_or(0, |counted| counted.count);
         self.meters.counted_keys.add(counted as usize);
         Ok(reply)
@@ -122,6 +126,7 @@ impl Store {
         let (Keys::Between(start, _) | Keys::From(start)) = page.keys else {
             return Ok(None);
         };
+
         let mut reply = self
             .read_and_count(requester, page, Keys::Between(&mark.key, start), GAP_KEYS_MAX)
             .await?;
@@ -129,6 +134,7 @@ impl Store {
         let [found, gap] = &mut reply.results[..] else {
             return Err(kv::Error::BadAnswer.into());
         };
+
         let count = if !found.more {
             Some(found.count)
         } else if gap.more {
@@ -138,6 +144,7 @@ impl Store {
             from_mark.and_then(|count| count.checked_sub(gap.count))
         };
         let Some(count) = count else { return Ok(None) };
+
         gap.count = count;
         gap.more = false;
         Ok(Some(reply))
@@ -155,6 +162,7 @@ impl Store {
         } else if !is_worth_updating(mark, revision) {
             return Ok(None);
         }
+
         let watch = Request::Watch(Watch {
             keys: mark
                 .end
@@ -166,6 +174,7 @@ impl Store {
         let mut changes = self
             .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&watch))
             .await?;
+
         let mut count = mark.count;
         let mut cost = 0;
         while cost < mark.count {

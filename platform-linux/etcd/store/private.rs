@@ -114,6 +114,7 @@ impl Store {
         if !requester.stamp.is_some_and(MetadataStamp::has_values) {
             return Ok(Some(Bytes::new()));
         }
+
         match self
             .extension(
                 requester,

@@ -93,6 +93,7 @@ impl Store {
             usage: None,
             claim: account.open(Resource::ResponseBytes),
         };
+
         loop {
             let part = match next_step(&mut in_flight, reply.claim.amount(), &mut may_grow).await {
                 Step::Part(part) => part,
@@ -102,6 +103,7 @@ impl Store {
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }
+
             let taken = part
                 .map_err(Error::from)
                 .and_then(|part| reply.add_part(part, sink));
@@ -115,6 +117,7 @@ impl Store {
                 taken => taken?,
             }
         }
+
         self.note_revision(reply.revision);
         Ok(Some(reply))
     }

@@ -26,6 +26,7 @@ impl Span {
                 Self::NONE
             };
         }
+
         match (
             shorten(key, key_bytes),
             Some(range_end)

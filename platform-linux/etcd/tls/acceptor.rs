@@ -35,7 +35,7 @@ static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::for_connections();
 /// Whether `name` is Go's name for the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
     let own = format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    own == name || name.ends_with("POLY1305") && own.strip_suffix("_SHA256") == Some(name)
+    own == name || (name.ends_with("POLY1305") && own.strip_suffix("_SHA256") == Some(name))
 }
 
 /// Applies `--cipher-suites`. As in Go, a list without any TLS 1.3 suite does not restrict TLS 1.3.
@@ -43,6 +43,7 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
     let mut provider = CryptoProvider::clone(&ciphers());
     let names = names.iter().map(|name| name.trim());
     let all = provider.cipher_suites.clone();
+
     let lacking: Vec<_> = names
         .clone()
         .filter(|name| !all.iter().any(|suite| is_named(suite, name)))
@@ -61,6 +62,7 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
             printable(lacking.join(", "))
         ));
     }
+
     let is_listed = |suite: &SupportedCipherSuite| names.clone().any(|name| is_named(suite, name));
     let limits_13 = all
         .iter()
@@ -68,7 +70,7 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
     if names.len() > 0 {
         provider
             .cipher_suites
-            .retain(|suite| is_listed(suite) || suite.tls13().is_some() && !limits_13);
+            .retain(|suite| is_listed(suite) || (suite.tls13().is_some() && !limits_13));
     }
     Ok(provider)
 }
@@ -95,10 +97,12 @@ impl TlsOptions {
             .filter(|(name, _)| allowed.contains(name))
             .map(|(_, version)| version)
             .collect();
+
         let builder = ServerConfig::builder_with_provider(allowed_ciphers(&settings.cipher_suites)?.into());
         let builder = builder.with_protocol_versions(&versions).map_err(
             |_| "--cipher-suites leaves no suite for TLS 1.2. Add one with ECDHE and GCM, or allow TLS 1.3",
         )?;
+
         let hostname = |name: &String| {
             ServerName::try_from(name.trim().to_owned()).map_err(|_| {
                 format!(
@@ -297,6 +301,7 @@ impl Acceptor {
             let loaded: MutexGuard<'_, Loaded> = self.current();
             (loaded.parts.content(), loaded.reload_errors.first().cloned())
         };
+
         let mut found = content.inspect(UnixTime::now().as_secs() as i64);
         if let Some(why) = error {
             found.risk = Some(
@@ -321,6 +326,7 @@ impl Acceptor {
             }
             Err(failure) => failure,
         };
+
         // Other errors only mean that the client disconnected, as a TCP health check does.
         let Some(refusal) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
             return Err(socket);

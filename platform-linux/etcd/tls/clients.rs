@@ -98,6 +98,7 @@ fn check_usable(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), 
         let parsed = extension.parsed_extension();
         extension.critical && (parsed.unsupported() || parsed.error().is_some())
     };
+
     if !certificate.validity().is_valid_at(now) {
         Err(refused(
             "the certificate or its CA has expired, or is not valid yet",
@@ -211,6 +212,7 @@ impl Verifier {
                 authorities.add(certificate.clone())?;
             }
         }
+
         Ok(Self {
             webpki: WebPkiClientVerifier::builder_with_provider(authorities.into(), super::ciphers())
                 .build()
@@ -234,6 +236,7 @@ impl Verifier {
         if self.trusted.contains(presented) {
             return Some(check_leaf(&certificate, now));
         }
+
         let trusted = self.trusted.iter().filter_map(|authority| parse(authority).ok());
         let signers = trusted.filter(|authority| has_signed(authority, &certificate));
         let best = signers
@@ -289,6 +292,7 @@ impl ClientCertVerifier for Verifier {
             self.verify_without_chain(presented, now)
                 .unwrap_or_else(|| Err(self.diagnose(presented, chain).unwrap_or(error)))?;
         }
+
         if !self.revoked.is_empty() {
             for certificate in chain.iter().chain([presented]) {
                 if self.revoked.contains(&parse(certificate)?.serial.to_bytes_be()) {
@@ -296,6 +300,7 @@ impl ClientCertVerifier for Verifier {
                 }
             }
         }
+
         let is_allowed = |name| self.common_names.contains(&name);
         if !self.common_names.is_empty() && !common_name(presented).is_some_and(is_allowed) {
             return Err(refused("the common name of the certificate is not in allowed-cn"));
@@ -314,6 +319,7 @@ impl ClientCertVerifier for Verifier {
         if !needs_raw_key(&certificate) {
             return verify_tls12_signature(message, presented, signed, &self.algorithms);
         }
+
         let key = &certificate.public_key().subject_public_key.data;
         let of_scheme = self
             .algorithms

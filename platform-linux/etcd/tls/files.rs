@@ -94,6 +94,7 @@ impl TlsFile<'_> {
                 "Remove its password with `openssl pkey`",
             )));
         }
+
         self.blocks(&text, PRIVATE_KEY)?
             .into_iter()
             .next()

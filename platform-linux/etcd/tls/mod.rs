@@ -99,6 +99,7 @@ pub(crate) fn connector(source: &Source) -> Result<Option<TlsConnector>, String>
     let Some(authorities) = &source.cacert else {
         return Ok(None);
     };
+
     let builder = ClientConfig::builder_with_provider(ciphers()).with_safe_default_protocol_versions();
     let builder = builder
         .expect(HAS_VERSIONS)
@@ -111,6 +112,7 @@ pub(crate) fn connector(source: &Source) -> Result<Option<TlsConnector>, String>
             config.map_err(|error| cert.error(explain(&error)))?
         }
     };
+
     config.alpn_protocols = vec![HTTP2.to_vec()];
     Ok(Some(Arc::new(config).into()))
 }

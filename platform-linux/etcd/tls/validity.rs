@@ -82,6 +82,7 @@ fn check_period(
     let start = format_date(period.start);
     let end = format_date(period.end);
     found.expires = found.expires.min(period.end);
+
     let finding = if !period.contains(&now) && is_required {
         &mut found.fault
     } else {
@@ -93,6 +94,7 @@ fn check_period(
             _ => return,
         }
     };
+
     finding.get_or_insert(if now < period.start {
         Problem::new(
             format!("{what} is not valid until {start}, so TLS clients cannot connect"),
@@ -124,6 +126,7 @@ impl TlsContent {
             ));
             return found;
         };
+
         found.names = names(server);
         found.revoked = self.revoked;
         found.expires = i64::MAX;
@@ -134,6 +137,7 @@ impl TlsContent {
             true,
             now,
         );
+
         if matches!(server.extended_key_usage(), Ok(Some(usage)) if !usage.value.server_auth && !usage.value.any)
         {
             found.fault = Some(Problem::new(
@@ -141,6 +145,7 @@ impl TlsContent {
                 "Reissue it",
             ));
         }
+
         let mut current: &X509Certificate<'_> = server;
         for depth in 0..CHAIN_LENGTH_MAX {
             let anchor: Option<&X509Certificate<'_>> =
@@ -149,6 +154,7 @@ impl TlsContent {
             if has_issued(current, current) {
                 break;
             }
+
             found.issuers.push(issuer(current));
             let sent: Option<&X509Certificate<'_>> =
                 best(chain.iter().filter(|issuer| has_issued(issuer, current)), now);
@@ -162,9 +168,11 @@ impl TlsContent {
                     now,
                 );
             }
+
             let Some(next) = sent else { break };
             current = next;
         }
+
         if let Some(ca) = best(trusted.iter(), now) {
             // rustls ignores the validity of a trust anchor, but clients that use the same CA do not.
             check_period(

@@ -132,6 +132,7 @@ impl Batch {
             }
             self.left.revisions -= 1;
         }
+
         let event = Event {
             kind: event.kind,
             kv: event.kv.clone(),
@@ -151,6 +152,7 @@ impl Batch {
             }
             self.claim.overdraw(more);
         }
+
         self.left.bytes = self.left.bytes.saturating_sub(event.bytes());
         if let Some(share) = &mut self.share {
             share.bytes += event.bytes();

@@ -131,6 +131,7 @@ impl Feed {
             let filler = tokio::spawn(async move { tokio::join!(feed.fill(), feed.shrink_ring()) });
             state.filler = Some(filler.abort_handle());
         }
+
         state.add(span, interest)
     }
 
@@ -180,6 +181,7 @@ impl Feed {
                     Err(error) => break error,
                 }
             };
+
             // Skip unreadable revisions. Each watch then reads them from the history, and gets its own error.
             let is_gap = matches!(
                 error,
@@ -222,6 +224,7 @@ impl FeedState {
         let position = self.ring.end();
         self.advance(revision - 1);
         self.newest = revision;
+
         let mut wanted = Wanted::Nothing;
         let index = if event.is_deletion() {
             &self.deletions
@@ -241,6 +244,7 @@ impl FeedState {
                 Wanted::Event
             });
         });
+
         self.ring.push(event, wanted);
         steps
     }
@@ -286,6 +290,7 @@ impl FeedState {
                 .or_insert(interest.from.max(self.through + 1));
             add_waiter(&mut self.waiting, &interest.inbox);
         }
+
         self.ring.restart(revision + 1);
         self.advance(revision);
     }

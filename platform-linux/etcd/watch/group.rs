@@ -122,11 +122,13 @@ impl Group {
         for (number, member) in members.iter().enumerate() {
             index.add(&member.span, number);
         }
+
         let mut gaps: Vec<(Bytes, u64)> = Vec::new();
         if !members.iter().any(|member| member.has_split) {
             gaps.extend(members.iter().map(|member| (bounds(member.span.clone()).0, 0)));
             gaps.sort();
         }
+
         Some(Self {
             span: members
                 .iter()
@@ -162,6 +164,7 @@ impl Group {
                 return ControlFlow::Break(Resume::AroundWaste);
             }
         }
+
         let mut wasted_bytes = event.bytes();
         self.steps += self.index.for_each_match(&event.kv.key, |&number| {
             let slot = &mut self.members[number];
@@ -177,12 +180,14 @@ impl Group {
                 self.unfinished -= 1;
             }
         });
+
         if wasted_bytes > 0 && self.is_in_busy_gap(&event.kv.key) {
             self.largest_waste.1 = event.kv.key.clone();
             return ControlFlow::Break(Resume::AroundWaste);
         } else if wasted_bytes > self.largest_waste.0 {
             self.largest_waste = (wasted_bytes, event.kv.key.clone());
         }
+
         self.wasted_bytes = self.wasted_bytes.saturating_add(wasted_bytes);
         self.saved_bytes = self.saved_bytes.saturating_add(self.unfinished * SKIP_BYTES);
         self.stop_if_unused()
@@ -243,6 +248,7 @@ impl Group {
             Error::Compacted(oldest) if oldest > self.revision => oldest,
             _ => u64::MAX,
         };
+
         for slot in &mut self.members {
             if let Some(member) = slot.take_if(|member| member.from < spared_from) {
                 member.finish(Err(error.clone()));
@@ -265,6 +271,7 @@ impl Group {
             member
         });
         let mut lower: Vec<Member> = rest.collect();
+
         lower.sort_by_cached_key(|member| bounds(member.span.clone()));
         let upper = lower.split_off(match how {
             Resume::Together | Resume::AfterPause => 0,

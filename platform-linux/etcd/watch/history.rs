@@ -115,6 +115,7 @@ impl History {
             sleep(QUIET_TIME).await;
             let is_quiet = self.waiting().len() == before && Arc::strong_count(&self.announced) == 1;
             quiet_intervals = if is_quiet { quiet_intervals + 1 } else { 0 };
+
             let more_arrive = quiet_intervals < before.min(QUIET_INTERVALS_MAX);
             let running = self.running.load(Ordering::Relaxed).min(BUSY_SCANS);
             let hurries = running < BUSY_SCANS && self.is_urgent.load(Ordering::Relaxed);
@@ -122,6 +123,7 @@ impl History {
                 break;
             }
         }
+
         self.is_urgent.store(false, Ordering::Relaxed);
         self.start(Group::by_position(std::mem::take(&mut *self.waiting())));
     }
@@ -149,6 +151,7 @@ impl History {
         };
         let mut changes = Changes::begin(&self.store, &self.account, Lanes::CatchUp, watch).await;
         self.store.meters.history_scans.add(1);
+
         let mut checks = interval(CANCEL_INTERVAL);
         let mut pacer = Pacer::default();
         loop {

@@ -114,6 +114,7 @@ fn search<T>(tree: &Tree<T>, key: &[u8], found: &mut impl FnMut(&T)) -> usize {
     let Some(node) = tree.as_ref().filter(|node| node.end_max.is_above(key)) else {
         return 0;
     };
+
     let visited = 1 + search(&node.lower, key, found);
     if node.position().0 > key {
         return visited;
@@ -156,6 +157,7 @@ impl<T> Index<T> {
             lower: None,
             upper: None,
         });
+
         let (lower, upper) = split(self.root.take(), node.position());
         self.root = join(join(lower, Some(node)), upper);
         serial

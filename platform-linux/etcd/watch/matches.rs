@@ -23,6 +23,7 @@ impl Matches {
         while runs.back().is_some_and(|run| run.start > position) {
             runs.pop_back();
         }
+
         let is_full = runs.len() == RUNS_MAX;
         match runs.back_mut() {
             Some(last) if last.end >= position || is_full => last.end = position + 1,

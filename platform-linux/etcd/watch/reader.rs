@@ -43,6 +43,7 @@ impl Reader {
             let Some(bytes) = batch.needed_bytes() else {
                 return Ok(batch);
             };
+
             drop(batch);
             let overdraft = backlog.overdraft().await;
             batch = Batch::new(
@@ -63,6 +64,7 @@ impl Reader {
         else {
             return Ok(false);
         };
+
         for event in events.filter(|event| self.span.keys().contains(&event.kv.key)) {
             if !batch.add(event, self.interest.selection.previous)? {
                 break;

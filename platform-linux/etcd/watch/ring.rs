@@ -88,6 +88,7 @@ impl Ring {
         {
             self.hold_checks_left = HOLD_CHECKS;
         }
+
         if self.is_holding() {
             self.first_unfiltered = revision + 1;
             match wanted {
@@ -96,6 +97,7 @@ impl Ring {
                 Wanted::WithPrevious => {}
             }
         }
+
         self.bytes += event.bytes();
         self.events.push_back(event);
         let held_bytes_max = if self.is_holding() { REVISION_BYTES_MAX } else { 0 };
@@ -107,6 +109,7 @@ impl Ring {
     pub(super) fn shrink(&mut self, unread: u64) {
         self.hold_checks_left = self.hold_checks_left.saturating_sub(1);
         self.drop_oldest(RING_BYTES_MAX, if self.is_holding() { unread } else { u64::MAX });
+
         if self.bytes <= RING_BYTES_MAX && (unread > self.last.0 || self.bytes <= LARGE_BYTES) {
             self.hold_checks_left = 0;
         }

@@ -61,6 +61,7 @@ impl Subscription {
         revision: u64,
     ) -> Result<()> {
         let claim = self.account.claim(Resource::Watches, 1)?;
+
         // Copy the span, which would otherwise keep its whole request buffer alive.
         let span = span.copied();
         let interest = Interest {
@@ -71,6 +72,7 @@ impl Subscription {
             matches: Matches::default(),
         };
         let registration = self.feed.add(&span, interest.clone(), revision);
+
         self.watches.insert(
             id,
             Watched {
@@ -149,6 +151,7 @@ impl Subscription {
         let Some(from) = self.inbox.due().get(&id).copied().filter(|&from| from <= horizon) else {
             return Ok(None);
         };
+
         let watch = self
             .watches
             .get_mut(&id)
@@ -158,6 +161,7 @@ impl Subscription {
             self.inbox.due().remove(&id);
             return Ok(None);
         }
+
         let share = size.shared_by(self.inbox.due().len());
         let batch = match watch.pending.take() {
             Some(mut batch) => Some(batch.try_recv().unwrap_or(Err(Error::Stopped))?),
@@ -174,10 +178,12 @@ impl Subscription {
                 .set_position(interest, registration.joined, batch.through + 1);
             return Ok(Some(batch));
         }
+
         let (mut done, pending) = oneshot::channel();
         watch.pending = Some(pending);
         self.inbox.due().remove(&id);
         self.inbox.pending().insert(id, from);
+
         let reader = watch.reader.clone();
         let backlog = self.backlog.clone();
         let inbox = Arc::clone(&self.inbox);
