@@ -31,6 +31,7 @@ pub fn abort(message: impl Display) -> ! {
         // other processes in the namespace.
         let _ = kill_process_group(Pid::INIT, Signal::KILL);
     }
+
     kernel::abort_after(ABORT_LOG_TIMEOUT);
     log_error(message);
     std::process::abort()
@@ -76,6 +77,7 @@ pub fn log(priority: Priority, why: impl Display) {
         // The test runner captures only what this macro prints.
         return eprintln!("ostrakon: {why}");
     }
+
     // Bypasses the lock of `Stderr`, because a blocked thread may hold it.
     let stderr = io::stderr();
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;

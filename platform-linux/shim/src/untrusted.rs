@@ -53,6 +53,7 @@ pub fn shorten(text: &str, chars_max: usize) -> String {
     if count <= chars_max || chars_max <= OMISSION.len() {
         return text.chars().take(chars_max).collect();
     }
+
     let kept = chars_max - OMISSION.len();
     let head = text.chars().take(kept * 2 / 5);
     let tail = text.chars().skip(count - (kept - kept * 2 / 5));

@@ -61,6 +61,7 @@ unsafe fn execute(entry: &squeue::Entry) -> Option<Result<usize, Errno>> {
         if !ring.submission().is_empty() {
             return None;
         }
+
         let result = loop {
             if let Some(completion) = ring.completion().next() {
                 break completion.result();
@@ -68,6 +69,7 @@ unsafe fn execute(entry: &squeue::Entry) -> Option<Result<usize, Errno>> {
             let _ = rustix::event::poll(&mut [PollFd::new(&ring, PollFlags::IN)], None);
         };
         *slot = Some(ring);
+
         match usize::try_from(result).map_err(|_| Errno::from_raw_os_error(-result)) {
             // The device's queue is full, or the kernel could not start a worker.
             Err(Errno::AGAIN | Errno::CANCELED) => None,

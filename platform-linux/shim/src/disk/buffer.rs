@@ -29,6 +29,7 @@ impl AlignedBuffer {
             memory.as_ptr().align_offset(BLOCK_BYTES) == 0,
             "a page is a block or several"
         );
+
         // open(2) forbids direct I/O on private memory during a fork, unless the child does not inherit
         // it. A sandbox may reject madvise(2), which is not fatal.
         let _ = memory.advise(Advice::DontFork);

@@ -26,6 +26,7 @@ pub fn devices_blocking_exit(limit: Duration) -> BTreeSet<PathBuf> {
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
+
     let begun = Instant::now();
     loop {
         busy.retain(|(_, calls)| {
@@ -59,6 +60,7 @@ impl Descriptor {
             open.retain(|(_, calls)| calls.strong_count() > 0);
             open.push((path.to_owned(), Arc::downgrade(&blocking_calls)));
         }
+
         Self {
             fd: Some(fd),
             is_block_device: block_device.is_some(),
@@ -98,6 +100,7 @@ impl Descriptor {
         {
             return result;
         }
+
         self.blocking(|| {
             if flags.is_empty() {
                 rustix::io::pwrite(self, bytes, offset)

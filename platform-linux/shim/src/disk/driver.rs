@@ -57,6 +57,7 @@ impl Driver {
                     .collect(),
             },
         };
+
         if UNBOUNDED.contains(&&*driver) {
             Self::NeverTimesOut(driver)
         } else if BOUNDED.contains(&&*driver) {

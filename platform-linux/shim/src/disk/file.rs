@@ -187,6 +187,7 @@ impl DeviceFile {
         let Some(limit) = bounded::device_timeout() else {
             return open(path);
         };
+
         let mut device = bounded::call(path, limit, open).map_err(|error| OpenError::Os {
             path: path.to_owned(),
             error: match error.kind() {
@@ -214,6 +215,7 @@ impl DeviceFile {
                 });
             }
         };
+
         let mut flags = OFlags::CLOEXEC
             | match access {
                 Access::Read => OFlags::RDONLY,
@@ -222,6 +224,7 @@ impl DeviceFile {
         if access == Access::Exclusive && kind == DeviceKind::Block {
             flags |= OFlags::EXCL;
         }
+
         match Self::open_as(path, path, kind, flags, Caching::Direct) {
             Err(Errno::INVAL) if kind == DeviceKind::Image => {
                 Self::open_as(path, path, kind, flags, Caching::PageCache).map_err(os)
@@ -247,6 +250,7 @@ impl DeviceFile {
         if !flags.contains(OFlags::RDWR) {
             file.abandon_reads_at_exit();
         }
+
         Ok(Self {
             file: Arc::new(file),
             read_timeout: None,
@@ -348,6 +352,7 @@ impl DeviceFile {
     fn inject_test_delay(&self, writes: bool) {
         std::thread::sleep(self.delay);
         let Some(path) = &self.stall else { return };
+
         let stalls = |what: Vec<u8>| match &what[..] {
             b"slow" => {
                 std::thread::sleep(Duration::from_millis(1_500));
@@ -421,6 +426,7 @@ impl DeviceFile {
             Hold::Shared => FlockOperation::NonBlockingLockShared,
             Hold::Alone => FlockOperation::NonBlockingLockExclusive,
         };
+
         let begun = Instant::now();
         loop {
             match rustix::fs::flock(&self.file, operation) {
@@ -463,6 +469,7 @@ impl DeviceFile {
         if self.read_timeout.is_none() {
             return read_uncached(&self.file, caching, offset, bytes);
         }
+
         // Use a separate buffer, because a read that has timed out may still fill it later.
         let buffer = self.within_timeout(move |file| {
             let mut buffer = AlignedBuffer::blocks(length.div_ceil(BLOCK_BYTES));
@@ -479,6 +486,7 @@ impl DeviceFile {
         let Some(limit) = self.read_timeout else {
             return work(&self.file);
         };
+
         let file = Arc::clone(&self.file);
         let result = self.reader.call(&self.path, limit, move |_| work(&file));
         result.map_err(|_| Errno::TIMEDOUT)?
@@ -507,11 +515,13 @@ impl DeviceFile {
     ) -> Result<(), IoError> {
         self.inject_test_delay(true);
         let offset = self.offset(first)?;
+
         let write = |done: usize, flags| self.file.write(&bytes[done..], offset + done as u64, flags);
         let plain = |done| write(done, ReadWriteFlags::empty());
         if !durable {
             return transfer(bytes.len(), deadline, plain);
         }
+
         match transfer(bytes.len(), deadline, |done| write(done, ReadWriteFlags::DSYNC)) {
             // The kernel or filesystem lacks `RWF_DSYNC`. A write followed by a flush is equivalent.
             Err(IoError::Os(Errno::OPNOTSUPP | Errno::NOSYS)) => {
@@ -550,6 +560,7 @@ fn check_sectors(bytes: u32) -> io::Result<()> {
     if bytes as usize <= BLOCK_BYTES {
         return Ok(());
     }
+
     let why = format!(
         "its sectors have {bytes} bytes, expected at most {BLOCK_BYTES}. Use a disk or LUN with \
          logical sectors of 512 or {BLOCK_BYTES} bytes"
@@ -571,6 +582,7 @@ fn transfer(
             Err(Errno::INVAL) if found % BLOCK_BYTES != 0 => return check_length(found, expected),
             moved => found += moved?,
         }
+
         if found == expected {
             return Ok(());
         } else if deadline.is_some_and(|deadline| clock::now() >= deadline) {
@@ -592,6 +604,7 @@ fn read_and_classify(
     if done != Err(AMBIGUOUS) {
         return done;
     }
+
     read(BlockNo(0), AlignedBuffer::blocks(1).bytes_mut()).map_err(|_| AMBIGUOUS)?;
     match read(first, bytes) {
         Err(AMBIGUOUS) => Err(IoError::Medium),

@@ -98,6 +98,7 @@ impl BlockIo for DeviceFile {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.read_at(first, bytes)
     }
+
     fn write_before(
         &self,
         deadline: Instant,
@@ -109,6 +110,7 @@ impl BlockIo for DeviceFile {
         // use.
         DeviceFile::write_before(self, Some(deadline), first, bytes, durable)
     }
+
     fn flush(&self) -> Result<(), IoError> {
         DeviceFile::flush(self)
     }

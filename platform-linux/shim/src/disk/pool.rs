@@ -197,6 +197,7 @@ impl Pool {
             ring_error: None,
             is_realtime,
         };
+
         for _ in 0..WORKERS {
             pool.start_worker()?;
         }
@@ -274,6 +275,7 @@ impl Pool {
         let deadline = now + limit(&request);
         buffer.is_used = true;
         let buffer = self.shrink_buffer(&request, buffer);
+
         if now.since(self.busy_window.1) >= BUSY_TIME {
             self.busy_window = (0, now);
         }
@@ -281,6 +283,7 @@ impl Pool {
         if self.busy_window.0 >= BUSY_REQUESTS {
             self.busy_until = now + BUSY_TIME;
         }
+
         self.serial += 1;
         let is_forbidden = self.hung_writes.forbids(now, &request) || self.hung_reads.forbids(&request);
         self.pending.insert(
@@ -294,6 +297,7 @@ impl Pool {
         if is_forbidden {
             return self.recycle(buffer);
         }
+
         let is_write = matches!(request, DiskRequest::Write { .. });
         let job = Job {
             serial: self.serial,
@@ -312,6 +316,7 @@ impl Pool {
         if !job.request.id().is_of_backend() {
             return Some(job);
         }
+
         self.wants_ring |= matches!(job.request, DiskRequest::Write { .. });
         match &mut self.ring {
             Some(ring) => ring.offer(job),
@@ -337,6 +342,7 @@ impl Pool {
                 Err(error) => self.ring_error = self.device.plain().map(|_| error),
             }
         }
+
         let left = self.ring.as_mut().map(|ring| ring.begin(now));
         for job in left.into_iter().flatten() {
             self.give_to_thread(job);
@@ -359,6 +365,7 @@ impl Pool {
         if self.pending.is_empty() || blocks > SMALL_BLOCKS || self.transfer_blocks <= SMALL_BLOCKS {
             return buffer;
         }
+
         let small = self.spare_small.pop();
         let mut small = small.unwrap_or_else(|| AlignedBuffer::blocks(SMALL_BLOCKS));
         small.bytes_mut()[..filled].copy_from_slice(&buffer.bytes()[..filled]);
@@ -422,6 +429,7 @@ impl Pool {
             self.recycle(finished.buffer);
             return None;
         };
+
         self.has_failed_write |= is_write(&pending.request) && matches!(finished.result, Some(Err(_)));
         let outcome = match finished.result {
             Some(Ok(())) => Outcome::Done,
@@ -444,6 +452,7 @@ impl Pool {
             is_forbidden,
             ..
         } = self.pending.remove(&serial)?;
+
         let withdrawn = self.queue.withdraw(serial);
         let begun = !is_forbidden && withdrawn.is_none();
         if begun {
@@ -452,6 +461,7 @@ impl Pool {
             self.hung_writes.timed_out(serial, &request);
             self.hung_reads.timed_out(serial, &request);
         }
+
         Some(Completed {
             request,
             outcome: Outcome::TimedOut { begun },

@@ -64,9 +64,11 @@ impl Ring {
             .dontfork()
             .setup_coop_taskrun()
             .build(REQUESTS_MAX as u32)?;
+
         let held: Vec<_> = claim.iter().chain([&lock]).map(AsRawFd::as_raw_fd).collect();
         uring.submitter().register_files(&held)?;
         registry.register(&mut SourceFd(&uring.as_raw_fd()), token, Interest::READABLE)?;
+
         let in_flight = BTreeMap::new();
         Ok(Self {
             device,
@@ -102,6 +104,7 @@ impl Ring {
             return unsubmitted;
         };
         debug_assert!(!self.is_broken, "a broken ring must never submit again");
+
         let mut serials = Vec::new();
         for mut job in self.queued.drain(..) {
             let entry = entry(file, &mut job);
@@ -115,12 +118,14 @@ impl Ring {
             serials.push(job.serial);
             kernel.in_flight.insert(job.serial, job);
         }
+
         let submitted = kernel.uring.submit();
         let refused = kernel.uring.submission().len();
         self.is_broken = refused > 0;
         if self.is_broken {
             self.refusal = Some(submitted.err().unwrap_or_else(|| Errno::AGAIN.into()));
         }
+
         let refused = serials.iter().rev().take(refused);
         unsubmitted.extend(refused.filter_map(|serial| kernel.in_flight.remove(serial)));
         unsubmitted
@@ -169,6 +174,7 @@ impl Drop for Ring {
         if kernel.in_flight.is_empty() {
             return kernel.drain();
         }
+
         // A request may hang, so wait in a thread. If none can start, leak the buffers, which the kernel
         // may still access.
         let kernel = ManuallyDrop::new(kernel);
@@ -190,6 +196,7 @@ fn entry(file: BorrowedFd<'_>, job: &mut Job) -> squeue::Entry {
     let file = types::Fd(file.as_raw_fd());
     let length = job.bytes();
     let bytes = job.buffer.bytes_mut()[..length].as_mut_ptr();
+
     // An offset of -1 would mean the position of the file.
     let offset = |block: u64| block.saturating_mul(BLOCK_BYTES as u64).min(i64::MAX as u64);
     let entry = match job.request {

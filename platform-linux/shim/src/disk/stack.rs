@@ -166,6 +166,7 @@ impl Disk {
         if self.needs_long_waits || self.never_times_out() {
             return (Vec::new(), limit);
         }
+
         let count = self
             .timeouts
             .iter()
@@ -174,6 +175,7 @@ impl Disk {
             .max(1)
             * self.paths;
         let share = (limit.0 / count / SECOND.0).max(1) * SECOND.0;
+
         let fits = |wait: &&KernelTimeout| {
             wait.time
                 .is_some_and(|time| time.0 <= share * wait.duration_settings())
@@ -185,6 +187,7 @@ impl Disk {
             Setting::Command(command) => format!("{command} {}", share / SECOND.0),
             Setting::Instructions(instructions) => instructions.clone(),
         });
+
         let mut lines: Vec<_> = lines.into_iter().collect();
         lines.dedup();
         (lines, limit.max(Duration(share * count)))
@@ -212,11 +215,13 @@ fn descend(
     if device.has_host_local_state() {
         stack.private_layer = Some(device.name());
     }
+
     let mut waits = above.to_vec();
     waits.extend(multipath(&device, table));
     let paths = device.paths();
     let are_paths = !paths.is_empty();
     let below = if are_paths { paths } else { device.below() };
+
     if depth == 0 || below.is_empty() {
         let known = Sysfs::default().short_path(&device);
         // Transport settings come first: logging in again recreates the disk, and resets its settings.
@@ -231,6 +236,7 @@ fn descend(
         });
         return;
     }
+
     let first = stack.disks.len();
     for disk in &below {
         descend(disk, &waits, table, depth - 1, stack);
@@ -248,6 +254,7 @@ fn multipath(device: &BlockDevice, table: DmTableReader<'_>) -> Option<KernelTim
     if !device.is_multipath() {
         return None;
     }
+
     let instructions = match table(&name) {
         Some(table) if !table.contains("queue_if_no_path") => return None,
         Some(_) => format!(
@@ -260,6 +267,7 @@ fn multipath(device: &BlockDevice, table: DmTableReader<'_>) -> Option<KernelTim
              CapabilityBoundingSet=CAP_SYS_ADMIN and DeviceAllow=/dev/mapper/control rw"
         ),
     };
+
     Some(KernelTimeout {
         time: None,
         settings: vec![Setting::Instructions(instructions)],
@@ -273,6 +281,7 @@ fn scsi(sysfs_dir: &Path) -> Vec<KernelTimeout> {
     let Some(seconds) = number(&timeout) else {
         return Vec::new();
     };
+
     let tries = entries(&device.join("scsi_disk"))
         .map(|disk| disk.join("max_retries"))
         .find(|file| inspect::exists(file));
@@ -281,6 +290,7 @@ fn scsi(sysfs_dir: &Path) -> Vec<KernelTimeout> {
         Some(Some(retries)) => u64::try_from(retries).ok(),
         _ => Some(DEFAULT_RETRIES),
     };
+
     let mut settings = vec![Setting::Time(timeout, SECOND)];
     settings.extend(tries.map(Setting::Retries));
     let once = KernelTimeout {
@@ -301,6 +311,7 @@ fn transport(disk: &BlockDevice) -> Vec<KernelTimeout> {
         waits.extend(iscsi_resets(&session));
         waits.extend(timer(session.join("recovery_tmo")));
     }
+
     if let Some(port) = disk.remote_port() {
         let fast = port.join("fast_io_fail_tmo");
         // If it is "off", I/O waits until `dev_loss_tmo` removes the port.
@@ -323,6 +334,7 @@ fn iscsi_resets(session: &Path) -> Option<KernelTimeout> {
         "iscsiadm --mode node --targetname {}",
         text(&session.join("targetname"))?
     );
+
     let steps = ["abort", "lu_reset", "tgt_reset"];
     let times = steps
         .iter()
@@ -332,6 +344,7 @@ fn iscsi_resets(session: &Path) -> Option<KernelTimeout> {
         Setting::Command(format!("{node} --op update --name {name} --value"))
     };
     let login = Setting::Instructions(format!("{node} --logout && {node} --login"));
+
     Some(KernelTimeout {
         time: times
             .map(|time| time.map(|time| time.0))
@@ -347,6 +360,7 @@ fn nvme(sysfs_dir: &Path) -> Vec<KernelTimeout> {
     if !name(sysfs_dir).starts_with("nvme") {
         return Vec::new();
     }
+
     let retries = PathBuf::from("/sys/module/nvme_core/parameters/max_retries");
     let times = number(&retries).map_or(DEFAULT_RETRIES, i64::unsigned_abs) + 1;
     // The timeout expires twice per attempt.
@@ -356,12 +370,14 @@ fn nvme(sysfs_dir: &Path) -> Vec<KernelTimeout> {
         time: Some(Duration(ms.unsigned_abs() * times * unit.0)),
         settings: vec![Setting::Time(timeout, unit), Setting::Retries(retries)],
     });
+
     let device = sysfs_dir.join("device");
     let controllers = entries(&device).filter(|path| name(path).starts_with("nvme"));
     let lost = [device].into_iter().chain(controllers).filter_map(|controller| {
         let fast = timer(controller.join("fast_io_fail_tmo")).filter(|wait| wait.time.is_some());
         fast.or_else(|| timer(controller.join("ctrl_loss_tmo")))
     });
+
     // Reconnecting resets the other settings, so it comes first.
     keep_alive(sysfs_dir)
         .into_iter()
@@ -377,6 +393,7 @@ fn keep_alive(sysfs_dir: &Path) -> Vec<KernelTimeout> {
     if !BlockDevice::at(sysfs_dir).is_on_fabric() {
         return Vec::new();
     }
+
     let seconds = number(&sysfs_dir.join("device/kato")).filter(|&seconds| seconds > 0);
     let period = KernelTimeout {
         time: seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),

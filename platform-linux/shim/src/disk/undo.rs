@@ -79,6 +79,7 @@ fn exists(path: &Path) -> io::Result<bool> {
         opened => opened?,
     };
     read_sparse(&file, UNDO_HEADER, &mut header)?;
+
     let is_unwritten = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
     if is_unwritten || Codec::is_undo_header(&header) {
         Ok(true)
@@ -137,6 +138,7 @@ impl UndoFile {
         if is_block_device(&self.replica) {
             return self.path_in_state_dir();
         }
+
         let mut path = self
             .replica
             .canonicalize()
@@ -248,6 +250,7 @@ impl UndoFile {
         if rustix::fs::fstatvfs(&file).is_ok_and(|found| usable_bytes(&found) < bytes.len() as u64) {
             return Err(Errno::NOSPC.into());
         }
+
         file.write_all_at(bytes, first.0 * BLOCK_BYTES as u64)?;
         file.sync_data()
     }
@@ -257,6 +260,7 @@ impl UndoFile {
         let file = self.open(File::options().read(true))?;
         let mut header = [0; BLOCK_BYTES];
         read_sparse(&file, UNDO_HEADER, &mut header)?;
+
         if header == self.codec.undo_header(id) {
             Ok(SavedBlocks {
                 file,

@@ -110,6 +110,7 @@ impl Queue {
             if let Some(job) = state.jobs.pop_front() {
                 return Some(job);
             }
+
             state = self
                 .changed
                 .wait(state)
@@ -140,12 +141,14 @@ impl Worker {
             // fenced.
             let _ = kernel::set_realtime_priority(kernel::Priority::Disk);
         }
+
         while let Some(mut job) = self.queue.next() {
             if clock::now() >= job.deadline {
                 // Never issue an overdue job: its write would reach the disk later than core allows for.
                 self.send_result(job, None);
                 continue;
             }
+
             let result = execute(&*self.device, &mut job);
             self.send_result(job, Some(result));
         }

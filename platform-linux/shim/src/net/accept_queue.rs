@@ -65,6 +65,7 @@ impl<T> AcceptQueue<T> {
         if self.waiting <= self.capacity {
             return None;
         }
+
         let most = self.queues.values().map(VecDeque::len).max()?;
         let mut longest = self.queues.iter().filter(|(_, queue)| queue.len() == most);
         self.closed += 1;

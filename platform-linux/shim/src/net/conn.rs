@@ -110,7 +110,7 @@ impl Conn {
     pub(super) fn has_work(&self) -> bool {
         let unread = self.readable && self.input.len() < self.input_bytes_max();
         let unconsumed = self.should_retry_input && !self.input.is_empty();
-        !self.connecting && (self.write_failed || !self.is_backed_up() && (unread || unconsumed))
+        !self.connecting && (self.write_failed || (!self.is_backed_up() && (unread || unconsumed)))
     }
 
     /// Whether core has left input unconsumed: an incomplete message, or one that it cannot accept yet.
@@ -151,10 +151,12 @@ impl Conn {
             let mut kept = std::mem::take(&mut self.input);
             self.offer_all(&mut kept, &mut offer);
         }
+
         let may_read = !self.is_backed_up() && self.readable && self.input.len() < self.input_bytes_max();
         if may_read && self.read_once(scratch, &mut offer) == Err(Closed) {
             return InputState::Closed;
         }
+
         if self.write_failed {
             InputState::Closed
         } else if self.has_work() {
@@ -172,6 +174,7 @@ impl Conn {
         let kept = self.input.len();
         let limit = self.input_bytes_max();
         scratch[..kept].copy_from_slice(&self.input);
+
         match self.stream.read(&mut scratch[kept..limit]) {
             Ok(0) => Err(Closed),
             Ok(count) => {
@@ -202,6 +205,7 @@ impl Conn {
             }
             rest = &mut rest[consumed..];
         }
+
         // An empty `Vec` needs no memory, which matters for idle connections.
         self.input = rest.to_vec();
     }
@@ -220,6 +224,7 @@ impl Conn {
         if self.connecting {
             return;
         }
+
         let mut sent = 0;
         while sent < self.output.len() {
             match self.stream.write(&self.output[sent..]) {
@@ -234,6 +239,7 @@ impl Conn {
                 self.readable = true;
             }
         }
+
         self.should_retry_input |= sent > 0;
         self.is_full = sent < self.output.len();
         if sent == self.output.len() {
@@ -249,6 +255,7 @@ impl Conn {
         if self.connecting || self.write_failed {
             return;
         }
+
         let _ = self.stream.shutdown(Shutdown::Write);
         for _ in 0..DISCARD_BYTES_MAX / INPUT_BYTES_MAX {
             match self.stream.read(&mut scratch[..INPUT_BYTES_MAX]) {

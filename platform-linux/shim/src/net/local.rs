@@ -19,6 +19,7 @@ fn socket(addr: SocketAddr) -> Option<(OwnedFd, SocketAddrUnix)> {
     if addr.ip().is_loopback() {
         return None;
     }
+
     let name = SocketAddrUnix::new_abstract_name(format!("ostrakon/{addr}").as_bytes()).ok()?;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None).ok()?;

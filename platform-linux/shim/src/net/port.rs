@@ -31,6 +31,7 @@ pub fn listen(addr: SocketAddr, backlog: i32) -> io::Result<mio::net::TcpListene
     sockopt::set_socket_reuseaddr(&socket, true)?;
     // A leader that has lost its IP address still serves local clients, and remote ones once it returns.
     sockopt::set_ip_freebind(&socket, true)?;
+
     rustix::net::bind(&socket, &addr)?;
     rustix::net::listen(&socket, backlog)?;
     Ok(mio::net::TcpListener::from_std(socket.into()))

@@ -70,11 +70,13 @@ pub(super) fn register(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Result
         Some(started) => &started.channel,
         None => &reporter.insert(Reporter::start()?).channel,
     };
+
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     let conns = [conn];
     control.push(SendAncillaryMessage::ScmRights(&conns));
     let sent = rustix::net::sendmsg(channel, &[IoSlice::new(&proof.0)], &mut control, NO_WAIT);
+
     let killed = matches!(sent, Err(Errno::PIPE | Errno::CONNRESET));
     if killed && let Some(mut killed) = reporter.take() {
         // Reap it. The next call starts a new reporter.
@@ -107,6 +109,7 @@ impl Reporter {
 pub fn report() -> u8 {
     // Keep other processes of the same user from reading the proofs out of memory.
     let hidden = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
+
     let mut held = VecDeque::new();
     let died = hidden.and_then(|()| {
         while let Some(conn) = receive_conn(rustix::stdio::stdin())? {
@@ -119,6 +122,7 @@ pub fn report() -> u8 {
     if died.is_err() {
         return 1;
     }
+
     for (conn, ProofOfDeath(frame)) in &held {
         // Fails if the peer is gone, or has stopped reading.
         let _ = rustix::net::send(conn, frame, NO_WAIT);
@@ -144,6 +148,7 @@ fn receive_conn(channel: BorrowedFd<'_>) -> Result<Option<(OwnedFd, ProofOfDeath
     if received.bytes == 0 {
         return Ok(None);
     }
+
     let conn = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut conns) => conns.next(),
         _ => None,

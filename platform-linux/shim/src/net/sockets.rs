@@ -154,6 +154,7 @@ impl Net {
                 .register(&mut listener, LISTENER, Interest::READABLE)?;
             Ok(listener)
         });
+
         match made {
             Ok(listener) => {
                 self.listener = Some(listener);
@@ -162,6 +163,7 @@ impl Net {
                     registered.ok().map(|()| local)
                 });
                 self.backlog = true;
+
                 let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
                 let files = files.map_or(usize::MAX, |files| files as usize);
                 self.accept_queue = AcceptQueue::new(ACCEPT_QUEUE_MAX.min(files / 8));
@@ -294,6 +296,7 @@ impl Net {
             self.backlog = self.listener.is_some();
             return;
         }
+
         let id = conn_of(event.token());
         let Some(conn) = self.conns.get_mut(&id) else {
             // The connection was closed in this turn.
@@ -303,6 +306,7 @@ impl Net {
             self.ready_connecting(id);
             return;
         }
+
         if event.is_readable() || event.is_read_closed() || event.is_error() {
             conn.set_readable(event.is_read_closed() || event.is_error());
             self.to_read.push(id);
@@ -323,6 +327,7 @@ impl Net {
             (Ok(None), Err(error)) if error.kind() == io::ErrorKind::NotConnected => return,
             (Ok(None), Err(error)) => Some(error),
         };
+
         match error {
             Some(_) => self.close_and_notify(id),
             None => {
@@ -357,6 +362,7 @@ impl Net {
         ids.extend(std::mem::take(&mut self.to_read));
         let from_cursor = ids.split_off(&self.read_cursor);
         let mut ids = from_cursor.into_iter().chain(ids);
+
         let mut taken = 0;
         while taken < TURN_BYTES
             && let Some(id) = ids.next()
@@ -365,6 +371,7 @@ impl Net {
             let Some(conn) = self.conns.get_mut(&id).filter(|conn| !conn.connecting) else {
                 continue;
             };
+
             let state = conn.poll_input(&mut self.scratch, |bytes| {
                 let used = sink.bytes(now, id, bytes);
                 taken += used;
@@ -379,6 +386,7 @@ impl Net {
                 InputState::Closed => self.close_and_notify(id),
             }
         }
+
         self.to_read.extend(ids);
     }
 
@@ -388,12 +396,14 @@ impl Net {
             return false;
         }
         self.accept_after = None;
+
         let mut turned_away = false;
         for _ in 0..ACCEPTS_PER_TURN {
             let listener = match &self.listener {
                 Some(listener) if self.backlog => listener,
                 _ => return turned_away,
             };
+
             self.local_first ^= true;
             match accept(listener, self.local.as_ref(), self.local_first) {
                 Ok((stream, _)) if stream.as_raw_fd() as usize >= self.files_max => {
@@ -457,8 +467,8 @@ impl Net {
         !self.closed.is_empty()
             || !self.connected.is_empty()
             || !self.to_read.is_empty()
-            || self.backlog && self.accept_after.is_none()
-            || !self.accept_queue.is_empty() && self.retry_admit_at.is_none()
+            || (self.backlog && self.accept_after.is_none())
+            || (!self.accept_queue.is_empty() && self.retry_admit_at.is_none())
     }
 
     /// When the next turn is due if no event comes.
@@ -479,6 +489,7 @@ fn accept(
     let Some(local) = local else {
         return remote.accept();
     };
+
     let from = |is_local| {
         if is_local {
             Ok((local::accept(local)?, remote.local_addr()?))

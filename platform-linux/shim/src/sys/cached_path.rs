@@ -37,6 +37,7 @@ pub fn block_device(path: &Path) -> Option<(u32, u32)> {
         StatxFlags::TYPE,
     )
     .ok()?;
+
     let is_disk = FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice;
     is_disk.then_some((found.stx_rdev_major, found.stx_rdev_minor))
 }

@@ -89,6 +89,7 @@ pub fn run_cancellable(
     if is_cancelled() {
         return Ok(Output::default());
     }
+
     // Spawn the threads first, so that a failure leaves no child running without its input.
     let (stdin, mut to_stdin) = io::pipe()?;
     let (stdout, to_stdout) = Capture::start()?;
@@ -100,6 +101,7 @@ pub fn run_cancellable(
         let input = input.to_owned();
         thread::Builder::new().spawn(move || to_stdin.write_all(input.as_bytes()))?;
     }
+
     command.stdin(stdin).stdout(to_stdout).stderr(to_stderr);
     let mut running = Running::start(command)?;
     let begun = Instant::now();
@@ -109,6 +111,7 @@ pub fn run_cancellable(
             break;
         }
     }
+
     let group = Pid::from_child(&running.child);
     let status = running.finish(Duration::ZERO, || false)?;
     Ok(Output {
@@ -156,6 +159,7 @@ impl Running {
         if let Some(status) = self.wait(limit, is_interrupted)? {
             return Ok(Some(status));
         }
+
         // The group id is the child's pid. The child may have left the group, so `wait` kills it too.
         let _ = rustix::process::kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         if self.wait(KILL_TIMEOUT, || true)?.is_none() {
@@ -176,6 +180,7 @@ impl Running {
             if (self.pidfd.as_ref()).is_none_or(|pidfd| wait_for_end(pidfd, pause).is_err()) {
                 thread::sleep(pause);
             }
+
             let status = self.child.try_wait()?;
             if status.is_some() || pause.is_zero() {
                 return Ok(status);
@@ -205,6 +210,7 @@ impl Capture {
         rustix::io::ioctl_fionbio(&reader, true)?;
         let kept = Mutex::default();
         let pipe = Arc::new(Pipe { reader, kept });
+
         let shared = Arc::clone(&pipe);
         let (open, end) = mpsc::channel();
         thread::Builder::new().spawn(move || {

@@ -33,6 +33,7 @@ pub fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
     let uevent = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
     let name = uevent.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
+
     let usual = Path::new("/dev").join(name);
     let named = Some(&usual).filter(|usual| is_node(usual, device)).cloned();
     Some(

@@ -86,6 +86,7 @@ pub fn retry_on_shortage<'a, T, E: SyscallError>(
             Err(error) if error.is_shortage() => error,
             result => return result,
         };
+
         if begun.elapsed() >= SHORTAGE_TIME_MAX {
             abort(format_args!(
                 "{}: {error}. Exiting, because this host cannot be checked. Raise the open file limit, or \

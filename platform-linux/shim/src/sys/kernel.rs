@@ -1,4 +1,5 @@
-//! System calls that rustix lacks. The only other `unsafe` code of this crate is in `disk/ring.rs`.
+//! System calls that rustix lacks. The only other `unsafe` code of this crate is in `disk/ring.rs` and
+//! `disk/abandonable.rs`.
 
 #![allow(unsafe_code)]
 

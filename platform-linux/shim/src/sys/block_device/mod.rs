@@ -205,6 +205,7 @@ impl BlockDevice {
         else {
             return Vec::new();
         };
+
         let start = format!("nvme{subsystem}c");
         let end = format!("n{number}");
         entries(&self.0.join("device"))
