@@ -134,6 +134,7 @@ impl Connection {
             runtime.renew_client_record(volume.state().volume, client);
         }
         runtime.prune_client_records(volume.state().volume);
+
         let mut connection = Self::start(volume, spec, timeout)?;
         connection
             .shared
@@ -215,6 +216,7 @@ impl Connection {
                     .is_some_and(|wait| event_loop.take_events(wait).is_ok())
                 {}
             })?;
+
         Ok(Self {
             rid,
             process: std::process::id(),
@@ -389,6 +391,7 @@ fn check_fenceable(spec: Spec, address: IpAddr, root: &Root) -> io::Result<()> {
             "the Spec has no fenced clients: add Spec::with_fenced_clients",
         ));
     }
+
     // A loopback address means a trial on one machine.
     if let Some(sandbox) = root.boot_id_faker()
         && !address.is_loopback()
@@ -398,6 +401,7 @@ fn check_fenceable(spec: Spec, address: IpAddr, root: &Root) -> io::Result<()> {
              client holds while its writes may still land. Run the client outside the container"
         )));
     }
+
     if !is_address_of_this_host(address) {
         return Err(invalid(format!(
             "this host does not have the address {address}, so another host would be fenced in its place"
