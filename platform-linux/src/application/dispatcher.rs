@@ -154,6 +154,7 @@ impl Dispatcher {
                 }
             }
         };
+
         client.cancel();
         // The caller blocks until it has this result.
         let _ = self.current.take()?.reply.send(result);
@@ -166,6 +167,7 @@ impl Dispatcher {
         if self.current.is_none() && !self.shared.is_fenced {
             return None;
         }
+
         if now >= self.check_at? {
             self.check_at = Some(now + EVICTION_CHECK_INTERVAL);
             if self.check.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -215,6 +217,7 @@ impl LoopExtension<ClientService> for Dispatcher {
         if stop_at.take_if(|at| now >= *at).is_some() && self.shared.orders.standing() == Order::Stay {
             self.shared.orders.give(Order::Unmount);
         }
+
         let call_at = self.poll(now, &mut mount.service().caller);
         Steering {
             next_turn: earliest(&[call_at, self.check_eviction(now, mount.rid()), stop_at]),

@@ -110,6 +110,7 @@ pub(crate) fn finish() {
 
 extern "C" fn leave() {
     let Some(volume) = process().volume else { return };
+
     // A fenced client's thread gets the time to close, because its host would be fenced otherwise.
     await_end(GRACE_TIME, || {
         connections_to(volume).iter().all(|open| !open.is_fenced)

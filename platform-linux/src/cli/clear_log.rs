@@ -30,6 +30,7 @@ pub(super) fn run(args: &Args) -> Exit {
         ));
         std::thread::sleep(time);
     };
+
     match log::clear(&args.device, wait) {
         Ok(0) => print_line(&format!(
             "{device}: nothing to do, because the election log has at most one entry"

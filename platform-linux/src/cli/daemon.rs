@@ -79,7 +79,7 @@ impl Daemon {
                 .get_arguments()
                 .any(|known| known.get_long() == Some(option))
         };
-        if option == file::PROGRAM || takes(&RUN) && !takes(&MOUNT) {
+        if option == file::PROGRAM || (takes(&RUN) && !takes(&MOUNT)) {
             return Some(Self::Run);
         }
         etcd::is_gateway_option(option).then_some(Self::Etcd)
@@ -124,6 +124,7 @@ impl Daemon {
                 .map(Some)
                 .map_err(|why| Cause::Options.because(why));
         }
+
         let mut options = given.iter().filter_map(|word| etcd::option_name(word));
         let (needs_file, cause) = match daemon {
             Self::Run => (
@@ -151,6 +152,7 @@ impl Daemon {
             }
             None => (words.to_vec(), ServiceFile::default()),
         };
+
         host_name::resolve(&mut words).map_err(|failure| failure.cause.because(file.locate(failure.why)))?;
         Ok((words, file))
     }

@@ -56,16 +56,19 @@ pub(super) fn run(args: &Args) -> Exit {
     if let Err(exit) = super::hung_devices::refuse(&args.device, super::hung_devices::DIAGNOSIS_TIMEOUT) {
         return exit;
     }
+
     let mut device = match DeviceFile::open(&args.device, Access::Read) {
         Ok(device) => device,
         Err(error) => return Exit::Failed.because(error),
     };
     device.set_mirrored(crate::offline::mirror::identify(&device).map(|(identity, _)| identity.volume));
+
     let wanted = |part| args.part.is_none_or(|only| only == part);
     let mut parts = Map::new();
     if wanted(Part::Super) {
         parts.insert("super".to_owned(), superblock_copies(&device));
     }
+
     // The superblock holds the location of the other parts.
     let error = match Volume::on(device) {
         Ok(volume) => {
@@ -94,6 +97,7 @@ pub(super) fn run(args: &Args) -> Exit {
         Err(error) if error.needs_upgrade() => return Exit::of(&error).because(error),
         Err(error) => Some(error),
     };
+
     let printed = if args.json {
         show::print_line(&printable_json(&Value::Object(parts).to_string()))
     } else {
@@ -227,6 +231,7 @@ fn block_lines(block: &Value) -> Vec<String> {
     if block["empty"] == json!(true) {
         return vec![format!("  block {at}: empty")];
     }
+
     let nested = ["log", "records"];
     let mut lines = vec![format!(
         "  block {at}: {}",

@@ -63,6 +63,7 @@ impl Exit {
         if devices.is_empty() {
             return self;
         }
+
         self.because(format_args!(
         "this command has already changed {}, and its work is unfinished. Remove the cause, and run it again \
          before you start a node",

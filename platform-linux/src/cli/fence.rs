@@ -78,6 +78,7 @@ pub(super) fn run(args: &Args) -> Exit {
         Ok(volume) => volume,
         Err(error) => return Exit::of(&error).because(error),
     };
+
     let (term, rid) = args.victim;
     let Some(victim) = find_leader(&volume, rid) else {
         if let (None, Some((label, client))) = (term, find_client(&volume, rid)) {
@@ -98,6 +99,7 @@ pub(super) fn run(args: &Args) -> Exit {
             victim.ballot.term
         ));
     }
+
     let id = volume.state().volume;
     let runtime = RuntimeDir::default_dir();
     if args.confirmed && runtime.confirm_agent_stop(id, rid) {
@@ -106,6 +108,7 @@ pub(super) fn run(args: &Args) -> Exit {
              to start on this host runs --on-deposed for it"
         ));
     }
+
     let how = if args.confirmed {
         How::Operator
     } else {
@@ -122,6 +125,7 @@ pub(super) fn run(args: &Args) -> Exit {
             rid, victim.addr
         ));
     }
+
     if let Err(error) = runtime.confirm(id, victim.ballot) {
         return Exit::Failed.because(format_args!("the confirmation cannot be stored: {error}"));
     }
@@ -131,6 +135,7 @@ pub(super) fn run(args: &Args) -> Exit {
              hosts may write at once"
         ));
     }
+
     // The confirmation does not recall a request that a fence device has already accepted.
     let effect = match local_fence_wait(&volume, &runtime) {
         Some(why) => format!("this is recorded, and takes effect after a wait: {why}"),
@@ -165,6 +170,7 @@ fn fence_client(args: &Args, volume: Volume, label: Label, client: &FencedClient
         ));
     }
     drop(records);
+
     let how = if args.confirmed {
         How::Operator
     } else {
@@ -178,6 +184,7 @@ fn fence_client(args: &Args, volume: Volume, label: Label, client: &FencedClient
             Err(why) => return Exit::Failed.because(format_args!("{name} is not fenced: {why}")),
         }
     };
+
     match Connection::confirm_fences(volume, Spec::of_label(label), &[client.rid], LEADER_TIMEOUT) {
         Ok(()) => print_line(&format!(
             "{name}: {how}; the leader frees what it holds after its io-timeout"
@@ -189,6 +196,7 @@ fn fence_client(args: &Args, volume: Volume, label: Label, client: &FencedClient
 /// Makes one fencing attempt with the given agents, and returns how the victim was fenced.
 fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> Result<How, String> {
     args.fence.iter().try_for_each(FenceAgent::check)?;
+
     let (wake, woken) = mpsc::channel();
     let map = args.fence_map.as_deref().map(FenceMap::open).transpose()?;
     let needed = || Chain::new(&args.fence, map.as_ref()).time_needed();
@@ -213,12 +221,14 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
         on_deposed: None,
         disks: crate::leftovers::Disks::All,
     };
+
     let wake = move || {
         // The receiver is dropped once the result is known.
         let _ = wake.send(());
     };
     let mut fencer = Fencer::new(config, Arc::new(wake));
     fencer.start(&FenceRequest { victim, attempt: 1 });
+
     loop {
         if let Some(report) = fencer.next_report() {
             if matches!(report.how, Some(How::Agent(_))) {

@@ -65,6 +65,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
         BTreeMap::new()
     };
     let parameter = |key: &str| parameters.get(key).map(String::as_str);
+
     let action = args
         .action
         .as_deref()
@@ -83,6 +84,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
             ));
         }
     }
+
     let victim = ["ostrakon_rid", "plug", "port", "nodename"]
         .into_iter()
         .find_map(parameter);
@@ -94,6 +96,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
     let rid = parse_rid(victim)?;
     // A member of one volume must not be able to kill a node of another volume.
     let volume = parameter("ostrakon_volume").map(parse_volume).transpose()?;
+
     let dirs = RuntimeDir::candidates();
     if action == "status" {
         return match look(&dirs, volume, rid) {
@@ -102,6 +105,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
             Found::Unknown => Err(format!("node {rid} has no lock file on this host")),
         };
     }
+
     let limit = timeout(args, parameter("timeout_ms"))?;
     // The fence has succeeded even if printing fails.
     print_line(
@@ -148,6 +152,7 @@ fn read_input() -> Result<BTreeMap<String, String>, String> {
     if stdin.is_terminal() {
         return Ok(BTreeMap::new());
     }
+
     let mut text = String::new();
     stdin
         .take(INPUT_BYTES_MAX)

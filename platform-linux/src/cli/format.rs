@@ -74,6 +74,7 @@ impl Args {
         let Some(volume_bytes) = self.kv_volume_bytes else {
             return Ok(None);
         };
+
         let value_bytes = self.kv_value_bytes.unwrap_or(KV_VALUE_BYTES_DEFAULT);
         let value_bytes_max = (volume_bytes / 512).min(16 << 10);
         if !(2 << 20..=1 << 30).contains(&volume_bytes) {
@@ -90,6 +91,7 @@ impl Args {
                 self.quorum_count
             ));
         }
+
         let options = StoreOptions {
             request_bytes: Some((KV_REQUEST_BASE_BYTES + 2 * value_bytes) as usize),
             ..StoreOptions::default()
@@ -194,6 +196,7 @@ pub(super) fn run(args: &Args) -> Exit {
         size: args.size,
         force: args.force,
     };
+
     if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
         return Exit::Failed.because(error);
     }
@@ -203,6 +206,7 @@ pub(super) fn run(args: &Args) -> Exit {
             args.device.display()
         ));
     }
+
     if let Err(exit) = check_quorum_fits(options.quorum_count, options.clients_max) {
         return exit;
     }
@@ -221,6 +225,7 @@ pub(super) fn run(args: &Args) -> Exit {
     {
         return Exit::Usage.because(why);
     }
+
     let leaders = if args.no_fence {
         Leaders::Seats
     } else {
@@ -228,6 +233,7 @@ pub(super) fn run(args: &Args) -> Exit {
     };
     let store = args.store.then_some((args.limits.options(), leaders));
     let volume_blocks = args.kv_volume_bytes.map(|bytes| bytes / BLOCK_BYTES as u64);
+
     match format_within(&args.device, &options, declared.or(store), volume_blocks) {
         Ok(formatted) => {
             let state = &formatted.state;
@@ -246,6 +252,7 @@ pub(super) fn run(args: &Args) -> Exit {
                      run `chmod 600`"
                 ),
             }));
+
             lines.push(format!(
                 "{device}: volume {}, quorum count {}, room for {} clients",
                 state.volume, state.quorum_count, state.geometry.clients_max
@@ -255,6 +262,7 @@ pub(super) fn run(args: &Args) -> Exit {
                     .store
                     .map(|layout| format!("{device}: {}", describe(&layout))),
             );
+
             if args.no_fence {
                 lines.push(format!(
                     "{device}: no fence; start one host's voter with --seat 1, and the other's with --seat 2"
@@ -271,6 +279,7 @@ pub(super) fn run(args: &Args) -> Exit {
             if args.limits.store_for_firmware && declared.is_none() {
                 lines.push(format!("{device}: for firmware that uses kv::Node or OSTRAKON_KV_MEMORY, format with --kv-volume-bytes"));
             }
+
             print_text(&printable_lines(lines))
         }
         Err(error) => exit_of(&error).because(error),

@@ -30,6 +30,7 @@ fn generate(root: &Path) -> io::Result<()> {
         fs::create_dir_all(&directory)?;
         Ok(directory)
     };
+
     for (name, unit) in Daemon::ALL.map(|daemon| (daemon.unit(""), daemon.unit_text())) {
         fs::write(create_dir("usr/lib/systemd/system")?.join(name), unit)?;
     }
@@ -37,6 +38,7 @@ fn generate(root: &Path) -> io::Result<()> {
         create_dir("usr/lib/udev/rules.d")?.join("61-ostrakon.rules"),
         include_str!("../../packaging/61-ostrakon.rules"),
     )?;
+
     clap_mangen::generate_to(super::command(), create_dir("usr/share/man/man1")?)?;
     for (shell, directory, name) in [
         (Shell::Bash, "usr/share/bash-completion/completions", "ostrakon"),

@@ -75,6 +75,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             .check_fenced()
             .map_err(|why| Exit::Usage.because(why))?;
     }
+
     let growth = GrowOptions {
         adds_store: args.store,
         overwrites: args.force,
@@ -83,6 +84,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         leaders: args.limits.leaders(),
         voters: args.stopped.voters(),
     };
+
     let refuse = |why: String| Exit::Refused.because(format_args!("{}: {why}", device.display()));
     let summary = if is_online(&device, &growth).map_err(refuse)? {
         grow_online(&device, &growth, Duration::from_millis(args.wait_ms))?
@@ -98,6 +100,7 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
     let Ok(volume) = Volume::open(device, Access::Read) else {
         return Ok(false);
     };
+
     let layout = StoreHead::read(&volume).and_then(|head| head.layout());
     if let Some(layout) = &layout {
         if growth.leaders == Leaders::Linux && !layout.is_large() {
@@ -109,6 +112,7 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
         }
         check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
     }
+
     let is_running = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;
     if (volume.mirror().is_none() || volume.replaces_witness()) && !is_running {
         return Ok(false);
@@ -135,17 +139,20 @@ fn grow_online(device: &Path, growth: &GrowOptions, step_timeout: Duration) -> R
         options: growth.options,
         step_timeout,
     };
+
     let read = || -> Option<(Layout, Volume)> {
         let volume = Volume::open(device, Access::Read).ok()?;
         Some((StoreHead::read(&volume)?.layout()?, volume))
     };
     let before = read().map(|(layout, _)| layout);
+
     let Outcome { has_grown, store } = growth::grow(device, request)?;
     if has_grown && let Some((old, (new, volume))) = before.zip(read()) {
         for remark in remarks(&old, &new, &volume) {
             log_error(super::advice::complete(&remark));
         }
     }
+
     Ok(match (has_grown, growth.device_blocks) {
         (true, _) => store,
         (false, Some(_)) => format!("{UNCHANGED}: {store}"),

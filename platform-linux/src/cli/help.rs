@@ -121,6 +121,7 @@ fn shorten(command: Command) -> Command {
         "run" => command.mut_args(hide_seat_option),
         _ => command,
     };
+
     // If a command has any long text, clap gives each option several lines.
     command
         .before_help(description.unwrap_or_default())
@@ -137,6 +138,7 @@ fn grouped_commands(root: &Command) -> String {
     let literal = root.get_styles().get_literal();
     let name_lengths = root.get_subcommands().map(|command| command.get_name().len());
     let width = name_lengths.max().unwrap_or_default();
+
     let mut lines: Vec<String> = Vec::new();
     for (title, names) in COMMAND_GROUPS {
         lines.push(format!("{header}{title} commands:{header:#}"));
@@ -147,6 +149,7 @@ fn grouped_commands(root: &Command) -> String {
         }
         lines.push(String::new());
     }
+
     lines.push(format!("{header}Options:{header:#}\n{{options}}"));
     lines.join("\n")
 }
@@ -165,6 +168,7 @@ fn shorten_option(option: Arg) -> Arg {
     if values.iter().all(|value| value.get_help().is_none()) {
         return option.long_help(None);
     }
+
     let names = values
         .iter()
         .map(|value| value.get_name())

@@ -39,6 +39,7 @@ fn resolve_with(
     let mut previous = String::new();
     let mut resolved: Vec<SocketAddr> = Vec::new();
     let mut given: Vec<String> = Vec::new();
+
     for word in words.iter_mut().take_while(|word| *word != "--") {
         let text = word.to_string_lossy().into_owned();
         let (option, value) = text.split_once('=').unwrap_or((&previous, &text));
@@ -66,6 +67,7 @@ fn resolve_with(
         }
         previous = text;
     }
+
     // Catch duplicate addresses here, because option validation would report them as a usage error.
     let is_taken = |addr: &&SocketAddr| {
         given.contains(&addr.to_string())
@@ -102,12 +104,14 @@ fn only_address(name: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAdd
             "this name is ambiguous; found the addresses {list}, expected one"
         ));
     };
+
     let is_own_name = name
         .split('.')
         .next()
         .is_some_and(|host| host.eq_ignore_ascii_case(&machine::name()));
-    let is_placeholder = ip == DEBIAN_PLACEHOLDER || ip == SYSTEMD_PLACEHOLDER && is_own_name;
+    let is_placeholder = ip == DEBIAN_PLACEHOLDER || (ip == SYSTEMD_PLACEHOLDER && is_own_name);
     let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+
     let kind = if ip.is_loopback() {
         "loopback address"
     } else {

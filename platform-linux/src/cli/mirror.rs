@@ -182,6 +182,7 @@ impl Paths {
             "{copy} is now the only up-to-date replica. It has the changes up to revision {old},{except} and \
              continues at {new}. Start its voter"
         )];
+
         if done.has_lost_data {
             lines.push(String::from(
         "Warning: corrupt data was discarded, as listed above or by an interrupted run of this command. The \
@@ -196,6 +197,7 @@ impl Paths {
                  revision {revision}, and may have acknowledged later writes"
             )
         }));
+
         if !done.had_witness {
             lines.push(format!(
                 "Warning: {witness} is unreadable or is not this replica's witness, so this command could \
@@ -203,6 +205,7 @@ impl Paths {
                  found the witness. If the witness is lost, run `ostrakon mirror witness`"
             ));
         }
+
         lines.push(if done.was_informed {
             String::from(
                 "Note: revisions may go backwards if the witness was restored from a backup, or has \
@@ -228,6 +231,7 @@ impl Paths {
         } else {
             (copy, witness)
         };
+
         let mut text = if undone.was_plain {
             format!("{plain} is already an ordinary volume")
         } else {
@@ -250,6 +254,7 @@ impl Paths {
              its keys with `ostrakon kv export REPLICA --salvage`, and discard it with {ERASE_REPLICA}. Its undo \
              file and exports hold keys too: see docs/two-copies.md#converting-a-volume"
         );
+
         let exports = undone.exports.iter().map(|export| {
             format!(
                 "The export {} still holds keys. Delete it once you no longer need them",
@@ -268,6 +273,7 @@ impl Paths {
             print_damage,
             &mut write_durably,
         )?;
+
         let (exit, mut message) = match completed.outcome {
             Outcome::Promoted(done) if done.has_lost_data => (Exit::Salvaged, self.describe(done)),
             Outcome::Promoted(done) => (Exit::Done, self.describe(done)),
@@ -282,6 +288,7 @@ impl Paths {
                 ),
             ),
         };
+
         if let Some(error) = completed.witness_error {
             message += &format!(
                 "\nWarning: the replica is changed, but the witness could not be updated ({error}). Keep the other \
@@ -319,6 +326,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
             if limits.leaders() == Leaders::Firmware {
                 log_error("--store-for-firmware is ignored: only Linux hosts can lead a replicated store");
             }
+
             let creation = CreateOptions {
                 size: *size,
                 store: limits.options(),
@@ -326,6 +334,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
             };
             let (state, layout) = mirror::create(&paths.witness, &paths.copy, creation)?;
             paths.warn_of_risks();
+
             format!(
                 "volume {}: {}\n{}",
                 state.volume,
@@ -341,6 +350,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
             paths.require_stopped(stopped)?;
             let state = mirror::convert(&paths.witness, &paths.copy, *force)?;
             paths.warn_of_risks();
+
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             format!(
                 "volume {}: {copy} is the first replica, and {witness} is the witness\n{}",
@@ -361,6 +371,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
         }
         Command::Witness { paths, force } => {
             mirror::renew_witness(&paths.witness, &paths.copy, *force)?;
+
             let has_leader = paths.refuse_leader().is_err();
             let advice = match witness::open(&paths.copy, witness::TIMEOUT) {
                 Ok(replica) if !has_leader => leaderless_advice(&replica, None),

@@ -140,11 +140,13 @@ pub fn main() -> ExitCode {
     if let Some(code) = run_as_helper() {
         return ExitCode::from(code);
     }
+
     reporter::enable();
     FenceAgent::enable_built_in();
     if let Err(exit) = forbid_core_dumps() {
         return exit.into();
     }
+
     let arguments: Vec<OsString> = std::env::args_os().collect();
     hung_devices::limit_waits(&arguments);
     let code = dispatch(arguments).unwrap_or_else(ExitCode::from);
@@ -167,6 +169,7 @@ fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
         {
             return Exit::Usage.because(why);
         }
+
         // Help and version also come as errors. clap knows which stream each belongs on.
         let _ = error.print();
         if error.use_stderr() {
@@ -182,6 +185,7 @@ fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
     if arguments.is_empty() || asks_for_help(&arguments) {
         return Ok(arguments);
     }
+
     let (program, words) = arguments.split_at(1);
     let root = target::accept_undo_dir(Cli::command());
     let (words, subject) = target::expand(&root, words).map_err(|why| Exit::Usage.because(why))?;
@@ -199,9 +203,11 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
     {
         return check::run(words).map(ExitCode::from);
     }
+
     let (arguments, file) = expand(arguments).map_err(|failure| check::refuse(&failure))?;
     let for_clap = etcd::expand(arguments.clone()).map_err(|why| Exit::Usage.because(file.locate(why)))?;
     let cli: Cli = parse(&for_clap, &file)?;
+
     let exit = match cli.command {
         Command::Format(args) => format::run(&args),
         Command::Mount(args) => return Ok(mount::run(args.options(), &file)),
@@ -316,6 +322,7 @@ fn run_as_helper() -> Option<u8> {
     let first = arguments.next()?;
     // Without a name, `ps` shows "exe". The name is not "ostrakon", so helpers survive `killall ostrakon`.
     let name = |name| rustix::thread::set_name(name).unwrap_or(());
+
     if first == program::SUPERVISOR_ARGUMENT {
         name(c"supervisor");
         return Some(program::keep(arguments));
@@ -348,6 +355,7 @@ pub fn command() -> clap::Command {
         })
         .mut_subcommand("etcd", etcd::explain)
         .mut_subcommand("kv", explain_kv_exits);
+
     cli.mut_subcommands(|subcommand| match subcommand.get_after_help() {
         // An agent's exit codes are defined by its protocol.
         Some(_) => subcommand,

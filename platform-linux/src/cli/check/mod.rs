@@ -24,10 +24,12 @@ use crate::untrusted::{printable, printable_json, printable_message};
 /// `typed` holds the arguments after `ostrakon check`.
 pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
     let subject = Subject::of(typed).map_err(|failure| refuse(&failure))?;
+
     let files = subject.file.paths().flat_map(std::path::absolute);
     let mut needs: Vec<_> = files
         .map(|path| NeededFile::new("the file", &path, FileUsage::Read))
         .collect();
+
     let (mut options, gateway) = match subject.daemon {
         Daemon::Etcd => {
             gateway_options(&subject, &mut needs).map(|(options, gateway)| (options, Some(gateway)))?
@@ -44,6 +46,7 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
         .iter()
         .flat_map(OwnUnit::hidden_directories)
         .collect();
+
     let (setup, mut findings) = Setup::examine_all(options);
     if let Some(gateway) = gateway {
         gateway.examine(&setup.options, &mut findings);
@@ -51,6 +54,7 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
     if let Some(unit) = &subject.unit {
         unit.examine(&setup.options, needs, &subject.variables, &mut findings);
     }
+
     let report = Report {
         setup,
         findings,
@@ -65,6 +69,7 @@ fn node_options(subject: &Subject) -> Result<Options, Exit> {
     let Command::Check(args) = super::parse(&arguments, &subject.file)?.command else {
         unreachable!("the second word selects the command");
     };
+
     let options = match subject.daemon {
         Daemon::Run => args.options_of_run_or_mount(&subject.file),
         Daemon::Mount | Daemon::Etcd => args.options_of_run_or_mount(&ServiceFile::default()),
@@ -76,6 +81,7 @@ fn node_options(subject: &Subject) -> Result<Options, Exit> {
 fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Options, GatewaySetup), Exit> {
     let parsed =
         etcd::parse(&subject.arguments, &subject.variables).map_err(|why| refuse(&subject.explain(why)))?;
+
     let settings = &parsed.settings;
     needs.extend(
         settings
@@ -87,6 +93,7 @@ fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Op
             .listeners()
             .filter_map(|(option, url)| Some(NeededFile::new(option, url.path()?, FileUsage::Create))),
     );
+
     let gateway = GatewaySetup {
         listeners: settings
             .listeners()
@@ -141,6 +148,7 @@ impl Report<'_> {
         if let Err(refusal) = self.findings.accept() {
             return Some((refusal.cause.into(), self.file.locate(refusal.why).to_string()));
         }
+
         let first = self
             .findings
             .iter()
@@ -184,6 +192,7 @@ impl Report<'_> {
 
     fn text(&self) -> String {
         const NEXT_LINE: &str = "\n         ";
+
         let mut text = self.plan().map(|plan| plan + "\n\n").unwrap_or_default();
         // Print the worst findings last, so that they stay on screen.
         for wanted in ["good", "warning", "refusal"] {
@@ -207,6 +216,7 @@ impl Report<'_> {
                 text.push('\n');
             }
         }
+
         text += "\nOnly you can confirm:";
         text.extend(
             left_to_operator(&self.setup.options)
@@ -227,6 +237,7 @@ impl Report<'_> {
                 "blocks_fail_over": finding.level.blocks_failover(),
             })
         });
+
         json!({
             "ok": self.verdict().is_none(),
             "would_start": self.findings.accept().is_ok(),

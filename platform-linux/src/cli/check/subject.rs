@@ -41,12 +41,14 @@ impl Subject {
         if let Some(conf) = &conf {
             conf.refuse_trailing_comment().map_err(invalid)?;
         }
+
         let arguments = conf.as_ref().map_or(typed.to_vec(), |conf| {
             let (options, program) = split_program(&conf.arguments);
             [&subject_first(options), &typed[1..], program].concat()
         });
         let by_arguments = implied_by(&arguments);
         let file = Daemon::find_file(by_arguments, &arguments)?;
+
         let path = conf
             .as_ref()
             .map(|conf| conf.path.clone())
@@ -62,12 +64,14 @@ impl Subject {
                 unit: None,
             });
         };
+
         let conf_path = path.with_extension("conf");
         let is_installed = path.parent() == Some(CONFIG_DIR.as_ref());
         // Outside /etc/ostrakon, NAME.conf may be the managed program's own configuration.
         if conf.is_none() && is_installed && conf_path.exists() {
             conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
         }
+
         let instance = path.file_stem().unwrap_or_default().to_string_lossy();
         let enabled = if is_installed {
             enabled_daemons(&instance)
@@ -75,12 +79,13 @@ impl Subject {
             Vec::new()
         };
         let suggests_etcd =
-            conf.as_ref().is_some_and(has_etcd_variables) || file.is_some() && instance.contains("etcd");
+            conf.as_ref().is_some_and(has_etcd_variables) || (file.is_some() && instance.contains("etcd"));
         let known = (file.as_ref().and_then(ServiceFile::daemon))
             .or(by_arguments)
             .or(enabled.last().copied())
             .or(suggests_etcd.then_some(Daemon::Etcd));
         let daemon = known.unwrap_or(Daemon::Mount);
+
         let mut unit = OwnUnit::new(
             &Root::default(),
             daemon.unit(&instance),
@@ -108,8 +113,10 @@ impl Subject {
                 "Disable the first unit",
             ));
         }
+
         let environment = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
         let (arguments, file) = daemon.expand(&arguments, file)?;
+
         let is_voter = arguments
             .iter()
             .any(|word| etcd::option_name(word) == Some("server-addr"));
@@ -122,6 +129,7 @@ impl Subject {
                 ),
             )));
         }
+
         let variables = environment
             .variables
             .into_iter()
@@ -174,6 +182,7 @@ fn examine_environment(
     daemon: Daemon,
 ) -> Result<EnvironmentFile, String> {
     unit.problems.extend(conf.as_ref().and_then(overridden_toml));
+
     let checked = conf
         .as_ref()
         .and_then(|conf| conf.environment.variables.get(ARGUMENTS).cloned());
@@ -182,10 +191,11 @@ fn examine_environment(
         unit.problems.push(UnitProblem {
             is_fatal: text.contains(ARGUMENTS)
                 || text.trim_start().starts_with('-')
-                || daemon == Daemon::Etcd && etcd::mentions_restriction(text),
+                || (daemon == Daemon::Etcd && etcd::mentions_restriction(text)),
             message: message.clone(),
         });
     }
+
     let is_checked = |used: &String| match &checked {
         Some(checked) => used == checked,
         None => used == "%i" || daemon.unit(used) == unit.name,
@@ -253,6 +263,7 @@ fn environment_of(unit: &OwnUnit, conf: Option<UnitFile>) -> Result<EnvironmentF
             }
         }
     }
+
     let mut all = EnvironmentFile {
         variables: unit.environment().collect(),
         skipped: Vec::new(),

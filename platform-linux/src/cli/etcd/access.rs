@@ -89,6 +89,7 @@ pub(super) fn report(
             .into_iter()
             .collect(),
     };
+
     let found = match found {
         Some(found) if settings.client_urls().any(|url| url.scheme.has_tls()) => found,
         _ => {
@@ -97,6 +98,7 @@ pub(super) fn report(
             return report;
         }
     };
+
     let tls = tls_access(settings, &own_names(settings, voter, &found.names), found);
     let not_valid = |name: &String| {
         Problem::new(
@@ -116,6 +118,7 @@ pub(super) fn report(
             .warnings
             .extend(tls.uncovered.values().flatten().next().map(not_valid));
     }
+
     report.access.tls = Some(tls);
     report
 }
@@ -131,6 +134,7 @@ fn own_names(
         .filter(|url| !url.addr().is_some_and(|addr| addr.ip().is_unspecified()))
         .map(|url| (NameKind::Advertised, url.host.clone()))
         .collect();
+
     for addr in settings.client_urls().filter(is_https).filter_map(Url::addr) {
         let ip = addr.ip();
         if ip.is_unspecified() {
@@ -148,6 +152,7 @@ fn own_names(
             names.push((NameKind::Localhost, "localhost".to_owned()));
         }
     }
+
     // The host may not know its domain, so any counts.
     let host = machine::name().to_lowercase();
     let short = host.split('.').next().unwrap_or_default();
@@ -169,6 +174,7 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
             *missing = Some(host.clone());
         }
     }
+
     let is_own = |name: &str| -> bool {
         ["localhost", "127.0.0.1", "::1"].contains(&name)
             || own.iter().any(|(_, host)| name_covers(name, host))
@@ -183,6 +189,7 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
     } else {
         &[]
     };
+
     TlsAccess {
         expires: found.expires,
         has_plain_url: settings.client_urls().any(|url| !url.scheme.has_tls()),

@@ -42,7 +42,7 @@ impl Settings {
 
     /// Whom one of those serves while authentication is off.
     pub fn audience(&self, url: &Url) -> Audience {
-        if url.path().is_some() || url.scheme.has_tls() && self.trusted_ca_file.is_some() {
+        if url.path().is_some() || (url.scheme.has_tls() && self.trusted_ca_file.is_some()) {
             Audience::Verified
         } else if self.allow_plain_http && !url.scheme.has_tls() && !url.is_local() {
             Audience::PlainHttp

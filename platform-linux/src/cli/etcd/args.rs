@@ -248,6 +248,7 @@ impl Args {
         self.gateway
             .check_urls()
             .and_then(|()| self.gateway.check_tls())?;
+
         if !mount.is_voter() && (mount.metrics_file.is_some() || mount.on_connected.is_some()) {
             let why = "--metrics-file and --on-connected apply only to a voter. Add --server-addr, or \
                 read the gateway's /metrics";
@@ -340,6 +341,7 @@ impl Settings {
             };
             return Err(Problem::from(format!("{option} {url}: {why}")).on(option));
         }
+
         let is_unreachable = |url: &&Url| url.path().is_none() && url.port == 0;
         match self.advertise_client_urls.iter().find(is_unreachable) {
             Some(url) => Err(format!(
@@ -414,10 +416,12 @@ impl Settings {
                 "Correct that option",
             ));
         }
+
         let restricts_tls = !self.cipher_suites.is_empty() || self.tls_min_version > TlsVersion::V12;
         if restricts_tls && self.cert_file.is_none() {
             notes.push("--cipher-suites and --tls-min-version have no effect without an https URL".into());
         }
+
         for (option, url) in self.listeners() {
             let for_ipv6 = Url {
                 host: "::".to_owned(),

@@ -26,6 +26,7 @@ impl Retention {
                 printable(retention)
             )
         };
+
         let parsed = match mode {
             "periodic" => {
                 let hours = retention
@@ -43,6 +44,7 @@ impl Retention {
                 ));
             }
         };
+
         Ok(Some(parsed).filter(|parsed| !matches!(parsed, Self::Time(Duration::ZERO) | Self::Revisions(0))))
     }
 }

@@ -70,6 +70,7 @@ fn expand_aliases(text: &str) -> Result<Vec<(Event, usize)>, String> {
     // The anchor and the first event of each unfinished collection.
     let mut open: Vec<(usize, usize)> = Vec::new();
     let mut text_bytes: usize = 0;
+
     while !matches!(events.last(), Some((Event::StreamEnd, _))) {
         let (event, position) = parser.next_token().map_err(|error| {
             format!(
@@ -80,6 +81,7 @@ fn expand_aliases(text: &str) -> Result<Vec<(Event, usize)>, String> {
         })?;
         let line = position.line();
         let index = events.len();
+
         match event {
             Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => open.push((anchor, index)),
             Event::MappingEnd | Event::SequenceEnd => {
@@ -88,12 +90,14 @@ fn expand_aliases(text: &str) -> Result<Vec<(Event, usize)>, String> {
             Event::Scalar(_, _, anchor, _) => drop(anchors.insert(anchor, index..index + 1)),
             _ => {}
         }
+
         if let Event::Alias(anchor) = event {
             let recursive = || format!("line {line}: found an alias inside its own anchor");
             events.extend_from_within(anchors.get(&anchor).ok_or_else(recursive)?.clone());
         } else {
             events.push((event, line));
         }
+
         for (event, _) in &events[index..] {
             if let Event::Scalar(text, ..) = event {
                 text_bytes += text.len();
@@ -196,6 +200,7 @@ impl Reader {
         // The keys that follow a merge override it, and so does an earlier mapping in its list.
         let mut merged: Vec<Key> = Vec::new();
         let mut merged_at: usize = 0;
+
         loop {
             let key = match self.next()? {
                 Event::MappingEnd => {
@@ -220,6 +225,7 @@ impl Reader {
                 Event::Scalar(key, ..) => key.to_lowercase(),
                 _ => return Err(self.expected("the name of an option")),
             };
+
             let line = self.line;
             let section = SECTIONS.iter().find(|(name, _)| *name == key && prefix.is_none());
             let value = match (self.next()?, section) {
@@ -249,6 +255,7 @@ impl Reader {
                     return Err(self.expected(&format!("a value or a list for {}", printable(key))));
                 }
             };
+
             self.add(format!("{}{key}", prefix.unwrap_or_default()), value, line);
         }
     }
@@ -269,6 +276,7 @@ impl Reader {
         if name.ends_with("-notify-interval") && value.parse::<u64>().is_ok() {
             value += "ns";
         }
+
         let renamed = RENAMED.iter().find(|(key, _)| *key == name);
         let option = renamed.map_or(name, |(_, option)| (*option).to_owned());
         self.keys.push(Key {

@@ -54,6 +54,7 @@ impl<'a> Copied<'a> {
             } => ([USERS, is_enforced.into(), 0], [directory, &[]]),
             Self::End { revision } => ([END, revision, 0], [&[], &[]]),
         };
+
         out.write_all(words.map(u64::to_le_bytes).as_flattened())?;
         out.write_all(
             strings
@@ -74,11 +75,13 @@ impl<'a> Copied<'a> {
                 "ostrakon-etcd is from another release: install both programs again",
             ));
         };
+
         let length = key_bytes.saturating_add(value_bytes);
         buffer.clear();
         if input.take(length).read_to_end(buffer)? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let (key, value) = buffer.split_at(key_bytes as usize);
         Ok(match kind {
             KEY => Self::Key {

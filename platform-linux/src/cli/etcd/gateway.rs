@@ -66,6 +66,7 @@ pub struct Target {
 pub fn begin() -> Result<Job, Exit> {
     cli::prepare_process();
     cli::forbid_core_dumps()?;
+
     let manual_start_error = || {
         Exit::Usage.because(
             "this program is started by `ostrakon etcd`, and cannot be run directly: \
@@ -76,12 +77,14 @@ pub fn begin() -> Result<Job, Exit> {
         .ok()
         .and_then(|text| text.parse().ok());
     std::thread::sleep(Duration::from_millis(pause_ms.ok_or_else(manual_start_error)?));
+
     if std::env::args_os()
         .nth(1)
         .is_some_and(|command| command == "etcd")
     {
         return prepare_serve_job();
     }
+
     let parsed = cli::command()
         .try_get_matches()
         .and_then(|matches| Cli::from_arg_matches(&matches));
@@ -109,10 +112,12 @@ fn prepare_serve_job() -> Result<Job, Exit> {
     if std::env::var_os(super::EXAMINE_VARIABLE).is_some() {
         return Ok(Job::Examine(settings));
     }
+
     node::raise_file_limit();
     crate::sys::kernel::keep_freed_memory(SPARE_HEAP_BYTES);
     // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
+
     cli::advice::set_subject(cli::advice::Subject::Device(
         options.device.clone(),
         options.replica.clone(),
@@ -123,6 +128,7 @@ fn prepare_serve_job() -> Result<Job, Exit> {
             warn(warning);
         }
     }
+
     let target = Target {
         device: options.device,
         number: number_of(&state.volume.0),

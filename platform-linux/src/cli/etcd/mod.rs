@@ -61,6 +61,7 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
         mut notes,
         origins: taken,
     } = sources::join(words, variables)?;
+
     let command = Args::augment_args(clap::Command::new("etcd").no_binary_name(true));
     let args = command
         .try_get_matches_from(words)
@@ -75,6 +76,7 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
         [] => why,
         taken => with_origins(why, taken),
     })?;
+
     notes.extend(args.gateway.notes());
     Ok(Parsed {
         options: args.mount.options(),
@@ -129,6 +131,7 @@ pub(super) fn check_gateway_files(
         .stdin(Stdio::null())
         .output()
         .map_err(|error| cannot_start(&error))?;
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         let examined: Result<Option<access::Certificates>, Problem> = serde_json::from_slice(&output.stdout)
@@ -201,21 +204,25 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
         origins: taken,
     } = parse(words, &std::env::vars_os().collect::<Vec<_>>())
         .map_err(|why| Exit::Usage.because(file.locate(why)))?;
+
     if !taken.is_empty() {
         gateway_support::log(format_args!("options are taken from {}", taken.join(", ")));
     }
     for note in &notes {
         gateway_support::warn(note);
     }
+
     options.gateway_settings = Some(compared::changed_settings(&settings));
     options.client_addr = options
         .server_addr
         .and_then(|own| compared::client_addr(&settings, own.ip()));
+
     let prepared = node::prepare(options).map_err(refused)?;
     let is_voter = prepared.setup.options.is_voter();
     if is_voter {
         examine_device(&prepared.setup).map_err(refused)?;
     }
+
     let program = gateway_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))
         .map_err(|why| Exit::Failed.because(why))?;
     // Start the gateway first, so that a bad port or certificate fails before any election.
@@ -228,6 +235,7 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
                 .into(),
         },
     })?;
+
     let outcome = if is_voter {
         node::run(prepared, Some(gateway.clone()), None)
     } else {

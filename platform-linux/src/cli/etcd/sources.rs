@@ -130,7 +130,7 @@ pub(in crate::cli) fn mentions_restriction(text: &str) -> bool {
 }
 
 fn means_default(name: &str, value: &OsStr) -> bool {
-    value.is_empty() || value == "0" && ZERO_IS_DEFAULT.contains(&name)
+    value.is_empty() || (value == "0" && ZERO_IS_DEFAULT.contains(&name))
 }
 
 fn is_equivalent(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
@@ -156,6 +156,7 @@ pub(in crate::cli) fn join(
         joined: Joined::default(),
     };
     let rest = joiner.take_arguments(words)?;
+
     let (file, variables): (Vec<_>, Vec<_>) = variables
         .iter()
         .filter_map(of_variable)
@@ -163,13 +164,16 @@ pub(in crate::cli) fn join(
     for given in file {
         joiner.take(given)?;
     }
+
     let file = joiner.chosen.get(CONFIG_FILE).map(|file| file.value.clone());
     if let Some(path) = &file {
         joiner.take_file(path.as_ref())?;
     }
+
     for given in variables {
         joiner.take(given)?;
     }
+
     joiner.joined.words.extend_from_slice(rest);
     joiner.finish()
 }
@@ -205,6 +209,7 @@ impl Joiner {
                 }
                 _ => return Err(format!("--{name} requires a value").into()),
             };
+
             let given = GivenOption {
                 name: name.to_owned(),
                 value: value.to_owned(),
@@ -249,6 +254,7 @@ impl Joiner {
                 )
             });
         }
+
         self.joined
             .words
             .retain(|word| is_list || option_name(word) != Some(name));
@@ -260,6 +266,7 @@ impl Joiner {
     fn take_file(&mut self, path: &Path) -> Result<(), Problem> {
         let keys = config_file::read(path)?;
         let earlier_origins = self.joined.origins.len();
+
         for (index, key) in keys.iter().enumerate() {
             // As in etcd, the last of two equal keys counts, unless that could open a port or lift a restriction.
             let is_overridable = !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
@@ -270,6 +277,7 @@ impl Joiner {
             {
                 continue;
             }
+
             let label = format!("{} ({}:{})", printable(&key.option), path.display(), key.line);
             if key.in_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
                 return Err(Problem::new(
@@ -283,6 +291,7 @@ impl Joiner {
                 label,
             })?;
         }
+
         // The file stands for all its keys.
         self.joined.origins.truncate(earlier_origins);
         self.joined.origins.push(path.display().to_string());
@@ -301,6 +310,7 @@ impl Joiner {
             }
             return Ok(());
         };
+
         let name = option.get_long().unwrap_or_default().to_owned();
         let label = &given.label;
         match self.chosen.get(&name) {
@@ -335,6 +345,7 @@ impl Joiner {
 
     fn finish(mut self) -> Result<Joined, Problem> {
         let has_certificate = self.chosen.contains_key("cert-file");
+
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for GivenOption { name, value, label } in self.ignored.iter().filter(|given| !given.value.is_empty())
@@ -347,6 +358,7 @@ impl Joiner {
             }
             reasons.extend(ignored::reason_ignored(name).filter(|reason| !reasons.contains(reason)));
         }
+
         if !labels.is_empty() {
             let reasons: String = reasons.iter().map(|reason| format!("; {reason}")).collect();
             self.joined.notes.push(

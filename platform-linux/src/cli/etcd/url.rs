@@ -63,10 +63,10 @@ impl Url {
         let (Some(own), Some(theirs)) = (self.addr(), other.addr()) else {
             return self.path().is_some() && self.path() == other.path();
         };
-        let has_family = own.is_ipv4() == theirs.is_ipv4() || own.is_ipv6() && is_dual_stack;
+        let has_family = own.is_ipv4() == theirs.is_ipv4() || (own.is_ipv6() && is_dual_stack);
         own.port() != 0
             && own.port() == theirs.port()
-            && (own == theirs || own.ip().is_unspecified() && has_family)
+            && (own == theirs || (own.ip().is_unspecified() && has_family))
     }
 
     /// The address, unless the host is a name that must be looked up.
@@ -91,6 +91,7 @@ impl FromStr for Url {
         let &(_, scheme) = known.ok_or_else(|| {
             format!("expected a URL that begins with http://, https:// or unix://, {EXAMPLE}")
         })?;
+
         if matches!(scheme, Scheme::Unix | Scheme::Unixs) {
             let url = Self {
                 scheme,
@@ -101,6 +102,7 @@ impl FromStr for Url {
                 .then_some(url)
                 .ok_or_else(|| "expected a path, as in unix:///run/etcd.sock".to_owned());
         }
+
         let rest = rest.to_ascii_lowercase();
         let rest = rest.trim_end_matches('/');
         let is_name = |host: &str| {
@@ -111,6 +113,7 @@ impl FromStr for Url {
             let (host, port) = rest.rsplit_once(':').filter(|(host, _)| is_name(host))?;
             Some((host.to_owned(), port.parse().ok()?))
         };
+
         let numbered = rest
             .parse()
             .ok()

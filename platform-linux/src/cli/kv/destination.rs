@@ -50,6 +50,7 @@ impl Destination {
             let stdout = io::stdout().as_fd().try_clone_to_owned()?.into();
             return close_to_others(&stdout).map(|()| Self::Stdout(stdout));
         };
+
         // Replace the target of a symlink, not the link.
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
         if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
@@ -65,6 +66,7 @@ impl Destination {
                 "the output file is a volume, a replica or a witness: choose another file",
             ));
         }
+
         let mut builder = tempfile::Builder::new();
         let file = builder
             .prefix("ostrakon-export.part-")

@@ -54,6 +54,7 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
         CommandError::failed(&format!("cannot write to {}", name.display()), &error)
     })?;
     let mut writer = Writer::new(BufWriter::with_capacity(WRITE_BYTES, destination));
+
     let salvaged = if args.salvage && args.revision.is_none() {
         let volume = args.volume.open()?;
         // Before the scan, because a resync may end meanwhile.
@@ -68,12 +69,14 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
             (args.reading).with_store(&args.volume, |store| export_from_leader(args, store, &mut writer))?
         }
     };
+
     let gaps = Gaps {
         may_be_out_of_date: doubt.is_some(),
         ..gaps
     };
     let written = writer.finish(gaps).and_then(|out| Ok(out.into_inner()?));
     written.and_then(Destination::commit).map_err(failed)?;
+
     if let Some(doubt) = doubt {
         eprintln!(
             "ostrakon: {doubt}, so the export may lack recent changes. Export the other host's replica too"
@@ -126,10 +129,12 @@ fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Re
         }
         read => read?,
     };
+
     let past_lease = match args.revision {
         Some(_) => first_lease(store, range)?,
         None => None,
     };
+
     for part in store.send(&Request::of(&[Op::Range(range)])) {
         match part? {
             // The revision is fixed now, so a lease that the list lacks has ended since.
@@ -156,6 +161,7 @@ fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Re
             _ => {}
         }
     }
+
     Ok(Gaps {
         lost_blocks: lost.len() as u64,
         has_unfinished_import,
@@ -206,6 +212,7 @@ fn users_on_device(volume: &Volume) -> Result<(Users, bool), CommandError> {
     {
         return Ok((Users::default(), true));
     }
+
     let volume = volume.open()?;
     let salvage = Salvage::scan(Source::open(&volume)?, &mut progress::of("pages checked"))?;
     let loss = salvage.lost_users();
@@ -230,6 +237,7 @@ fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<Gaps>, C
         }
         scanned => scanned?,
     };
+
     for flaw in salvage.lost_blocks() {
         eprintln!(
             "ostrakon: block {} is corrupt, and was skipped: {}",
@@ -239,6 +247,7 @@ fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<Gaps>, C
     for loss in salvage.lost_keys().chain(salvage.lost_users()) {
         eprintln!("ostrakon: not exported: {loss}");
     }
+
     salvage.write(writer, failed)?;
     Ok(Some(salvage.gaps()?))
 }

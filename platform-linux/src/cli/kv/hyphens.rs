@@ -23,6 +23,7 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
     {
         return Ok(());
     }
+
     let mut command = root;
     let mut rest = arguments;
     while let Some(inner) = rest.first().and_then(|word| command.find_subcommand(word)) {
@@ -32,6 +33,7 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
     if rest.len() <= 1 || command.has_subcommands() {
         return Ok(());
     }
+
     let remedy = match command.get_name() {
         "txn" => "For a value that begins with a hyphen, use put-stdin",
         "lock" => "A lock name cannot begin with a hyphen",
@@ -54,6 +56,7 @@ pub(super) fn value_from_input() -> Result<Vec<u8>, CommandError> {
     let Some(option) = option else {
         return read_value();
     };
+
     let ambiguity = format!(
         "{} was parsed as an option, and standard input has no value. {REMEDY}",
         printable(option.as_encoded_bytes())

@@ -79,6 +79,7 @@ pub(super) fn get(args: &Get) -> Result<Exit, CommandError> {
         detail,
         ..Range::of(keys)
     };
+
     let summary = args
         .reading
         .execute(&args.target, &Request::of(&[Op::Range(range)]), style)?;
@@ -109,6 +110,7 @@ pub(super) fn put(args: &Put) -> Result<Exit, CommandError> {
         Some(value) => value.as_bytes().to_vec(),
         None => value_from_input()?,
     };
+
     let put = Op::Put {
         key: args.key.as_bytes(),
         value: &value,
@@ -165,6 +167,7 @@ pub(super) fn watch(args: &Watch) -> Result<Exit, CommandError> {
     };
     args.target.volume.check(&Request::Watch(watch))?;
     let session = args.target.volume.join()?;
+
     let mut output = Output::new(args.target.json, Style::Changes);
     let mut changes = 0;
     for part in session.send(&Request::Watch(watch)) {

@@ -118,6 +118,7 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandE
     for part in session.send_extension(&Extension::Grant { id, time_ms }) {
         output.print(&part?)?;
     }
+
     if output.finish()?.has_failed_compare {
         Err(CommandError::Because(
             Exit::Refused,
@@ -132,6 +133,7 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandE
 fn keep_alive(One { target, id }: &One) -> Result<Exit, CommandError> {
     let session = target.volume.join()?;
     let pause = (Duration::from_millis(session.keep_alive(*id)?.time_ms) / RENEWALS).min(PAUSE_MAX);
+
     loop {
         std::thread::sleep(pause);
         match session.keep_alive(*id) {

@@ -18,6 +18,7 @@ pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(),
         Request::Watch(watch) => return check_length(watch.keys.longest_bytes(), layout),
         Request::Control(_) => return Ok(()),
     };
+
     for (count, option) in [
         (compares.len(), "--if"),
         (then.len(), "--then"),
@@ -26,6 +27,7 @@ pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(),
         check_limit(Limit::List, count, layout)
             .map_err(|why| format!("found {option} {count} times, {why}"))?;
     }
+
     for compare in compares {
         check_length(compare.keys.longest_bytes(), layout)?;
     }

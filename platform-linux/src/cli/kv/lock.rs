@@ -132,6 +132,7 @@ pub(in crate::cli) fn run(args: &Args) -> ExitCode {
 fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     args.volume
         .check(&Request::of(&[Op::put(args.name.as_encoded_bytes(), b"")]))?;
+
     let signal_target = SignalTarget::default();
     let receiver = signal_target.clone();
     let session = args.volume.join_with(move |signal| receiver.forward(signal))?;
@@ -152,8 +153,10 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
         tenure,
         until,
     };
+
     let ended = run_program(&session, args, held, prepared, &signal_target);
     *signal_target.slot() = Program::Ended;
+
     // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
     if !matches!(ended, Ok(Err(_)))
         && let Err(error) = lock.release(&session)
@@ -162,6 +165,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
             "cannot release the lock, so it stays held until it expires: {error}"
         ));
     }
+
     let program = args.program[0].display();
     match ended.map_err(|error| CommandError::failed(&format!("cannot run {program}"), &error))? {
         Ok(ending) => Ok(ending.exit_code().into()),
@@ -183,6 +187,7 @@ fn acquire(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lo
     );
     let key = args.name.as_bytes();
     let value = value.as_bytes();
+
     loop {
         let lock = match store.try_lock(key, value, tenure)? {
             Some(lock) => lock,
@@ -302,6 +307,7 @@ fn supervise(
             Err(_) => {}
         }
     }
+
     Ok(Err(format!(
         "its lock was not confirmed within {} ms, and could expire. A lock with a longer lease (--lease-ms) survives a longer failover",
         tenure.safe_time().as_millis_ceil()

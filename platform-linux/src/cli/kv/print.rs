@@ -101,6 +101,7 @@ impl Output {
                 _ => text_of(part, self.style).map_or(Ok(()), |line| writeln!(self.out, "{line}"))?,
             }
         }
+
         match part {
             // The watch has caught up, so the next part may take long.
             Part::Through(_) => self.out.flush(),
@@ -116,7 +117,7 @@ impl Output {
     }
 }
 
-/// A lease ID in hexadecimal. The ID of a mount-bound lease is too large for a JSON number.
+/// The text output for a part. `None` if this style does not show it.
 fn text_of(part: &Part, style: Style) -> Option<String> {
     Some(match (style, part) {
         (Style::Value, Part::Entry(_, entry)) => printable(&entry.value),
@@ -203,6 +204,7 @@ fn entry_json(role: Role, entry: &Entry, has_value: bool) -> Value {
     if has_value {
         set_bytes(&mut object, "value", &entry.value);
     }
+
     object["created"] = entry.created.into();
     object["modified"] = entry.modified.into();
     object["version"] = entry.version.into();

@@ -133,6 +133,7 @@ impl Volume {
         let (sender, result) = mpsc::channel();
         let started = std::thread::Builder::new().spawn(move || sender.send(read(&device)).is_ok());
         started.map_err(|error| CommandError::failed("cannot start a thread", &error))?;
+
         let late = |_| {
             let device = self.device.display();
             let time = self.timeout_ms;
@@ -179,9 +180,11 @@ impl Volume {
     fn connect(&self, intercept: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, CommandError> {
         // Fail early if the volume has no store that can be served: there may be no leader to report that.
         self.layout()?.map(require_served).transpose()?;
+
         let timeout = Duration::from_millis(self.timeout_ms);
         let connection = self.with_timeout(move |device| Connection::open_with_timeout(device, timeout))?;
         let session = Session(Arc::new(connection));
+
         let listens = handle_signals(session.share(), intercept);
         listens.map_err(|error| CommandError::failed("cannot install signal handlers", &error))?;
         Ok(session)
@@ -224,6 +227,7 @@ fn handle_signals(
     if !node::ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
     }
+
     let handler = move || {
         if let Some(signal) = signals.forever().find(|&signal| !intercept(signal)) {
             connection.close();
@@ -327,6 +331,7 @@ pub(super) fn read_value() -> Result<Vec<u8>, CommandError> {
         .take(LARGE_REQUEST_BYTES_LIMIT as u64)
         .read_to_end(&mut value);
     read.map_err(|error| CommandError::failed("cannot read the value from standard input", &error))?;
+
     if value.is_empty() {
         let why = "standard input is empty, expected a value, so nothing was changed. To store an empty value, \
             pass \"\" as an argument";

@@ -87,10 +87,12 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
     let lease = args.lease.unwrap_or_default();
+
     // Reject an invalid operation before blocking on stdin.
     operations(then, &[], lease)
         .and(operations(otherwise, &[], lease))
         .map_err(wrong)?;
+
     let reads_stdin = then.iter().chain(otherwise).any(|words| words[0] == "put-stdin");
     let input = if reads_stdin { read_value()? } else { Vec::new() };
     let request = Request::Txn {
@@ -154,5 +156,6 @@ fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8], lease: LeaseId) ->
             printable(words.join(&b' '))
         )),
     };
+
     list.iter().map(|option| operation(byte_slices(option))).collect()
 }

@@ -17,6 +17,7 @@ impl Users {
                 Ok(_) | Err(Error::Store(Failure::Malformed)) => return Ok(Self::default()),
                 Err(error) => return Err(error),
             };
+
             let directory = store.private(USERS_SLOT)?;
             if store.status()?.private_version == status.private_version {
                 return Ok(Self {

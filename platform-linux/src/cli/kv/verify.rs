@@ -80,6 +80,7 @@ impl Args {
             }
             self.print(&object, &format!("damaged  block {block}: {part}"))?;
         }
+
         for loss in losses {
             let mut object = json!({ "type": "lost", "message": loss.to_string() });
             if let Loss::Value(key) = loss {
@@ -164,6 +165,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     if let Some(why) = volume.inconsistency() {
         return Ok(Exit::Failed.because(why));
     }
+
     let mut source = Source::open(&volume)?;
     let mut skipped = "";
     let (pages, flaws, replayed) = match online::verify(&source, &mut progress::of("pages checked"))? {
@@ -178,6 +180,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             (pages, flaws, Replayed::default())
         }
     };
+
     let damaged = flaws.len();
     let doubt = volume.currency(advice::witness().as_deref()).doubt();
     let (exit, verdict) = match damaged {
@@ -228,6 +231,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             ),
         ),
     };
+
     let mut object =
         json!({ "type": "verified", "pages": pages, "damaged": damaged, "is_current": doubt.is_none() });
     note_import(&mut object, replayed.has_unfinished_import);
@@ -284,6 +288,7 @@ pub(super) fn repair(
     } else {
         verdict.to_owned()
     };
+
     let mut object = json!({ "type": "repaired", "was_damaged": was_damaged, "has_lost": has_lost });
     note_import(&mut object, has_unfinished_import);
     let _ = args.print(&object, &message);

@@ -157,6 +157,7 @@ pub(super) fn check_empty_store(
     for spooled in index.by_key() {
         estimate.add(spooled?);
     }
+
     let needed = estimate.usage_bytes(layout);
     let quota = layout.capacity_bytes();
     if needed <= quota {
@@ -193,6 +194,7 @@ impl OverQuota {
             Err(Error::Store(Failure::Malformed)) => return Err(refused(self.refusal.clone())),
             other => other?,
         }
+
         let verb = if self.is_exact { "will" } else { "may" };
         log_error(format_args!(
             "the keys need {} KiB, and the quota is {} KiB. They are restored, but the store {verb} refuse \
@@ -233,6 +235,7 @@ pub(super) fn check_beside_keys(
     let mut next = stored.next().transpose()?;
     let mut new = SpaceEstimate::default();
     let mut has_others = false;
+
     for spooled in index.by_key() {
         let spooled = spooled?;
         while next.as_ref().is_some_and(|entry| entry.key < spooled.key) {
@@ -246,10 +249,12 @@ pub(super) fn check_beside_keys(
         }
     }
     drop(stored);
+
     if !has_others && next.is_none() {
         // The store will have just these keys, and they fit into an empty one.
         return Ok(false);
     }
+
     let usage = store.usage()?;
     let kept = if layout.has_elastic_history() {
         usage.used_bytes

@@ -113,6 +113,7 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Co
         }
         _ => failed(error),
     };
+
     loop {
         match Copied::read(records, &mut buffer).map_err(broken)? {
             Copied::Key {

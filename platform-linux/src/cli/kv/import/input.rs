@@ -133,6 +133,7 @@ pub(super) fn read(args: &Args, size: StoreSize) -> Result<Content, CommandError
         leases: Leases::new(),
         checksum: 0,
     };
+
     let (origin, running_etcd) = match args.source.from_etcd {
         Some(_) => etcd::read_running(&mut input).map(|(origin, etcd)| (origin, Some(etcd)))?,
         None => (read_file(args, &mut input)?, None),
@@ -167,6 +168,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     };
     let unreadable = |error| CommandError::failed(&name, &error);
     let file = file.map_err(unreadable)?;
+
     let mut head = Vec::new();
     (&file)
         .take(HEAD_BYTES)
@@ -176,6 +178,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
         let why = format!("{name} is compressed: run `{unpack} FILE | ostrakon kv import DEVICE`");
         return Err(CommandError::Because(Exit::Failed, why));
     }
+
     let has_end = file.metadata().map_err(unreadable)?.is_file();
     if head.get(SNAPSHOT_MAGIC_AT..) == Some(SNAPSHOT_MAGIC) {
         let is_whole = has_end && (&file).stream_position().map_err(unreadable)? == HEAD_BYTES;
@@ -188,6 +191,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
             input,
         );
     }
+
     input.repeats = (!has_end).then(Repeats::new);
     let mut stop = None;
     let origin = reader::read(BufReader::with_capacity(READ_BYTES, head.chain(file)), |item| {

@@ -107,6 +107,7 @@ fn load(
     let bytes_max = layout.request_bytes().min(BATCH_BYTES);
     let puts_max = ((layout.capacity_bytes() / QUOTA_BYTES_PER_PUT) as usize)
         .clamp(LIST_LENGTH_MAX, layout.list_length());
+
     let mut loader = Loader {
         store,
         layout,
@@ -116,6 +117,7 @@ fn load(
         granted,
         leased_keys: LeasedKeys::default(),
     };
+
     let mut group = Group::default();
     let mut value_of = values.reader()?;
     for (spooled, number) in index.in_order_of_puts().zip(0..) {
@@ -123,6 +125,7 @@ fn load(
         if number < done {
             continue;
         }
+
         let value = value_of(&spooled)?;
         let length = request_bytes(&spooled.key, &value);
         // A batch's condition names a key of the previous batch, whose length `group.bytes` already includes.
@@ -133,6 +136,7 @@ fn load(
             loader.send(std::mem::take(&mut group))?;
             progress(number, count);
         }
+
         group.puts += 1;
         group.bytes += length;
         match group
@@ -147,8 +151,11 @@ fn load(
             }),
         }
     }
+
     loader.send(group)?;
     loader.drain()?;
+
+    // What remains are the leases that no imported key has.
     let leases: Vec<_> = std::mem::take(&mut loader.leases).into_iter().collect();
     for some in leases.chunks(GRANTS_AT_ONCE) {
         loader.grant(some)?;
@@ -184,6 +191,7 @@ impl Loader<'_> {
         let store = self.store;
         self.grant(&due)?;
         self.drain()?;
+
         for batch in batches {
             *self.leased_keys.counts.entry(batch.lease).or_default() += batch.pairs.len() as u64;
             let before: Option<Compare<'_>> =
@@ -247,10 +255,12 @@ impl Loader<'_> {
             Err(Error::Store(Failure::Full)) => self.drain()?,
             result => return result,
         }
+
         if !self.layout.has_elastic_history() {
             let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
             wait(self.store.send(&Request::Control(compact)))?;
         }
+
         match request() {
             Err(Error::Store(Failure::Full)) if self.may_use_reserve => match self.store.use_reserve() {
                 // Firmware and older formats have no reserve.

@@ -74,6 +74,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     args.source
         .check()
         .map_err(|why| CommandError::Because(Exit::Usage, why))?;
+
     let volume = &args.target.volume;
     let size = StoreSize {
         layout: require_served(volume.layout()?.ok_or(Error::Store(Failure::NoStore))?)?,
@@ -115,6 +116,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
         .chain(lost_keys)
         .chain(lacks_changes)
         .collect();
+
     for gap in &gaps {
         log_error(gap);
     }

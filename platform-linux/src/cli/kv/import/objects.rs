@@ -32,6 +32,7 @@ pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json
         allowance: &allowance,
     };
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(input));
+
     // `end` consumes only whitespace.
     while let Err(error) = json.end() {
         if error.is_io() {
@@ -121,6 +122,7 @@ impl<'de> Visitor<'de> for Objects<'_> {
                 return Err(A::Error::custom(why));
             }
         }
+
         if ["key", "key_hex", "ttl_ms"]
             .iter()
             .any(|name| object.contains_key(*name))

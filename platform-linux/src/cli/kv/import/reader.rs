@@ -87,6 +87,7 @@ pub(super) fn read(
         (Category::Syntax, _) => format!("invalid JSON: {error}. {ENCODINGS}"),
         (Category::Data | Category::Io, _) => error.to_string(),
     })?;
+
     match stage {
         Stage::Start => Err(format!("the input is empty; {KINDS}")),
         Stage::Users(..) | Stage::Export(_) => {
@@ -162,6 +163,7 @@ fn step(
                     "{KINDS}; found a different etcdctl response, with \"{name}\""
                 ));
             }
+
             let found = std::mem::take(keys);
             let counted = object["count"].as_u64().unwrap_or(0);
             if object["more"] == true || (found == 0 && counted > 0) {
@@ -170,6 +172,7 @@ fn step(
                      --count-only"
                 ));
             }
+
             origin.revision = origin.revision.max(object["header"]["revision"].as_u64());
         }
         Stage::Plain(_) if has("crc32c") => {

@@ -48,6 +48,7 @@ impl Repeats {
         } else {
             weight << self.sample_bits
         };
+
         if !is_recent && hash.leading_zeros() < self.sample_bits {
             return Ok(());
         } else if !is_recent && self.sample.insert(hash) {
@@ -59,6 +60,7 @@ impl Repeats {
             }
             return Ok(());
         }
+
         self.count += 1;
         self.allowance = self.allowance.checked_sub(weight).ok_or_else(|| {
             format!(

@@ -23,6 +23,7 @@ pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
             REVISION_MAX - GAP
         )));
     }
+
     log_error(
         "cannot derive a revision above the input's from this host's clock, so restoring the same input \
          again may repeat fencing tokens. Check `date`",
