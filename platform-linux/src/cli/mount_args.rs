@@ -262,6 +262,7 @@ fn parse_must_reach(text: &str) -> Result<IpAddr, String> {
             "expected an IP address without a port, as in 10.0.0.254; host names are not accepted".to_owned(),
         );
     };
+
     let is_for_many = match ip {
         IpAddr::V4(ip) => ip.is_broadcast(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

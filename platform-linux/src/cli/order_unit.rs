@@ -50,6 +50,7 @@ fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
     let Some(Ok(configured)) = subject.map(|subject| Configured::resolve(subject.as_ref())) else {
         return Ok(());
     };
+
     let replica = (option_value(arguments, "--copy").map(PathBuf::from)).or_else(|| configured.replica());
     let mounts: BTreeSet<String> = (replica.iter().chain([&configured.device]))
         .flat_map(|path| mount_units(root, path))
@@ -58,6 +59,7 @@ fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
         "[Unit]\nDescription=Storage of {unit}\nBefore={unit}\nAfter=remote-fs-pre.target {}\n",
         mounts.into_iter().collect::<Vec<_>>().join(" ")
     );
+
     // systemd loads a new unit on demand, but a changed one only after a reload.
     let target = format!("ostrakon-storage-{:016x}.target", fnv1a(text.as_bytes()));
     let file = root.path(RUNTIME_UNITS).join(&target);
@@ -67,6 +69,7 @@ fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
             .and_then(|()| std::fs::set_permissions(&file, readable))
             .map_err(|error| format!("{}: {error}", file.display()))?;
     }
+
     // Without a replica, the node cannot start before its storage. So it waits, up to the query's timeout.
     if replica.is_none() && root.query("systemctl", &["start", &target]).is_ok() {
         return Ok(());

@@ -61,6 +61,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             .map_err(|error| refusal(&device, error))?;
         "Start the nodes again"
     };
+
     Ok(print_line(&format!(
         "{name}: the cluster key is replaced, and any etcd auth tokens are revoked. {next_step}.\n\
          If you have etcd users, change their passwords too: old copies of the store contain the hashes."

@@ -35,6 +35,7 @@ pub(super) fn run(Args { device }: &Args) -> Exit {
              or multipath device that you will mount"
         ));
     }
+
     // Drop the page cache, which may hold a superblock from before another host's failed unmount.
     let no_volume = Path::new("");
     let purged = disk.purge(no_volume);

@@ -70,6 +70,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             "{device} has no seats, because it was formatted without --no-fence"
         )));
     };
+
     let holder = SeatHolder::new(machine::host_id(), args.server_addr);
     let old = owners[seat.index() as usize];
     let new = SeatOwner::Host(holder);
@@ -86,6 +87,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     } else if !args.old_host_is_off {
         return Err(Exit::Refused.because(who_must_be_off(&volume, seat, old).map_err(failed)?));
     }
+
     // Exclude this host's offline tools, and any local voter that uses the seat or the address.
     if !volume.device().hold(Hold::Shared).is_ok_and(|is_held| is_held) {
         return Err(
@@ -102,6 +104,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             ))
         })?;
     let _port = hold_port(args.server_addr).map_err(|why| Exit::from(why.cause).because(why.why))?;
+
     // Let the old host's in-flight writes land before reading the seat again.
     std::thread::sleep(Duration::from_millis(args.io_timeout_ms));
     volume.reread().map_err(|error| failed(error.into()))?;
@@ -115,6 +118,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             old.addr
         )));
     }
+
     seats
         .hand_over(seat, holder, &mut write_durably)
         .map_err(failed)?;

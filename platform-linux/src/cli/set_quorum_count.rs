@@ -36,6 +36,7 @@ pub(super) fn run(args: &Args) -> Exit {
             return exit;
         }
     }
+
     match change::quorum_count(&args.device, args.count) {
         Ok(before) => print_line(&format!(
             "{}: quorum count changed from {before} to {}",

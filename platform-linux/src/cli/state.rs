@@ -56,6 +56,7 @@ fn export(device: &Path, output: Option<&Path>) -> Result<Exit, Exit> {
             Exit::Usage.because("the export is binary: redirect standard output, or add --output FILE")
         );
     }
+
     let volume = Volume::open(device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
     let state = state::read_state(&volume)
         .map_err(|problem| Exit::Failed.because(format_args!("{}: {problem}", device.display())))?
@@ -65,6 +66,7 @@ fn export(device: &Path, output: Option<&Path>) -> Result<Exit, Exit> {
                 device.display()
             ))
         })?;
+
     let written = Destination::open(output, device).and_then(|mut destination| {
         destination.write_all(&file::encode(&state))?;
         destination.commit()
@@ -78,6 +80,7 @@ fn export(device: &Path, output: Option<&Path>) -> Result<Exit, Exit> {
 fn import(device: &Path, input: Option<&Path>, replaces: bool) -> Result<Exit, Exit> {
     // Report a wrong device before waiting for the input.
     Volume::open(device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
+
     let decoded = match input.filter(|path| path.as_os_str() != "-") {
         Some(path) => File::open(path)
             .map_err(|error| error.to_string())
@@ -86,6 +89,7 @@ fn import(device: &Path, input: Option<&Path>, replaces: bool) -> Result<Exit, E
     };
     let name = input.unwrap_or("standard input".as_ref()).display();
     let state = decoded.map_err(|why| Exit::Failed.because(format_args!("{name}: {why}")))?;
+
     state::import(device, &state, replaces, &mut write_durably).map_err(|error| match error {
         ImportError::Change(error) => refusal(device, error),
         ImportError::Refused(why) => Exit::Refused.because(format_args!("{}: {why}", device.display())),

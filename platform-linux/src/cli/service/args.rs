@@ -232,16 +232,19 @@ impl Args {
                 );
             }
         };
+
         let given = self.timeouts();
         let usual = Health::default();
         let stop_time = match &launch {
             Launch::Ocf(ocf) => ocf.timeouts.stop,
             Launch::Exec | Launch::Unit(_) => given.stop,
         };
+
         let mut addresses = self.address.clone();
         for address in &mut addresses {
             address.carrier_delay = Duration::from_millis(self.carrier_delay_ms);
         }
+
         Ok(Service {
             filesystems: self.filesystem.clone(),
             addresses,

@@ -52,10 +52,12 @@ impl Cluster {
                 let volume = Volume::open(&device, Access::Read).ok()?;
                 volume.state().geometry.has_seats().then_some(false)
             });
+
         let orders = Orders::default();
         let listens = node::handle_signals(orders.clone(), false, None, None);
         listens
             .map_err(|error| Exit::Failed.because(format_args!("cannot install signal handlers: {error}")))?;
+
         Ok(Self {
             name: argument.display().to_string(),
             device,

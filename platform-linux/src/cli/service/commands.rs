@@ -98,6 +98,7 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
             cluster.name
         )));
     }
+
     let is_replicated = cluster.open_for_control()?.mirror().is_some();
     let wait_limit = Duration::from_millis(common.wait_ms);
     let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
@@ -111,6 +112,7 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
         })?;
         finish(&cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
     };
+
     match command {
         Command::Move { host, force, .. } => {
             let unclean_stop = if *force {
@@ -147,7 +149,7 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
     let printed = show::print_text(&health.text());
     outcome.map(|()| printed).map_err(|(exit, why)| {
         // A service command that was accepted but timed out stays in effect, so do not report "down".
-        let is_down = !(health.has_responded() || cluster.has_service() && exit == Exit::Failed);
+        let is_down = !(health.has_responded() || (cluster.has_service() && exit == Exit::Failed));
         if is_down { Exit::Down } else { exit }.because(printable(why))
     })
 }
@@ -212,6 +214,7 @@ fn await_saving(bulletin: &Bulletin) -> Step {
     if hosts.clone().any(is_behind) {
         return Progress::Wait;
     }
+
     let Some(host) = hosts.find(|host| host.saving == Saving::Failed) else {
         return Progress::Done(Ok(()));
     };
@@ -254,6 +257,7 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_connected: bool)
             return Progress::Done(Err((Exit::Failed, why)));
         }
     };
+
     let has_noticed = if on {
         matches!(host.obstacle, Some(Obstacle::Standby | Obstacle::NoLink(_)))
             && host.activity == Activity::Idle
@@ -262,7 +266,7 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_connected: bool)
     };
     let can_run =
         bulletin.hosts.values().any(|host| host.obstacle.is_none()) && bulletin.mounted_by_hand().is_none();
-    if bulletin.directives.maintenance || has_noticed && (bulletin.works() || !can_run) {
+    if bulletin.directives.maintenance || (has_noticed && (bulletin.works() || !can_run)) {
         Progress::Done(Ok(()))
     } else {
         Progress::Wait

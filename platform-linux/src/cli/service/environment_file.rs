@@ -40,13 +40,15 @@ impl EnvironmentFile {
             let is_comment = rest
                 .trim_start_matches([' ', '\t', '\u{feff}'])
                 .starts_with(['#', ';']);
-            let name_bytes = rest.find(|letter| LINE_ENDS.contains(&letter) || letter == '=' && !is_comment);
+            let name_bytes =
+                rest.find(|letter| LINE_ENDS.contains(&letter) || (letter == '=' && !is_comment));
             let (name, tail) = rest.split_at(name_bytes.unwrap_or(rest.len()));
             let name = name.trim_matches(WHITESPACE);
             let mut letters = tail.chars();
             let assigned = (letters.next() == Some('=')).then(|| value(&mut letters));
             let entry: &str;
             (entry, rest) = rest.split_at(rest.len() - letters.as_str().len());
+
             let is_invalid = has_invalid_bytes && !is_comment && entry.contains(char::REPLACEMENT_CHARACTER);
             if is_invalid || entry.contains('\0') {
                 return Err(format!(
@@ -81,6 +83,7 @@ impl EnvironmentFile {
                 text: entry.to_owned(),
                 message: why.after(format_args!("{}:{line}: ", path.display())),
             }));
+
             continues_comment = is_comment && entry.ends_with("\\\n");
             line += entry.matches('\n').count();
         }

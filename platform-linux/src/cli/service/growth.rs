@@ -69,12 +69,14 @@ pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, E
     // Only a user who may write the volume may grow it. If the witness is lost, this is the replica.
     DeviceFile::open(volume.device().path(), Access::ReadWrite)
         .map_err(|error| Exit::Failed.because(error))?;
+
     let mut coordinator = Coordinator {
         volume,
         cluster: &cluster,
         request,
         has_sent_commit: false,
     };
+
     let fail = |exit: Exit, why: &str| Err(exit.because(printable(format!("{}: {why}", device.display()))));
     for _ in 0..ATTEMPTS_MAX {
         let Err(end) = coordinator.attempt();
@@ -155,6 +157,7 @@ impl Coordinator<'_> {
     fn attempt(&mut self) -> Result<std::convert::Infallible, AttemptEnd> {
         let is_replicated = self.volume.mirror().is_some();
         self.await_voters()?;
+
         let sizes = self.run_step(GrowthStep::Measure)?;
         let smallest = sizes.iter().map(|size| size.1).min().unwrap_or(0);
         let goal = GrowthGoal {
@@ -166,21 +169,25 @@ impl Coordinator<'_> {
         } else {
             None
         };
+
         // Replicas may differ in size, as long as the smaller one has space to grow into.
         let needed = match (self.run_step(GrowthStep::Plan(goal)), uneven) {
             (Err(AttemptEnd::Reached(_)), Some(refusal)) => return Err(refusal),
             (_, Some(refusal)) if !is_replicated => return Err(refusal),
             (planned, _) => planned?.first().ok_or(AttemptEnd::LeaderLost)?.1,
         };
+
         if is_replicated {
             replicas::await_running_resync(self.cluster, self.request.step_timeout).map_err(|why| {
                 AttemptEnd::Refused(format!("growing the store needs both replicas in sync: {why}"))
             })?;
         }
+
         // A file gets the size that was asked for, unless the store would leave much of it unused.
         let blocks = goal.blocks.min(needed + GROWTH_STEP_BLOCKS);
         self.run_step(GrowthStep::Check(blocks))?;
         self.run_step(GrowthStep::Allocate(blocks))?;
+
         self.has_sent_commit = true;
         self.run_step(GrowthStep::Commit(goal))?;
         Err(AttemptEnd::LeaderLost)
@@ -201,6 +208,7 @@ impl Coordinator<'_> {
             };
             voters.iter().all(|record| has_reported(record.addr))
         };
+
         let reply = self
             .client()
             .await_roster(REPORT_TIME, is_complete)
@@ -212,6 +220,7 @@ impl Coordinator<'_> {
                     .to_owned(),
             )
         })?;
+
         if !is_complete(&roster) && self.volume.mirror().is_none() {
             log_error(
                 "a voter does not respond. It can become leader again only if its host sees the new size",
@@ -231,6 +240,7 @@ impl Coordinator<'_> {
                 || require_supported_releases(roster).is_err()
                 || participants(roster, step).all(|voter| response_to(command, voter).is_some())
         };
+
         let roster = self
             .client()
             .request_growth(command, self.request.step_timeout, is_over);
@@ -242,6 +252,7 @@ impl Coordinator<'_> {
                 "another `grow` command has taken over".to_owned(),
             ));
         }
+
         require_supported_releases(&roster)?;
         let size = |voter: &Voter| match (response_to(command, voter), roster.name_of(voter)) {
             (Some(&GrowthResponse::Blocks(blocks)), name) => Ok((name, blocks)),

@@ -35,6 +35,7 @@ pub(in crate::cli) fn describe(
         steps.push(start(options));
     }
     steps.extend(readiness(&service.health));
+
     let mut lines = vec![format!(
         "When {} is elected on {}, it will:",
         policy.node,
@@ -91,6 +92,7 @@ fn stop(options: &ProgramOptions, process: &ProcessSettings) -> String {
     if !options.has_program() {
         return "the addresses are removed".to_owned();
     }
+
     let how = match options.service.launch {
         Launch::Exec => process.stop_signal(&options.service).to_string(),
         Launch::Ocf(_) | Launch::Unit(_) => "its stop action".to_owned(),
@@ -118,6 +120,7 @@ fn health(options: &ProgramOptions) -> String {
     let monitor =
         (options.service.launch != Launch::Exec).then(|| format!("its monitor action every {interval}"));
     let all: Vec<_> = monitor.into_iter().chain(check).collect();
+
     if !all.is_empty() {
         all.join(", and ")
     } else if options.command.is_empty() {

@@ -105,6 +105,7 @@ pub(super) fn await_running_resync(cluster: &Cluster, timeout: Duration) -> Resu
     if !is_decided(&roster) {
         roster = await_resync(cluster, timeout.min(RESYNC_START_TIME), is_decided)?;
     }
+
     if is_in_sync(&roster) {
         Ok(())
     } else if is_resyncing(&roster) {

@@ -28,10 +28,12 @@ pub(super) fn set(
     if node == own {
         save_locally()?;
     }
+
     let snapshot =
         cluster.await_status(ARRIVAL_TIME, |edition| find_host(&edition.bulletin, node).is_ok())?;
     let snapshot = snapshot.unwrap_or_default();
     let host = find_host(&snapshot.bulletin, node).ok().map(|(id, _)| id);
+
     if node != own {
         match host {
             Some(host) if snapshot.extras.profiles.contains_key(&host) => {
@@ -53,6 +55,7 @@ pub(super) fn set(
             }
         }
     }
+
     show::print_line(&format!("{node} is {}on standby", if on { "" } else { "not " }));
     Ok((node.to_owned(), host.is_some()))
 }
@@ -75,6 +78,7 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
             _ => Progress::Wait,
         }
     })?;
+
     let why = match result {
         Some(Ok(())) => return Ok(()),
         Some(Err(why)) => format!("{node} cannot save the standby setting: {why}"),

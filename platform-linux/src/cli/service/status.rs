@@ -62,6 +62,7 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         files => files?.collect::<Result<_, _>>()?,
     };
+
     let names = files.iter().filter_map(|file| {
         let path = file.path();
         let name = file.file_name();
@@ -72,6 +73,7 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
         };
         Some(stem.to_owned())
     });
+
     let mut names: Vec<_> = names
         .filter(|name| !name.ends_with(".host") && !name.starts_with('.'))
         .collect();
@@ -89,6 +91,7 @@ pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
         .iter()
         .map(|name| (name, Cluster::of(Path::new(name))))
         .collect();
+
     repeat(options, || {
         let mut texts = Vec::new();
         let mut documents = serde_json::Map::new();
@@ -107,12 +110,14 @@ pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
                     exit,
                 },
             };
+
             texts.push(status.text);
             documents.insert((*name).clone(), status.document);
             if exit == Exit::Done {
                 exit = status.exit;
             }
         }
+
         if names.is_empty() {
             texts.push(format!("This host has no service file in {CONFIG_DIR}"));
         }
@@ -135,11 +140,13 @@ fn repeat(options: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit
         if printed != Exit::Done {
             return Ok(printed);
         }
+
         match options.pause {
             Some(pause) if !show::reader_is_gone() => std::thread::sleep(pause),
             _ => return Ok(status.exit),
         }
     }
+
     // Interrupted. That is how --watch ends, but a monitor that timed out must not see success.
     Ok(if options.requires_successor || options.pause.is_none() {
         Exit::Failed
@@ -158,11 +165,13 @@ fn query(cluster: &Cluster, options: StatusOptions) -> Result<Option<Status>, Ex
         waited.map_err(|why| Exit::Failed.because(why))?;
         health = cluster.health()?;
     }
+
     let lacks_successor = options.requires_successor && health.view().successors().is_empty();
     let mut text = health.text();
     if lacks_successor {
         text += "\n\nNo host is known to be able to take over";
     }
+
     Ok((!cluster.was_interrupted()).then(|| Status {
         text,
         document: health.document(),

@@ -80,6 +80,7 @@ impl UnitFile {
                 );
             }
         };
+
         Ok(Self {
             path: path.to_owned(),
             arguments,

@@ -16,6 +16,7 @@ pub(super) fn document(volume: &Volume) -> Value {
     let Some(label) = application_label(volume) else {
         return Value::Null;
     };
+
     let read = read_state(volume);
     let state = read.as_ref().ok().and_then(Option::as_ref);
     let label = state.map_or(label, |state| state.label());
@@ -30,6 +31,7 @@ pub(super) fn document(volume: &Volume) -> Value {
             };
             json!({ "rid": client.rid.to_string(), "address": client.address, "stage": stage })
         });
+
     json!({
         "name": label.name().escape_ascii().to_string(),
         "version": label.version(),
@@ -43,6 +45,7 @@ pub(super) fn lines(application: &Value) -> Vec<String> {
     if application.is_null() {
         return Vec::new();
     }
+
     let state = match application["problem"].as_str() {
         Some(problem) => problem.to_owned(),
         None => format!("its state has {} bytes", application["state_bytes"]),

@@ -70,6 +70,7 @@ pub(super) fn run(args: &Args) -> Exit {
     let Some(device) = &args.device else {
         return service::status::list(options).unwrap_or_else(|exit| exit);
     };
+
     let name = device.as_os_str();
     let is_device = args.offline
         || matches!(
@@ -79,6 +80,7 @@ pub(super) fn run(args: &Args) -> Exit {
     if args.service || args.require_successor || !is_device {
         return service::status::run(device, options).unwrap_or_else(|exit| exit);
     }
+
     loop {
         let begun = Instant::now();
         let volume = match Volume::open(device, Access::Read) {
@@ -91,10 +93,12 @@ pub(super) fn run(args: &Args) -> Exit {
                 return Exit::of(&error).because(why);
             }
         };
+
         let disk = DiskState::read(&volume);
         let mut status = gather(&volume, &disk, begun);
         let health = add_health(&mut status, volume, &disk, device, args.offline);
         let text = format!("{health}\n\nOn disk:\n{}", text(&status));
+
         let printed = match (args.json, args.watch) {
             (true, _) => show::print_line(&printable_json(&status.to_string())),
             (false, false) => show::print_text(&text),
@@ -129,7 +133,7 @@ fn add_health(
     let name = device.display().to_string();
     let file = ServiceFile::default();
     let is_live = status["server"]["live"] == true;
-    let has_leader = is_live && status["server_addr"].is_string() || volume.mirror().is_some();
+    let has_leader = (is_live && status["server_addr"].is_string()) || volume.mirror().is_some();
     let health = if is_offline {
         Err("the leader was not queried (--offline)".to_owned())
     } else if is_live && status["clients_max"] == 0 {
@@ -147,6 +151,7 @@ fn add_health(
         )
         .map_err(|why| format!("the leader cannot be queried: {}", printable(why)))
     };
+
     let (verdict, text, leader) = match health {
         Ok(health) => {
             let mut document = health.document();
@@ -158,6 +163,7 @@ fn add_health(
             (Verdict::Unknown, text, json!({ "summary": why }))
         }
     };
+
     status["verdict"] = json!(verdict.to_string());
     if has_leader && !is_offline {
         status["leader"] = leader;
@@ -257,6 +263,7 @@ fn text(status: &Value) -> String {
         ),
     ];
     lines.extend(items(&status["clients"]).iter().map(client_line));
+
     lines.push(format!(
         "voters seen   {}, past or present",
         items(&status["voters_seen"]).len()
@@ -270,6 +277,7 @@ fn text(status: &Value) -> String {
             voter["write_nr"]
         )
     }));
+
     let needed = match status["seats"] {
         Value::Null => format!(", and {SEAL_BLOCKS} are needed to seal it"),
         _ => String::new(),
@@ -284,6 +292,7 @@ fn text(status: &Value) -> String {
             .iter()
             .map(|entry| entry_line(entry, status)),
     );
+
     lines.extend(items(&status["seats"]).iter().map(|seat| seat_line(seat, status)));
     lines.extend(replicas::lines(&status["mirror"]));
     let has_store = status["mirror"]["device_is"] != "witness";
@@ -292,6 +301,7 @@ fn text(status: &Value) -> String {
     }
     lines.extend(application::lines(&status["application"]));
     lines.extend(usage_warning(&status["store"]));
+
     lines.push(format!(
         "disk          on-disk state read in {:.1} ms",
         status["read_ms"].as_f64().unwrap_or_default()
@@ -332,6 +342,7 @@ fn server_line(status: &Value) -> String {
     if server.is_null() {
         return "none has been elected yet".to_owned();
     }
+
     let who = format!("{} since term {}", string_of(&server["rid"]), server["term"]);
     match (server["live"] == json!(true), status["server_addr"].as_str()) {
         (true, Some(addr)) => format!("{who}, at {addr}"),
@@ -416,6 +427,7 @@ fn entry_line(entry: &Value, status: &Value) -> String {
     } else {
         "not fenced"
     };
+
     format!(
         "  {}  term {}, at {}: {state}",
         string_of(&entry["rid"]),

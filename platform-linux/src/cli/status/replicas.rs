@@ -25,6 +25,7 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
             json!({ "device_is": "copy", "split_brain": volume.shows_split_brain(), "copies": [copy] }),
         );
     }
+
     let view = volume.witness_view().unwrap_or_default();
     let is_split = view.shows_split_brain();
     let copies = SeatNumber::ALL
@@ -68,6 +69,7 @@ pub(super) fn lines(mirror: &Value) -> Vec<String> {
             None => format!("replica       {meaning}, and no voter has used it yet"),
         }
     };
+
     mirror["copies"]
         .as_array()
         .into_iter()

@@ -52,6 +52,7 @@ impl<'a> Target<'a> {
                 "{node} is this host. Run the drill on another host"
             )));
         }
+
         let effects: Vec<_> = options.agents().iter().map(|agent| agent.effect()).collect();
         if effects.is_empty() || effects.contains(&FenceEffect::Storage) {
             return Err(refused(
@@ -60,6 +61,7 @@ impl<'a> Target<'a> {
                     .to_owned(),
             ));
         }
+
         if !yes {
             print_progress(format!(
                 "This powers off {node}, and everything that runs on it. If plugs are swapped, another \
@@ -74,6 +76,7 @@ impl<'a> Target<'a> {
                 return Err(refused("the drill was not confirmed".to_owned()));
             }
         }
+
         Ok(Self { node, setup })
     }
 
@@ -95,15 +98,18 @@ impl<'a> Target<'a> {
         })?;
         let config = self.setup.fence_config(volume.state().volume, entropy::rid());
         let config = config.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
+
         // A move interrupts the service, so check as much as possible first.
         config.chain().can_fence(&config.own, &victim).map_err(refused)?;
         check_stable(&snapshot.bulletin).map_err(refused)?;
+
         if id == snapshot.bulletin.leader {
             let successor = view.move_target(None).map_err(refused)?;
             let moved = drill.move_to(&view.name_of(successor), None);
             drill.cluster.fail_if_interrupted()?;
             moved.map_err(refused)?;
         }
+
         let is_ready = |now: &ServiceSnapshot| {
             now.bulletin.leader != id && now.bulletin.hosts.keys().eq(snapshot.bulletin.hosts.keys())
         };
@@ -114,12 +120,14 @@ impl<'a> Target<'a> {
         drill.cluster.fail_if_interrupted()?;
         let before = before.ok_or_else(|| refused("a host joined or left during the drill".to_owned()))?;
         check_stable(&before.bulletin).map_err(refused)?;
+
         let is_confirmed = switch_off(&config, victim, node);
         let has_answered = drill.cluster.await_status(SILENCE_TIME, |_| false)?.is_some();
         // Query again: if the leader died during the wait, the wait returned its stale last status.
         let latest = drill.cluster.await_status(Duration::ZERO, |_| true)?;
         let after = if has_answered { latest } else { None };
         drill.cluster.fail_if_interrupted()?;
+
         let verdict = evaluate(
             &before.bulletin,
             after.as_ref().map(|after| &after.bulletin),
@@ -166,6 +174,7 @@ fn switch_off(config: &FenceConfig, victim: LogEntry, node: &str) -> bool {
     let begun = Instant::now();
     let mut failures = Vec::new();
     let agent = config.fence_for_drill(&victim, &mut failures);
+
     for why in &failures {
         print_progress(format!("fence {node}: {why}"));
     }
@@ -198,6 +207,7 @@ fn evaluate(
              cables now"
         ));
     }
+
     match (is_confirmed, is_silent(victim)) {
         (true, true) => Ok(format!(
             "{node} has stopped responding, and no other host was affected. Power {node} on again"

@@ -64,12 +64,14 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
         .as_deref()
         .map(|host| fence::Target::confirmed(&args.service, host, args.yes));
     let target = target.transpose()?;
+
     let cluster = Cluster::of(&args.service)?;
     let drill = Drill {
         is_replicated: cluster.open_for_control()?.mirror().is_some(),
         timeout: Duration::from_millis(args.wait_ms),
         cluster,
     };
+
     let health = drill
         .cluster
         .health_through(&drill.cluster.client().with_long_timeout())?;
@@ -78,6 +80,7 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
     if !health.works() {
         return Err(Exit::Down.because("the cluster is not serving. Restore it before you run a drill"));
     }
+
     match (target, health.view().snapshot) {
         (Some(target), Some(snapshot)) => target.fence(&drill, snapshot, &health.view()),
         (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
@@ -104,6 +107,7 @@ impl Drill {
             .with_long_timeout()
             .await_target(None, ARRIVAL_TIME)
             .map_err(|why| refused(why.into()))?;
+
         let view = reply.view();
         let home = view.leader().map(|host| view.name_of(host)).unwrap_or_default();
         view.move_target(None)
@@ -115,11 +119,13 @@ impl Drill {
             view.require_undo_file(host).map_err(refused)?;
         }
         require_client_access(&view).map_err(refused)?;
+
         let key = tests_store
             .then(|| TrialKey::open(&cluster.device, self.timeout))
             .transpose()?;
         // A full store is no fault of the first target.
         key.as_ref().map(TrialKey::write).transpose().map_err(refused)?;
+
         let mut names: BTreeSet<_> = view.standbys().map(|host| view.name_of(host)).collect();
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
         let mut failed = Vec::<&str>::new();
@@ -135,6 +141,7 @@ impl Drill {
                 failed.push(name);
             }
         }
+
         if !failed.is_empty() {
             let why = format!(
                 "the drill has failed on {}. See `ostrakon status`",
@@ -142,6 +149,7 @@ impl Drill {
             );
             return Err(Exit::Failed.because(printable(why)));
         }
+
         let tested = names
             .into_iter()
             .filter(|name| *name != home)
@@ -178,6 +186,7 @@ impl Drill {
         if let Some((key, value)) = key.zip(value) {
             key.read_back(&value)?;
         }
+
         let mut times = match moved {
             None => {
                 let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
@@ -201,10 +210,12 @@ impl Drill {
             }
             Some(moved) => seconds(moved.begun, key.map_or(moved.ready, |_| Instant::now())),
         };
+
         if let (Some(key), Some(_)) = (key, moved) {
             key.write()?;
             times += ", and the previous leader's test key was read back there";
         }
+
         let activity = self.observe(name)?;
         print_progress(format!("move to {name}: {times}{}", self.await_replicas()?));
         Ok(activity)

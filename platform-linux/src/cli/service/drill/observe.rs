@@ -42,6 +42,7 @@ fn find_failure(view: &ClusterView<'_>, name: &str, started_ms: &mut Option<u64>
     {
         return Some(why.to_owned());
     }
+
     let report = leader.report?;
     let has_restarted = *started_ms.get_or_insert(report.since_ms) != report.since_ms;
     (has_restarted || !report.activity.works()).then(|| match (&report.activity, &report.last_failure) {
@@ -56,6 +57,7 @@ impl Drill {
     pub(super) fn observe(&self, name: &str) -> Result<Option<Activity>, String> {
         let mut started_ms: Option<u64> = None;
         let mut activity: Option<Activity> = None;
+
         // A leader that dies sends no update, so ask again after the wait.
         for time in (self.cluster.has_service().then_some(OBSERVE_TIME).into_iter()).chain([Duration::ZERO]) {
             let (reply, failure) =
@@ -69,6 +71,7 @@ impl Drill {
             if let Some(why) = failure.or_else(|| find_failure(&reply.view(), name, &mut started_ms)) {
                 return Err(why);
             }
+
             activity = reply
                 .view()
                 .leader()

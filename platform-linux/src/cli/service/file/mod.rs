@@ -100,6 +100,7 @@ impl ServiceFile {
             hash: None,
             path,
         };
+
         file.overlay(read(&file.path)?);
         let pairs = file.settings.iter().map(|each| (&each.option, &each.value));
         file.hash = Some(crate::machine::fnv1a(
@@ -107,9 +108,11 @@ impl ServiceFile {
                 .to_string()
                 .as_bytes(),
         ));
+
         if entry_exists(&host_file) {
             file.overlay(read(&host_file)?);
         }
+
         // Resolve device tags only after hashing, because the paths may differ between hosts.
         for Setting {
             option,
@@ -198,6 +201,7 @@ impl ServiceFile {
                 owner.unit(&self.name().unwrap_or_default())
             ));
         }
+
         self.settings.retain(|setting| other_owner(setting).is_none());
         Ok(())
     }
@@ -234,6 +238,7 @@ impl ServiceFile {
         let replaced: Vec<_> = names.chain((!program.is_empty()).then_some(PROGRAM)).collect();
         self.settings
             .retain(|setting| !replaced.contains(&&*setting.option));
+
         let mut arguments = vec![self.device()?.into()];
         let mut words = Vec::new();
         for Setting { option, value, .. } in self.settings.iter().filter(|setting| setting.option != DEVICE) {
@@ -243,6 +248,7 @@ impl ServiceFile {
                 None => arguments.push(format!("--{option}").into()),
             }
         }
+
         let dashes: Vec<_> = (!words.is_empty()).then(|| "--".into()).into_iter().collect();
         Ok([&arguments, &options, program, &dashes, &words].concat())
     }

@@ -63,6 +63,7 @@ fn parse_text(daemon: Option<Daemon>, path: &Path, text: &str) -> Result<Vec<Set
         let why = stray_character(text, offset).unwrap_or(error.message());
         format!("{}: {why}", parser.origin(offset))
     })?;
+
     for (key, value) in table.get_ref() {
         parser.entry(key.get_ref(), value)?;
     }
@@ -98,6 +99,7 @@ fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
     if text[start..].lines().next()?.contains('\r') {
         return Some(text_file::LONE_CARRIAGE_RETURN);
     }
+
     text[start..]
         .chars()
         .take_while(|letter| !"#\n".contains(*letter))
@@ -188,6 +190,7 @@ impl Parser<'_> {
                     keys.extend(["[[filesystem]]", "[[address]]", "[program]", "[check]"]);
                 }
                 let option = option.ok_or_else(|| self.unknown(key, value, keys.into_iter()))?;
+
                 if key.ends_with("-ms") && value.get_ref().is_integer() {
                     self.push(option, Some(self.text_of(value)?), value);
                     return Ok(());
@@ -206,6 +209,7 @@ impl Parser<'_> {
         if let Some(meant) = keys.iter().find(is_meant) {
             return self.error(at, format!("unknown key {key:?}. Write it as {meant}"));
         }
+
         let similarity =
             |known: &str| strsim::normalized_damerau_levenshtein(meant, known.trim_matches(['[', ']']));
         let nearest = (keys.iter().map(|known| (similarity(known), known)))
@@ -306,6 +310,7 @@ impl Parser<'_> {
                 ("options", ",", false),
             ],
         };
+
         let DeValue::Table(table) = part.get_ref() else {
             return Err(self.error(part, format!("expected a table [[{kind}]]")));
         };
@@ -315,6 +320,7 @@ impl Parser<'_> {
         {
             return Err(self.unknown(key.get_ref(), value, keys.iter().map(|row| row.0)));
         }
+
         let mut text = String::new();
         for &(key, before, is_required) in keys {
             match table.get(key) {
@@ -333,6 +339,7 @@ impl Parser<'_> {
                 None => {}
             }
         }
+
         self.push(kind, Some(text), part);
         Ok(())
     }

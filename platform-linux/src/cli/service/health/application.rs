@@ -85,6 +85,7 @@ impl Health<'_> {
                     .to_owned(),
             ];
         }
+
         let leader = self.view().leader().and_then(|host| host.voter);
         let advice = application.quarantined.iter().map(|client| {
             let obstacle = leader.and_then(|leader| leader.fence_obstacles.get(&client.rid.to_string()));

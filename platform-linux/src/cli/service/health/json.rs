@@ -49,6 +49,7 @@ impl Health<'_> {
                 "unfit": if host.leads { None } else { view.host_blocker(host).map(|blocker| blocker.to_string()) },
             }))
         });
+
         json!({
             "verdict": self.verdict().to_string(),
             "advice": self.advice(),
@@ -98,6 +99,7 @@ pub(in crate::cli::service) fn service_document(
         .leader()
         .and_then(|host| host.report)
         .filter(|host| host.activity != Activity::Idle);
+
     json!({
         "verdict": verdict.to_string(),
         "advice": advice,

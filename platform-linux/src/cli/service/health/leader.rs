@@ -77,7 +77,7 @@ fn serves_behind_cut(
     let is_cut = TcpStream::connect_timeout(&addr, WATCH_TIME)
         .is_err_and(|error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable));
     is_cut
-        && (before.is_some() && log_end() > before || writes_after(volume, written, deadline))
+        && ((before.is_some() && log_end() > before) || writes_after(volume, written, deadline))
         && volume.reread().is_ok()
         && leader_addr(volume) == Some(addr)
 }
@@ -98,6 +98,7 @@ impl LeaderStatus {
         let deadline = Instant::now() + patience;
         let before = last_write(volume);
         let named = leader_addr(volume).and(volume.view().live_server());
+
         // For a service, wait out an election in progress. A witness may be stale, so ask the replicas too.
         let may_have_leader =
             named.is_some() || client.subject != Subject::Voters || volume.mirror().is_some();
@@ -115,6 +116,7 @@ impl LeaderStatus {
         if let Some(reply) = reply {
             return Ok(Self::Answers(reply.addr, Box::new(reply)));
         }
+
         let written = last_write(volume);
         let silent = match (leader_addr(volume), client.no_reply.get()) {
             (None, _) => Self::None,
@@ -132,6 +134,7 @@ impl LeaderStatus {
             }
             (Some(addr), _) => Self::Unresponsive(addr),
         };
+
         let standalone = live_standalone_leader(volume).map(|addr| leader_addr(volume).unwrap_or(addr));
         let alive = standalone.or_else(|| answering_leader(volume));
         Ok(alive.map_or(silent, Self::Unreachable))

@@ -111,6 +111,7 @@ impl<'a> Health<'a> {
                 .filter(|&&(addr, id)| is_complete && !is_connected(addr, id));
             absent.map(|&(addr, _)| addr).collect()
         };
+
         let is_replicated = volume.mirror().is_some();
         // A voter that has left cleanly has no record in the client table, and will not report.
         let is_mounted = |addr: &SocketAddr| known.iter().any(|(other, id)| other == addr && id.is_some());
@@ -118,12 +119,13 @@ impl<'a> Health<'a> {
             let leader = view.leader().and_then(|host| host.voter);
             // A stopping leader waits for this client to leave.
             view.is_leader_stopping()
-                || !absent_from(view).iter().any(is_mounted)
+                || (!absent_from(view).iter().any(is_mounted)
                     && !view.hosts.iter().copied().any(HostView::is_checking)
                     && leader.is_none_or(|voter| voter.store.is_some() == has_store)
-                    && view.replicas().is_some() == is_replicated
+                    && view.replicas().is_some() == is_replicated)
         };
         let leader = LeaderStatus::query(&mut volume, client, is_settled)?;
+
         let mut subject = client.subject;
         let mut absent = BTreeSet::new();
         let mut other_leaders = BTreeSet::new();
@@ -140,6 +142,7 @@ impl<'a> Health<'a> {
                 subject = Subject::Voters;
             }
         }
+
         let is_in_sync = |reply: &LeaderReply| {
             reply
                 .view()
@@ -194,6 +197,7 @@ impl<'a> Health<'a> {
         let leader = self.view().leader()?.voter?;
         // A leader does not know that it lacks the application if the label was written after its start.
         let lacks_application = self.application.is_some() && leader.application.is_none();
+
         if leader.write_failure.is_some() {
             return Some("its store fails every write");
         }

@@ -48,13 +48,14 @@ impl Health<'_> {
         let is_unknown = match &self.leader {
             LeaderStatus::Unreachable(_) | LeaderStatus::CutOff(_) | LeaderStatus::TableFull(_) => true,
             LeaderStatus::Answers(_, reply) => {
-                reply.lacks_admin && self.file.name().is_none() || view.lacks_leader_report()
+                (reply.lacks_admin && self.file.name().is_none()) || view.lacks_leader_report()
             }
             _ => false,
         };
+
         if is_unknown {
             Verdict::Unknown
-        } else if !self.works() || view.has_service() && !view.service_works() && !self.has_store {
+        } else if !self.works() || (view.has_service() && !view.service_works() && !self.has_store) {
             Verdict::Down
         } else if view.leader().is_none() {
             Verdict::Unknown
@@ -73,6 +74,7 @@ impl Health<'_> {
         };
         let mut sections = vec![format!("{}: {}\n{summary}", printable(self.name), self.verdict())];
         sections[0].extend(self.application_summary().map(|line| format!("\n{line}")));
+
         let table = self.table();
         let advice = self.advice();
         if !table.is_empty() {
@@ -100,6 +102,7 @@ impl Health<'_> {
             .collect();
         let mut text = printable(format!("Releases: {}", releases.join(", ")));
         text.extend(self.store_format.map(|format| format!("; store format {format}")));
+
         let expiries: Vec<String> = (view.hosts.iter())
             .filter_map(|&host| {
                 let expires: i64 = host.voter?.access.as_ref()?.tls.as_ref()?.expires;
@@ -113,6 +116,7 @@ impl Health<'_> {
         if !expiries.is_empty() {
             text += &format!("\nCertificates valid until: {}", expiries.join(", "));
         }
+
         for what in view.unchecked_admission().into_iter().chain(view.unchecked()) {
             text += &format!("\nNot checked: {what}");
         }
@@ -173,11 +177,13 @@ impl Health<'_> {
         if view.hosts.is_empty() {
             return Vec::new();
         }
+
         let mut rows = vec![HEADINGS.map(str::to_owned)];
         rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
         for [node, addr] in self.missing_hosts(&view) {
             rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not connected"].map(printable));
         }
+
         let line = |row: &[String; 5]| {
             let columns =
                 (0..HEADINGS.len()).filter(|&at| HEADINGS[at] != "REPLICA" || view.replicas().is_some());
@@ -197,6 +203,7 @@ impl Health<'_> {
             let lines = self.host_advice(&view, host).into_iter();
             advice.extend(lines.map(|line| format!("{}: {line}", view.name_of(host))));
         }
+
         if self.works()
             && view.has_service()
             && !view.service_works()
@@ -210,6 +217,7 @@ impl Health<'_> {
         advice.extend(self.quarantine_advice());
         advice.extend(self.import.advice());
         advice.extend((self.store_format == Some(1)).then(|| StoreError::NeedsUpgrade.to_string()));
+
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that ostrakon runs there")
@@ -220,6 +228,7 @@ impl Health<'_> {
                 disks: see docs/faults.md#a-copied-disk"
             )
         }));
+
         if view.leader().is_some() && view.standbys().next().is_none() && missing.is_empty() {
             advice
                 .push("there is no standby. Start ostrakon on another host, or check its network".to_owned());
@@ -231,6 +240,7 @@ impl Health<'_> {
                 .map(|blocker| blocker.to_string()),
         );
         advice.extend(view.replicas().and_then(|replicas| replicas.resync_risk.clone()));
+
         advice.extend(view.only_gateway().map(|host| {
             format!(
                 "only the voter of {} has an etcd gateway, so its clients have no endpoint if that host \
@@ -246,6 +256,7 @@ impl Health<'_> {
                 GatewayClients::NETWORK_REMEDY
             )
         }));
+
         for (key, hosts) in view.disagreements() {
             let values: Vec<_> = hosts
                 .iter()
@@ -257,6 +268,7 @@ impl Health<'_> {
                 values.join(", ")
             ));
         }
+
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
         let is_reported = view
             .hosts
@@ -265,6 +277,7 @@ impl Health<'_> {
         if is_clone && !is_reported {
             advice.push(Part::copied_disk().to_string());
         }
+
         advice.extend(self.pending_failover().map(failover_advice));
         advice
             .iter()
@@ -281,6 +294,7 @@ impl Health<'_> {
             add_risks(&mut lines, host, false);
             return lines;
         }
+
         let only_votes = matches!(
             view.host_blocker(host),
             Some(Blocker::NoSeat | Blocker::NoService)
@@ -298,6 +312,7 @@ impl Health<'_> {
                 "if this voter is elected, its fence may fail, which delays the failover: {why}"
             ));
         }
+
         let blocker = view.host_blocker(host).filter(|blocker| match blocker {
             Blocker::NoSeat | Blocker::NoService => false,
             Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),
@@ -321,6 +336,7 @@ impl Health<'_> {
                 })
                 .filter(|why| !lines.contains(why)),
         );
+
         let refusing = host.voter.filter(|voter| voter.has_refused_filesystem);
         let refusal = refusing.and_then(|voter| voter.unfit.clone());
         lines.extend(refusal.filter(|why| !lines.contains(why)));
@@ -328,6 +344,7 @@ impl Health<'_> {
         if host.leads && lines.is_empty() {
             lines.extend(self.store_fault().map(str::to_owned));
         }
+
         let stop_obstacle = host.voter.and_then(|voter| voter.stop_obstacle.as_ref());
         lines.extend(
             stop_obstacle.map(|why| format!("a stop would end in a fence, so `move` is refused: {why}")),
@@ -348,6 +365,7 @@ impl Health<'_> {
             .zip(self.file.hash)
             .is_some_and(|(theirs, ours)| theirs != ours)
             && self.file.has_service() == Some(true);
+
         let warnings = [
             (
                 host.voter.is_none(),
@@ -441,6 +459,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
             None => ("standby", "may take over"),
         }
     };
+
     let mut state: Vec<_> = (!state.is_empty())
         .then(|| state.to_owned())
         .into_iter()
@@ -457,6 +476,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
                 .map(|why| format!("failures: {}, latest: {why}", report.failures)),
         );
     }
+
     state.extend(
         host.voter
             .and_then(|voter| voter.store)
@@ -467,6 +487,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     if own.is_some_and(|own| own.is_exporting) {
         state.push(Copies::EXPORTING.to_owned());
     }
+
     // A standby may not know yet that its replica is out of date, so trust the leader's report.
     let replica = match (view.replicas(), own.and_then(|own| own.standing)) {
         (None, _) | (_, None) => NO_VALUE.to_owned(),
@@ -479,6 +500,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
             .swept_percent
             .map_or("out of date".to_owned(), |percent| format!("resync {percent}%")),
     };
+
     let addr = host.addr().map_or(NO_VALUE.to_owned(), |addr| addr.to_string());
     [host.node(), &addr, role, &replica, &state.join("; ")].map(printable)
 }

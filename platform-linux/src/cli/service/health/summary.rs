@@ -87,6 +87,7 @@ impl Health<'_> {
         if !matches!(self.leader, LeaderStatus::None | LeaderStatus::Unresponsive(_)) {
             return None;
         }
+
         let volume = self.volume.state().volume;
         let runtime = RuntimeDir::default_dir();
         let live_entries = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
@@ -118,6 +119,7 @@ impl Health<'_> {
         {
             return format!("a failover has begun: {why}");
         }
+
         match (pending, &self.leader) {
             // A monitor may show only the summary, so it has the command.
             (Some(PendingFailover::FenceFails(victim, why)), _) => format!(
@@ -164,6 +166,7 @@ impl Health<'_> {
                 _ => self.leader_summary(),
             };
         };
+
         let target = bulletin.heir().and_then(|id| bulletin.hosts.get(&id));
         let manual_mount = bulletin.mounted_by_hand();
         let age = Duration::from_secs(clock::unix_ms().saturating_sub(host.since_ms) / 1000);
@@ -187,6 +190,7 @@ impl Health<'_> {
                 humantime::format_duration(age)
             ),
         };
+
         if host.activity != Activity::Idle {
             text += &successors(&view);
         }
