@@ -68,6 +68,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     let voters = args.stopped.voters();
     let leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
     let store: &Path = replica.as_ref().unwrap_or(&device);
+
     let present = layout_of(store);
     if let Some((layout, _)) = present
         && leaders == Leaders::Linux
@@ -83,12 +84,14 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
         };
         return Err(Exit::Refused.because(format_args!("{name}: this store {why}")));
     }
+
     let suits_firmware = |(layout, geometry): &(Layout, Geometry)| may_have_firmware_leader(layout, geometry);
     let keeps_firmware = leaders == Leaders::Firmware
-        || leaders == Leaders::Unspecified && present.as_ref().is_some_and(suits_firmware);
+        || (leaders == Leaders::Unspecified && present.as_ref().is_some_and(suits_firmware));
     if !args.allow_full && !keeps_firmware {
         quota::check_upgrade(store).map_err(|error| store_refusal(store, error))?;
     }
+
     let is_converted = if let Some(replica) = &replica {
         mirror::upgrade(&device, replica, voters, &mut write_durably)
             .map_err(|error| super::mirror::refusal(&error))?
@@ -105,6 +108,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
             .map_err(|error| store_refusal(&device, error))?
             || volume == Upgrade::Converted
     };
+
     let result = layout_of(&device);
     let layout = result.map(|(layout, _)| layout);
     if result.is_some_and(|store| suits_firmware(&store) && !store.0.is_for_firmware()) {
@@ -113,6 +117,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
              hosts lead it, add --store-for-linux for format 4"
         ));
     }
+
     let scope = match layout {
         Some(layout) if !layout.is_large() => " for firmware",
         _ => "",
@@ -122,6 +127,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
             "{name} is in the newest format{scope} already"
         )));
     }
+
     let mut text = format!("{name}: converted to the newest format{scope}");
     text.extend(layout.map(|layout| format!("\n{name}: {}", describe(&layout))));
     text.extend(replica.map(|_| "\nStart both voters. The other replica is converted by its resync"));
@@ -150,6 +156,7 @@ fn upgrade_volume(path: &Path, args: &Args) -> Result<Upgrade, Exit> {
         Err(ChangeError::Damaged(what)) => format!("{what}, which could hide a running node"),
         Err(error) => return Err(refusal(path, error)),
     };
+
     Err(Exit::Refused.because(format_args!(
         "{device}: {found}; expected a volume that all hosts have left. Stop ostrakon on every host. If the \
          error persists after that, add --confirmed"

@@ -108,15 +108,18 @@ impl Attempt {
     pub(super) fn await_start(&self, delay: Duration, limit: Duration) -> Result<(), &'static str> {
         let begun = Instant::now();
         let mut state = self.wait_while(self.state(), delay.min(limit), |state| state.obstacle().is_none());
+
         let is_outdated = std::mem::replace(&mut state.has_started_agent, true) || !delay.is_zero();
         if is_outdated && state.obstacle().is_none() {
             state.ready_at = clock::now();
             state.status = FenceStatus::Unchecked;
         }
+
         if self.supervisor == Supervisor::Node {
             let left = limit.saturating_sub(begun.elapsed());
             state = self.wait_while(state, left, |state| state.status == FenceStatus::Unchecked);
         }
+
         state.was_skipped |= state.obstacle().is_some();
         match state.obstacle() {
             Some(why) => Err(why),
@@ -156,6 +159,7 @@ impl Attempt {
                 self.time_left().as_secs()
             ));
         }
+
         drop(self.wait_while(self.state(), self.time_left(), |state| {
             state.status != FenceStatus::Leaving
         }));

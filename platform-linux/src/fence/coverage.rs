@@ -124,6 +124,7 @@ impl Silencing {
                 }
             };
         }
+
         if self.scsi {
             // The device itself rejects late writes, so no agent is needed. But it identifies initiators,
             // not hosts.
@@ -137,6 +138,7 @@ impl Silencing {
                  docs/filesystems.md#false-success-of-fsync",
             );
         }
+
         match failure {
             Failure::SeveredDisk if self.lease => {
                 Survives::If("no failed write is delivered when the path recovers (see docs/storage.md)")
@@ -211,6 +213,7 @@ impl fmt::Display for Row {
             if self.0[..index].iter().any(|&(_, before)| before == survives) {
                 continue;
             }
+
             let names = self.with(|other| other == survives).join(", ");
             groups.push(match survives {
                 Survives::Yes => format!("safe after: {names}"),

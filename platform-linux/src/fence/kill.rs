@@ -142,6 +142,7 @@ fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, Kil
     if !holder.same_namespace {
         return Err(KillError::OtherNamespace(rid));
     }
+
     let Some(number) = Pid::from_raw(pid) else {
         return Ok(false);
     };
@@ -154,6 +155,7 @@ fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, Kil
     if !holder.is_there() {
         return Ok(false);
     }
+
     let thaw = (Signal::CONT, SUPERVISOR_TIME);
     let kill = (Signal::KILL, Duration::MAX);
     let steps = if holder.is_supervisor {
@@ -166,6 +168,7 @@ fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, Kil
             Ok(()) | Err(Errno::SRCH) => {}
             Err(errno) => return Err(os(errno)),
         }
+
         let left = deadline.saturating_duration_since(Instant::now());
         let ended = wait_for_end(&pidfd, time.min(left));
         if ended.map_err(|error| KillError::Os { pid, error })? {

@@ -84,15 +84,18 @@ pub(super) fn await_quiesced(config: &FenceConfig, victim: &LogEntry) -> Result<
          clone of this machine is running elsewhere. Power the clone off, then confirm that with `ostrakon \
          fence DEVICE {rid} --confirmed`"
     );
+
     // This marker file records that an earlier call saw the victim write.
     let note = config.runtime.clone_note(config.volume, rid);
     let note = note.map_err(|error| error.to_string())?;
     if inspect::exists(&note) {
         return Err(runs_elsewhere);
     }
+
     let time = clock::std_duration(DEAD_AFTER_MIN) + config.write_time_max;
     let volume = Volume::open(&config.device, Access::Read).map_err(|error| error.to_string())?;
     let first = read_writes(&volume, victim)?;
+
     let begun = Instant::now();
     while begun.elapsed() < time {
         std::thread::sleep(POLL_INTERVAL.min(time));
@@ -152,6 +155,7 @@ pub(super) fn prove_gone(config: &FenceConfig, victim: &LogEntry) -> Result<(), 
             timeout: config.time_max,
         },
     };
+
     let footprint = Footprint {
         hook: Some(hook),
         is_alone_on_host: !config.agents.iter().any(FenceAgent::is_kill),

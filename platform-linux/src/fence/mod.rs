@@ -37,7 +37,6 @@ pub(crate) use agent::FenceAgent;
 pub(crate) use agent::{FenceEffect, Power};
 pub(crate) use chain::{Chain, HostStatus, Slowness, TIME_DEFAULT, host_at};
 pub(crate) use clients::{ClientHosts, client_as_victim, is_address_of_this_host};
-/// The released name of [`FenceConfig`].
 pub(crate) use fencer::{FenceConfig, FenceReport, Fencer, How};
 pub(crate) use map::FenceMap;
 pub(crate) use params::{fence_param, published};

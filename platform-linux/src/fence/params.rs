@@ -47,6 +47,7 @@ pub(crate) fn fence_param(text: &str) -> Result<FenceParam, String> {
              letters, digits and ._:- in the name. Put everything else into the --fence-map file of the other hosts, in this host's line"
         ));
     }
+
     let mut param = FenceParam::default();
     param.0[..text.len()].copy_from_slice(text.as_bytes());
     Ok(param)
@@ -75,6 +76,7 @@ impl PublishedPlug {
         if published.is_empty() {
             return claim;
         }
+
         let parts: Vec<&[u8]> = published.split(|&byte| byte == b',').collect();
         for &part in &parts {
             let text = std::str::from_utf8(part).unwrap_or_default();
@@ -87,6 +89,7 @@ impl PublishedPlug {
                 claim.refused.push(printable(part));
                 continue;
             }
+
             claim.plug.extend(keys.into_iter().map(|key| pair_of(key, name)));
             let comma = if claim.text.is_empty() { "" } else { "," };
             claim.text += &format!("{comma}{text}");
@@ -115,6 +118,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), Problem> {
     // Do not echo the text: it may be part of a password that contains a space.
     let (spelled, value) = found.ok_or("found a value without a key, expected key=value")?;
     let key = &*keys::normalize(spelled);
+
     // With another action, exit code 0 would not mean that the victim is off.
     let is_action = ["action", "option", "o"].contains(&key);
     if is_action && !(key == "action" && [OFF, "reboot"].contains(&value)) {
@@ -124,6 +128,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), Problem> {
         )
         .into());
     }
+
     // None of these proves a fence: a power cycle is confirmed as soon as it starts, a missing virtual
     // machine may run elsewhere, and an Azure machine reaches its disks without its network.
     if (key == "method" && value != OFF_THEN_ON) || ["missing_as_off", "network_fencing"].contains(&key) {
@@ -133,6 +138,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), Problem> {
         )
         .into());
     }
+
     if key == "port_as_ip" {
         return Err(Problem::new(
             format!(
@@ -142,6 +148,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), Problem> {
             "Add ip=ADDRESS to each host's line",
         ));
     }
+
     Ok(pair_of(if is_action { key } else { spelled }, value))
 }
 
@@ -193,12 +200,14 @@ pub(super) fn agent_input(volume: VolumeId, victim: &LogEntry, operator: &Pairs)
     if pairs.contains(&pair_of("action", "reboot")) && keys::value(&pairs, "method").is_none() {
         pairs.push(pair_of("method", OFF_THEN_ON));
     }
+
     pairs.extend([
         pair_of("ostrakon_volume", &volume.to_string()),
         pair_of("ostrakon_rid", &victim.ballot.rid.to_string()),
         pair_of("ostrakon_boot", &victim.boot.to_string()),
         pair_of("ostrakon_addr", &victim.addr.to_string()),
     ]);
+
     let mut lines = String::new();
     for (key, value) in pairs {
         writeln!(lines, "{key}={value}").expect("a String takes everything");
@@ -222,6 +231,7 @@ pub(super) fn script_environment(volume: VolumeId, victim: &LogEntry, operator: 
         ),
     ];
     let known = known.into_iter().map(|(key, value)| (key.to_owned(), value));
+
     let mapped = operator.iter().map(|(key, value)| {
         let key = key.to_ascii_uppercase().replace('-', "_");
         (format!("OSTRAKON_MAP_{key}"), value.clone())

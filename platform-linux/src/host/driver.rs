@@ -87,6 +87,7 @@ impl<S: Service> Host<S> {
             hooks,
             heartbeat,
         } = options;
+
         let poll = Poll::new().map_err(StartError)?;
         let registry = poll.registry().try_clone().map_err(StartError)?;
         let waker = Waker::new(poll.registry(), WAKER).map_err(StartError)?;
@@ -95,11 +96,13 @@ impl<S: Service> Host<S> {
             let _ = waker.wake();
         });
         orders.set_wake(Arc::clone(&wake));
+
         // The caller has already read a valid superblock, so report `Started` without waiting for core.
         let mut pending_events = vec![HostEvent::Mount(Event::Started)];
         if device.caching() == Caching::PageCache {
             pending_events.push(HostEvent::Notice(Notice::PageCache(device.path().to_owned())));
         }
+
         let environment = environment(&config, &fence_config);
         let hooked = fence_config
             .as_ref()
@@ -109,6 +112,7 @@ impl<S: Service> Host<S> {
                 .runtime
                 .hooked(fence_config.volume, fence_config.own.ballot.rid)
         });
+
         let write_time_max = config.write_time_max;
         // Extend the step-down time by the program's stop timeout, plus W each for the last write of the
         // program and of --on-deposed. The base time covers hooks and the exit of killed processes.
@@ -120,15 +124,18 @@ impl<S: Service> Host<S> {
         };
         let planned_step_down_time = step_down_time(StopKind::Planned);
         config.step_down_time = step_down_time(StopKind::Unplanned);
+
         if writers > 0 {
             hooks.disks.remember(&hooks.volume);
             if let Some(lock) = &lock {
                 lock.set_note(Note::HasService, true);
             }
         }
+
         let woken = Arc::clone(&wake);
         let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);
         let hooks = hooks.map_err(StartError)?;
+
         let lock = lock.map(Arc::new);
         let lease = config.voter.and_then(|voter| voter.lease);
         let runner = program.zip(lock.clone()).map(|(program, lock)| {
@@ -141,6 +148,7 @@ impl<S: Service> Host<S> {
                 Arc::clone(&wake),
             )
         });
+
         let device = Arc::new(LockedDevice {
             device,
             lock,
@@ -148,6 +156,7 @@ impl<S: Service> Host<S> {
             guard: guard.clone(),
             data_writes: AtomicU64::new(0),
         });
+
         let finder =
             (device.device.mirrored()).map(|id| Arc::new(SuperblockFinder::of(device.device.path(), id)));
         let io: Arc<dyn BlockIo> = match &finder {
@@ -163,12 +172,14 @@ impl<S: Service> Host<S> {
         if service.backend().is_some() {
             pool.allow_more(store::DISK_REQUESTS_MAX);
         }
+
         if let Some(reservation) = fence_config
             .as_ref()
             .and_then(|fence_config| fence_config.reservation.as_ref())
         {
             reservation.watch(Arc::clone(&wake)).map_err(StartError)?;
         }
+
         let is_voter = config.voter.is_some();
         let mount = Mount::new(clock::now(), config, entropy::bytes(), memory, service);
         let system = System {
@@ -208,6 +219,7 @@ impl<S: Service> Host<S> {
             fence_log: FenceLog::default(),
             ended: None,
         };
+
         Ok(Self {
             mount,
             system,
@@ -280,6 +292,7 @@ impl<S: Service> Host<S> {
         let mut driver = Driver::new(&mut self.system, &mut events);
         driver.heartbeat = self.heartbeat.as_mut().map(|heartbeat| (heartbeat, Instant(0)));
         driver.cpu_share = is_realtime.then(CpuShare::default);
+
         let mut deadline = Some(clock::now());
         loop {
             driver.wait(mount, deadline);
@@ -322,6 +335,7 @@ impl Platform for Driver<'_> {
         let system = &mut *self.system;
         let beat_at = self.heartbeat.as_ref().map(|&(_, at)| at);
         let wait = system.begin_wait(earliest(&[deadline, beat_at]));
+
         if let Some(guard) = &system.guard {
             guard.end_round();
         }
@@ -330,6 +344,7 @@ impl Platform for Driver<'_> {
         {
             std::thread::sleep(clock::std_duration(pause));
         }
+
         self.failed = system.take_events(self.events, wait).err();
         if let Some(guard) = &system.guard {
             guard.begin_round();
@@ -370,6 +385,7 @@ impl Platform for Driver<'_> {
         }
         self.system.waits.handle_event(&event);
         self.system.rejoin.handle_event(&event);
+
         let waits_for_drain = match event {
             Event::Silenced {
                 how: Silenced::Fenced,
@@ -398,6 +414,7 @@ impl Platform for Driver<'_> {
             // send the proof of death on them, which speeds up the failover.
             return Ok(());
         }
+
         let begun = self.system.net.request(request);
         if let Some(message) = self.system.net.take_listen_error() {
             let notice = Notice::CannotListen(message);
@@ -476,6 +493,7 @@ impl<'a> Driver<'a> {
         mut on_event: impl FnMut(HostEvent),
     ) -> ControlFlow<Unmounted, Option<Instant>> {
         mount.turn(self);
+
         if let Some(fencer) = &self.system.fencer {
             fencer.supervise(|victim, ready_at| mount.fence_status(victim, ready_at));
             self.system.fence_log.update(mount, fencer, &mut self.emitted);
@@ -483,17 +501,20 @@ impl<'a> Driver<'a> {
         if !self.system.fence_log.is_waiting() {
             self.report_waiting(mount);
         }
+
         for event in self.emitted.drain(..) {
             if !extension.hear(&event) {
                 on_event(event);
             }
         }
+
         let steered_at = self.run_extension(extension, mount);
         if let Some(mirror) = &mut self.system.mirror {
             mirror.turn(mount);
         } else if let (Some(finder), Some((leader, _))) = (&self.system.finder, mount.connected_to()) {
             finder.follow(leader, mount.last_response_at());
         }
+
         if let Some(how) = self.system.ended(mount.has_ended()) {
             self.guard(mount.writes_until(clock::now()).map(|(_, until)| until));
             return ControlFlow::Break(how);
@@ -525,6 +546,7 @@ impl<'a> Driver<'a> {
                 mirror.handle_notice(notice);
             }
         }
+
         if let Some(runner) = &mut system.tasks.runner {
             runner.stamp_check = steering.stamp_check;
         }
@@ -534,6 +556,7 @@ impl<'a> Driver<'a> {
         }
         system.program_changed |=
             std::mem::replace(&mut system.tasks.policy, steering.course) != steering.course;
+
         system
             .pending_events
             .extend(steering.notices.into_iter().map(HostEvent::Notice));
@@ -562,6 +585,7 @@ impl<'a> Driver<'a> {
             disk_error: system.last_disk_error.as_deref(),
             view: mount.super_view(),
         };
+
         if let Some(waiting) = system.waits.due(clock::now(), &context) {
             self.emitted.push(HostEvent::Notice(Notice::Waiting(waiting)));
         }

@@ -81,6 +81,7 @@ impl<S, A: LoopExtension<S>, B: LoopExtension<S>> LoopExtension<S> for Extension
             .as_mut()
             .map(|second| second.turn(now, mount, acts))
             .unwrap_or_default();
+
         steering.notices.extend(first.notices);
         steering.next_turn = earliest(&[first.next_turn, steering.next_turn]);
         steering

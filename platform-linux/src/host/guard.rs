@@ -85,6 +85,7 @@ impl Guard {
         let guarded = Arc::downgrade(&shared);
         let interval = Duration(lease.0 / 20).min(CHECK_INTERVAL_MAX);
         let guard = Self { shared };
+
         let started = std::thread::Builder::new()
             .name("ostrakon-guard".to_owned())
             .spawn(move || {
@@ -99,11 +100,13 @@ impl Guard {
                     if state.has_hung(now) {
                         abort(HUNG);
                     }
+
                     state.feed();
                     drop(state);
                     std::thread::sleep(clock::std_duration(interval));
                 }
             });
+
         if started.is_err() {
             guard.release_watchdog();
         }
@@ -142,6 +145,7 @@ impl Guard {
             // A write can outlive this process. No later process may then feed the watchdog.
             watchdog.set_acting(until.is_some() || !self.shared.writes().is_empty());
         }
+
         let until = until.map_or(NONE, |until| until.0.max(1));
         self.shared.acting_until.store(until, Ordering::SeqCst);
         // Decisions from here on depend on the new lease.
@@ -159,6 +163,7 @@ impl Guard {
         if self.shared.acting_until.load(Ordering::SeqCst) == NONE {
             return None;
         }
+
         let mut writes = self.shared.writes();
         let number = writes.last_key_value().map_or(0, |(last, _)| last + 1);
         // Count W from the lease expiry at the latest: other hosts do not allow for a stall of this loop.

@@ -64,6 +64,7 @@ impl Subject {
         let Some(names) = message.contains(OPENING).then(|| self.names()).flatten() else {
             return message.to_owned();
         };
+
         let root = Cli::command();
         let mut text = String::new();
         let mut rest: &str = message;
@@ -85,6 +86,7 @@ impl Subject {
         if matches!(self, Self::Device(..)) {
             return Some(VolumeNames::of_device(Path::new(".").join(path), given.clone()));
         }
+
         let configured = Configured::resolve(path).ok()?;
         let replica = given.clone().or_else(|| configured.replica());
         let name = if is_shadowed(path) { file } else { path.clone() };
@@ -131,6 +133,7 @@ impl VolumeNames {
     fn complete(&self, root: &Command, command: &str) -> Option<String> {
         let words: Vec<OsString> = command.split(' ').map(OsString::from).collect();
         let line: Line<'_> = Line::of(root, &words).filter(|line| !line.is_daemon() && !line.has("help"))?;
+
         let mut rest: Vec<String> = line
             .rest
             .iter()
@@ -141,6 +144,7 @@ impl VolumeNames {
             Some(_) => return None,
             None => {}
         }
+
         if let Some(size) = rest
             .iter_mut()
             .find(|word| *word == "SIZE" && line.command == "grow")
@@ -148,6 +152,7 @@ impl VolumeNames {
         {
             *size = format!("{mib}M");
         }
+
         // For `grow`, this option selects the offline mode, so its messages decide.
         let is_offline = line.option("voters-are-stopped").is_some()
             && line.command != "grow"
@@ -160,6 +165,7 @@ impl VolumeNames {
         {
             rest.push("--voters-are-stopped".to_owned());
         }
+
         rest.insert(0, printable(self.arguments(&line)));
         Some(format!("{} {}", line.command, rest.join(" ")))
     }

@@ -24,6 +24,7 @@ impl Configured {
         let (file, device) =
             ServiceFile::with_device(unit.as_ref().map_or(Ok(argument), UnitFile::subject)?)?;
         let configured = Self { device, file, unit };
+
         if let Some(replica) = configured.replica() {
             runtime::assume_mirror(&configured.device, &replica);
         }
@@ -68,5 +69,5 @@ pub(super) fn file_of(argument: &Path) -> Option<PathBuf> {
 /// Whether a bare NAME is also a device in the working directory. That includes a voter's lost witness.
 pub(super) fn is_shadowed(name: &Path) -> bool {
     runtime::RuntimeDir::default_dir().mirror_of(name).is_some()
-        || name.symlink_metadata().is_ok() && !name.is_dir()
+        || (name.symlink_metadata().is_ok() && !name.is_dir())
 }

@@ -57,6 +57,7 @@ impl<'a> Line<'a> {
             definition = definition.find_subcommand(words.get(names.len())?)?;
             names.push(definition.get_name());
         }
+
         let command = names.join(" ");
         Some(Self {
             operand: Operand::of(&command)?,
@@ -91,6 +92,7 @@ impl<'a> Line<'a> {
         if self.is_daemon() || self.command == "check" {
             return crate::cli::daemon::subject_index(self.rest);
         }
+
         let mut index: usize = 0;
         loop {
             index += match self.rest.get(index)?.to_str() {
@@ -146,12 +148,14 @@ fn document(command: Command, parents: &str) -> Command {
     if command.has_subcommands() {
         return command.mut_subcommands(|inner| document(inner, &format!("{name} ")));
     }
+
     let (value_name, alternative) = match Operand::of(&name) {
         Some(Operand::Device | Operand::Data) => ("NAME|DEVICE", ". Or a configuration name or file"),
         Some(Operand::Mirror) => ("NAME|WITNESS", ". Or a configuration name or file"),
         Some(Operand::Configuration) if matches!(&*name, "mount" | "etcd") => ("NAME|DEVICE", ""),
         Some(Operand::Configuration) | None => return command,
     };
+
     let volume = command
         .get_positionals()
         .next()

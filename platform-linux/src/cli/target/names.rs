@@ -63,6 +63,7 @@ pub(in crate::cli) fn expand(
     else {
         return Ok((words.to_vec(), None));
     };
+
     let argument = Path::new(&line.rest[index]);
     let replica = line.value("copy").map(PathBuf::from);
     // Before the configuration is read, so that the option overrides its key.
@@ -84,12 +85,14 @@ pub(in crate::cli) fn expand(
         };
         return Ok((words.to_vec(), Some(subject)));
     }
+
     let Some(configured) = configuration(argument)? else {
         return Ok((
             words.to_vec(),
             Some(Subject::Device(argument.to_owned(), replica)),
         ));
     };
+
     let mut rest = line.rest.to_vec();
     rest[index] = path_for(&line, argument, &configured)?.into();
     let implied: Vec<OsString> = IMPLIED_OPTIONS
@@ -196,7 +199,7 @@ fn would_create_file(line: &Line<'_>, name: &Path) -> bool {
 
 fn overwrites(line: &Line<'_>) -> bool {
     let can_overwrite = matches!(&*line.command, "format" | "mirror create")
-        || line.operand() == Operand::Mirror && line.has("copy");
+        || (line.operand() == Operand::Mirror && line.has("copy"));
     can_overwrite && line.has("force")
 }
 

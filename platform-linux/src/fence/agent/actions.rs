@@ -88,6 +88,7 @@ impl AgentCall {
         attempt
             .await_start(delay, limit)
             .map_err(|why| format!("{agent} was not run, because {why}"))?;
+
         attempt.set_rebooting(self.reboots());
         self.reboot = self.reboots().then(|| Arc::clone(&agent.cache.reboots));
         // An agent without metadata reboots in one call, which must outlive even a crash of this node.
@@ -96,6 +97,7 @@ impl AgentCall {
             limit.saturating_sub(begun.elapsed()),
             (!is_independent).then_some(attempt),
         );
+
         let victim = self.host.addr.ip();
         let need = agent.time_needed(&self.pairs);
         if let Some(left) = agent.cache.interrupted.record(victim, begun, need, &result) {
@@ -106,6 +108,7 @@ impl AgentCall {
                 left.as_secs() + 1
             ));
         }
+
         if result.as_ref().is_err_and(AgentError::has_survived) {
             attempt.note_survivor();
             if let Some(why) = attempt.cancellation() {
@@ -121,6 +124,7 @@ impl AgentCall {
                  still loses power"
             ));
         }
+
         result.map(drop).map_err(|error| error.to_string())
     }
 
@@ -131,6 +135,7 @@ impl AgentCall {
             command.envs(script_environment(self.volume, &self.host, &self.pairs));
             return agent.run_command(command, "", &self.secrets, limit, attempt);
         }
+
         match (agent.kind(), agent.metadata()) {
             (AgentKind::Sbd, _) => self.fence_by_sbd(limit, attempt),
             (_, Some(_)) => self.run(&[("action", "off")], limit, attempt),
@@ -150,6 +155,7 @@ impl AgentCall {
             "power_timeout",
             keys::value(&self.pairs, "power_timeout").unwrap_or(&seconds),
         );
+
         if !self.reboots() && keys::value(&self.pairs, "quiet").is_none() {
             let output = self.run(&[power_timeout], limit, attempt)?;
             let says = |bytes, needle| String::from_utf8_lossy(bytes).contains(needle);
@@ -157,6 +163,7 @@ impl AgentCall {
                 return Ok(output);
             }
         }
+
         let cycle = [("action", "reboot"), ("method", "cycle"), power_timeout];
         self.run(&cycle, limit.saturating_sub(begun.elapsed()), attempt)
     }
@@ -200,12 +207,14 @@ impl AgentCall {
         if lacks_it || !self.agent.is_standard() {
             return (Power::NoStatus, Duration::ZERO);
         }
+
         let _alone = self
             .agent
             .cache
             .device
             .write()
             .unwrap_or_else(PoisonError::into_inner);
+
         let is_slow =
             |(power, took): &(Power, Duration)| matches!(power, Power::On | Power::Off) && is_too_slow(*took);
         let was_slow = &self.agent.cache.was_slow;
@@ -241,6 +250,7 @@ impl AgentCall {
     ) -> Result<Output, AgentError> {
         let mut pairs = self.pairs.clone();
         pairs.retain(|pair| overrides.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
+
         // The delay has passed. Without the parameter, an agent would add its own default.
         let has_delay = pairs.iter().any(|pair| delay_of(pair).is_some());
         pairs.retain(|pair| delay_of(pair).is_none());
@@ -248,13 +258,16 @@ impl AgentCall {
             pairs.push(pair_of("delay", "0"));
         }
         pairs.splice(..0, overrides.iter().map(|(key, value)| pair_of(key, value)));
+
         // fence_kdump needs the address that will send the crash message. The plug is for another agent.
         let has_plug = keys::value(&pairs, "plug").is_some();
         if self.agent.kind() == AgentKind::Kdump && has_plug && keys::value(&pairs, "nodename").is_none() {
             pairs.push(pair_of("nodename", &self.host.addr.ip().to_string()));
         }
+
         self.agent.spell(&mut pairs);
         add_plug(&mut pairs, &self.host);
+
         // fence_virt refuses a plug that it gets under two names.
         let has_both = self
             .agent
@@ -263,6 +276,7 @@ impl AgentCall {
         if has_both && pairs.iter().any(|(key, _)| key == "plug") {
             pairs.retain(|(key, _)| key != "port");
         }
+
         let input = agent_input(self.volume, &self.host, &pairs);
         self.agent
             .run_command(self.agent.command(), &input, &self.secrets, limit, attempt)

@@ -34,6 +34,7 @@ impl InterruptedAttempts {
     ) -> Option<Duration> {
         let mut ends = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         ends.retain(|_, end| *end > begun);
+
         match result {
             Ok(output) if says_already_off(output) => return ends.get(&victim).map(|&end| end - begun),
             Ok(_) => ends.remove(&victim),

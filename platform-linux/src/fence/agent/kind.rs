@@ -68,6 +68,7 @@ impl AgentKind {
                     .zip(*marker_param)
                     .is_some_and(|(metadata, sign)| metadata.has(sign))
         });
+
         match (known, metadata) {
             (Some(&(.., kind)), _) => kind,
             (None, Some(metadata)) if metadata.needs_on => Self::NoFence(

@@ -28,6 +28,7 @@ impl Metadata {
         // An agent's libraries may print warnings before the XML.
         let xml = &output[output.find("<resource-agent")?..];
         let document = Document::parse(xml).ok()?;
+
         let all = |tag: &'static str| document.descendants().filter(move |node| node.has_tag_name(tag));
         let text = |node: Node<'_, '_>, name: &str| node.attribute(name).map(str::to_owned);
         let parameter = |node: Node<'_, '_>| {
@@ -39,6 +40,7 @@ impl Metadata {
         };
         let on = all("action").find(|action| action.attribute("name") == Some("on"));
         let says = |flag: &str| matches!(on.and_then(|on| on.attribute(flag)), Some("1" | "true"));
+
         let metadata = Self {
             name: text(document.root_element(), "name").unwrap_or_default(),
             parameters: all("parameter").filter_map(parameter).collect(),

@@ -171,6 +171,7 @@ impl fmt::Display for AgentError {
             }
         };
         result?;
+
         if said.is_empty() {
             return Ok(());
         }
@@ -211,6 +212,7 @@ impl FenceAgent {
         refuse_secrets(command_line)?;
         let parameters: Pairs = parts.map(pair_for_all).collect::<Result<_, _>>()?;
         let arguments: Vec<String> = words.collect();
+
         let name = file_name(program);
         if name.starts_with(PREFIX) && !arguments.is_empty() {
             return Err(format!(
@@ -219,6 +221,7 @@ impl FenceAgent {
                  file"
             ));
         }
+
         Ok(Self {
             program: program.to_owned(),
             parameters,
@@ -390,12 +393,14 @@ impl FenceAgent {
         if attempt.is_some() {
             kernel::kill_with_parent(&mut command);
         }
+
         let is_cancelled = || attempt.and_then(Attempt::cancellation).is_some();
         let output = match child::run_cancellable(command, input, limit, is_cancelled) {
             Ok(output) if output.is_success() => return Ok(output),
             Ok(output) => output,
             Err(error) => return Err(AgentError::Start { agent, error }),
         };
+
         let stderr = message::of(&output, input, secrets);
         Err(match output.status {
             Some(status) => AgentError::Refused {

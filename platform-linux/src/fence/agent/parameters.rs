@@ -45,6 +45,7 @@ impl FenceAgent {
                 {
                     continue;
                 }
+
                 let is_other =
                     |pair: &&(String, String)| self.key(&pair.0) == self.key(key) && pair.1 != *value;
                 if let Some((other, _)) = pairs.iter().find(is_other) {
@@ -59,12 +60,14 @@ impl FenceAgent {
                 pairs.push((key.clone(), value.clone()));
             }
         }
+
         if self.kind() == AgentKind::Switch && keys::value(&pairs, "action") == Some("reboot") {
             return Err(Problem::new(
                 format!("action=reboot: {self} would reconnect a fenced host that is still running"),
                 "Omit action= for this agent",
             ));
         }
+
         let only_prints = |key: &&str| {
             keys::value(&pairs, key).is_some_and(|value| FLAG_VALUES.contains(&&*value.to_lowercase()))
                 && self.metadata().is_some_and(|metadata| metadata.has(key))
@@ -106,8 +109,9 @@ impl FenceAgent {
                 *key = self.key(key);
             }
             *key = metadata.spell(key).unwrap_or(key).to_owned();
+
             // The agent removes outer blanks, and one pair of quotes.
-            if value.trim() != value || value.starts_with('"') && value.ends_with('"') {
+            if value.trim() != value || (value.starts_with('"') && value.ends_with('"')) {
                 *value = format!("\"{value}\"");
             }
         }
@@ -175,6 +179,7 @@ impl FenceAgent {
         let given = |key| keys::value(pairs, key).and_then(parse);
         let default = |key| metadata.default_of(key).and_then(parse);
         let seconds = |key| given(key).or_else(|| default(key));
+
         // 0 means without a limit.
         let power = given("power_timeout").filter(|&seconds| seconds > 0);
         let wait = match self.kind() {
@@ -185,6 +190,7 @@ impl FenceAgent {
                 .or_else(|| default("power_timeout"))
                 .or_else(|| seconds("timeout"))?,
         };
+
         let pauses: u64 = ["delay", "power_wait"].into_iter().filter_map(seconds).sum();
         // Add 50 %, because agents count only the sleeps between their requests towards the timeout.
         Some(Duration::from_secs(wait + wait.div_ceil(2) + pauses))

@@ -58,6 +58,7 @@ impl<'a> Chain<'a> {
             victim,
             share_host: false,
         };
+
         let mut failures = Vec::new();
         for agent in self.agents {
             match agent
@@ -69,6 +70,7 @@ impl<'a> Chain<'a> {
                 Err(why) => failures.push(why),
             }
         }
+
         failures.dedup();
         if failures.is_empty() {
             return Err("this host has no fence agent".to_owned());
@@ -104,6 +106,7 @@ impl<'a> Chain<'a> {
         failures.extend(claim.refused.iter().map(|part| {
             format!("ignored {part:?}, which the fence target published: a host may publish only its plug")
         }));
+
         // Resolve all parameters first, so that only usable agents get a share of the time.
         let mut calls = Vec::new();
         for agent in self.agents.iter().cloned() {
@@ -113,6 +116,7 @@ impl<'a> Chain<'a> {
             }
         }
         failures.dedup();
+
         let need = |call: &AgentCall| Self::estimated_time(&call.agent, &call.pairs);
         let mut needs: Duration = calls.iter().map(need).sum();
         let mut remedy = None;
@@ -130,6 +134,7 @@ impl<'a> Chain<'a> {
             if attempt.is_obsolete() {
                 return None;
             }
+
             needs -= need(&call);
             let section = sections.of(&call.agent);
             let has_line = section.find(&host).is_some_and(|params| !params.line.is_empty());
@@ -138,6 +143,7 @@ impl<'a> Chain<'a> {
                 remedy = Some(line_to_add(self.map, section.name(), host.addr.ip()));
             }
         }
+
         failures.extend(remedy.map(|remedy| format!("the fence target's plug is unknown: {remedy}")));
         None
     }
@@ -170,6 +176,7 @@ impl<'a> Chain<'a> {
                 line_to_add(self.map, section.name(), parties.victim.ballot.rid)
             ));
         }
+
         self.check_targets(section, agent)?;
         Ok(self.pairs(sections, agent, &params)?)
     }
@@ -224,12 +231,15 @@ impl Parties<'_> {
         if self.share_host {
             return true;
         }
+
         let is_here = || is_local_address(self.victim.addr.ip(), self.own.addr.ip());
         if let Some(target) = victim.target() {
             let own = own.and_then(|own| own.target());
-            return own
-                .is_some_and(|own| own.overlaps(&target) || own.has_same_machine_keys(&target) && is_here());
+            return own.is_some_and(|own| {
+                own.overlaps(&target) || (own.has_same_machine_keys(&target) && is_here())
+            });
         }
+
         let claim = PublishedPlug::of(published(&self.victim.fence_param));
         if claim.text.is_empty() {
             return is_here();

@@ -85,6 +85,7 @@ impl Chain<'_> {
             let name = host.addr.ip().to_string();
             Some(self.query(sections, agent, &params, (volume, *host, name), limit))
         };
+
         HostCheck {
             missing_line: self.line_missing_from(sections.as_ref(), host),
             statuses: self.agents.iter().filter_map(ask).collect(),
@@ -100,6 +101,7 @@ impl Chain<'_> {
         let sections = self.sections()?;
         let used = self.agents.iter().map(|agent| sections.of(agent));
         let everywhere: Vec<_> = used.flat_map(|section| &section.lines).collect();
+
         let mut all = Vec::new();
         for agent in self.agents {
             let section = sections.of(agent);
@@ -117,6 +119,7 @@ impl Chain<'_> {
                     lines.push((line, self.map_params(&sections, agent, &host_of(line))));
                 }
             }
+
             let mut timeouts = 0;
             for (line, params) in lines {
                 let begun = Instant::now();
@@ -150,10 +153,12 @@ impl Chain<'_> {
             Ok(pairs) => AgentCall::new(agent.clone(), volume, host, pairs, sections.secrets()),
             Err(why) => return HostStatus::failed(name, agent, why.into()),
         };
+
         let share = self.share_of_timeout(sections, agent, &call.pairs);
         let time_max = limit.mul_f64(share);
         let is_too_slow = |took| agent.fence_time(&call.pairs, took * CALLS_PER_FENCE) > time_max;
         let (power, took) = call.status(limit, is_too_slow);
+
         let has_responded = matches!(power, Power::On | Power::Off);
         let slowness = (has_responded && is_too_slow(took)).then(|| {
             // Whole seconds, so that the text rarely changes from one query to the next.
@@ -173,6 +178,7 @@ impl Chain<'_> {
                 Slowness::Possible(text)
             }
         });
+
         HostStatus {
             host: name,
             agent: agent.to_string(),

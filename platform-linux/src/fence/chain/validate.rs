@@ -37,6 +37,7 @@ impl Chain<'_> {
             }
             self.check_targets(section, agent)?;
         }
+
         let is_unread = |section: &&Section| self.readers(&sections, section).next().is_none();
         let unread = sections
             .iter()
@@ -46,6 +47,7 @@ impl Chain<'_> {
             Some(unread) if !self.agents.is_empty() => unread,
             _ => return Ok(()),
         };
+
         let lines = unread
             .name()
             .map_or("the lines that begin here".to_owned(), |name| {
@@ -130,6 +132,7 @@ impl Chain<'_> {
                 remedy: "Omit --fence-timeout-ms, or raise it",
             });
         }
+
         for agent in self
             .agents
             .iter()
@@ -140,6 +143,7 @@ impl Chain<'_> {
                 remedy: "Reboot a fenced host before you enable its port",
             });
         }
+
         if let Ok(sections) = self.sections() {
             warnings.extend(
                 sections
@@ -152,6 +156,7 @@ impl Chain<'_> {
                     .filter_map(|section| self.shared_device(&sections, section)),
             );
         }
+
         warnings.extend(self.risks(time_max));
         warnings
     }
@@ -167,6 +172,7 @@ impl Chain<'_> {
                 remedy: "Add a power fencing agent",
             });
         }
+
         if let Ok(sections) = self.sections() {
             warnings.extend(
                 self.agents
@@ -205,7 +211,8 @@ impl Chain<'_> {
             let first = readers.next()?;
             let second = readers.find(|agent| agent.name() != first.name())?;
             let why = format!("{first} and {second} get the same {key}= from the fence map");
-Some(FenceWarning { text: self.at_line(line, why.into()).text,
+            Some(FenceWarning {
+                text: self.at_line(line, why.into()).text,
                 remedy: "If they use different devices, give each a section: see docs/fences.md#several-agents",
             })
         })

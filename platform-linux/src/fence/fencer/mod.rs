@@ -262,6 +262,7 @@ impl Fencer {
         if self.running.contains_key(&victim.ballot) {
             return;
         }
+
         self.serial += 1;
         let methods = self.methods(&victim);
         let attempt = Arc::new(Attempt::begin(self.supervisor, self.config.time_max));
@@ -272,6 +273,7 @@ impl Fencer {
             failures: Vec::new(),
         };
         self.running.insert(victim.ballot, running);
+
         if self
             .config
             .runtime
@@ -283,6 +285,7 @@ impl Fencer {
             let why = "this host has no fence agent, and the fence target does not run on this host";
             return self.report(victim.ballot, MethodResult::failed(why));
         }
+
         for method in methods {
             self.spawn(victim, method, Arc::clone(&attempt));
         }
@@ -422,16 +425,19 @@ impl Fencer {
             if running.serial != serial {
                 continue;
             }
+
             debug_assert!(running.methods_left > 0, "each fence method reports once");
             running.methods_left -= 1;
             running.failures.extend(tried.failures);
             if tried.how.is_none() && running.methods_left > 0 {
                 continue;
             }
+
             let failures = std::mem::take(&mut running.failures);
             let blocks_failover = tried.how.is_none() && !running.attempt.is_obsolete();
             let was_skipped = tried.how.is_none() && running.attempt.was_skipped();
             self.running.remove(&victim);
+
             let why = blocks_failover.then(|| failures.join("; "));
             self.config.runtime.note_unfenced(self.config.volume, victim, why);
             return Some(FenceReport {
@@ -460,6 +466,7 @@ fn await_exit(config: &FenceConfig, victim: &LogEntry, _: &Attempt) -> MethodRes
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     match local_victim::prove_gone(config, victim) {
         Ok(()) => MethodResult::done(How::DeadProcess),
         Err(why) => MethodResult::failed(why),
@@ -492,6 +499,7 @@ fn preempt(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Method
         Ok(barred) => barred,
         Err(why) => return MethodResult::failed(format!("scsi: {why}")),
     };
+
     if barred == PreemptOutcome::OwnHost {
         if local_victim::classify(config, victim) == VictimState::EarlierBoot {
             return await_earlier_boot(config, victim, attempt);
@@ -503,6 +511,7 @@ fn preempt(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Method
              If that {role} ran elsewhere, give each host its own /etc/machine-id"
         ));
     }
+
     if barred != PreemptOutcome::Aborted {
         std::thread::sleep(config.write_time_max);
     }
@@ -518,16 +527,19 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
             VictimState::Dead | VictimState::Alive
         ),
     };
+
     let mut failures = Vec::new();
     let confirmed = config
         .chain()
         .fence(config.volume, parties, attempt, &mut failures);
+
     while confirmed.is_none() && attempt.has_survivor() {
         if config.runtime.is_confirmed(config.volume, victim.ballot) {
             return MethodResult::done(How::Operator);
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     if confirmed.as_ref().is_some_and(|call| call.agent.is_kill())
         && let Err(why) = local_victim::await_queued_writes(config, victim)
     {

@@ -123,6 +123,7 @@ impl FenceMap {
         let named = |what: &dyn fmt::Display| self.named(what.to_string());
         let mut file = File::open(&self.0).map_err(|error| named(&error))?;
         let meta = file.metadata().map_err(|error| named(&error))?;
+
         let own = rustix::process::geteuid().as_raw();
         if ![0, own].contains(&meta.uid()) {
             let found = format!("belongs to user {}, expected root or user {own}", meta.uid());
@@ -140,6 +141,7 @@ impl FenceMap {
                 "{length} bytes, expected at most {MAP_BYTES_MAX}"
             )));
         }
+
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).map_err(|error| named(&error))?;
         let text = text_file::decode(&bytes).map_err(|error| self.named(error))?;
@@ -171,6 +173,7 @@ impl Sections {
         for (text, number) in text.lines().zip(1..) {
             sections.add(text, number).map_err(|why| (number, why))?;
         }
+
         let Some((first, second)) = sections
             .iter()
             .find_map(|section| section.collision(HostParams::target))
@@ -297,10 +300,12 @@ impl Section {
         if super::clients::is_client(victim) && !self.clients.contains(&victim.addr.ip()) {
             return None;
         }
+
         let matching = self.lines.iter().filter(|line| line.selector.matches(victim));
         if let Some(own) = matching.min_by_key(|line| !matches!(line.selector, HostSelector::Rid(_))) {
             return Some(self.params(own));
         }
+
         // If other hosts have lines, this host was probably forgotten. With only the `*` parameters, an
         // agent that needs no plug would power off the wrong host.
         let may_use_common =

@@ -62,6 +62,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Problem> {
     if is_end_of_line(line) {
         return Ok(Parsed::Nothing);
     }
+
     let (first, rest) = word(line);
     let name = first.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
     if let Some(name) = name
@@ -70,6 +71,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Problem> {
     {
         return Ok(Parsed::Section(name.to_owned()));
     }
+
     if first == "client" {
         return match parse_host(rest)? {
             (HostSelector::Addresses(all), pairs) if all.iter().all(|(_, port)| port.is_none()) => {
@@ -117,6 +119,7 @@ fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), Problem>) -
         {
             return Err(no_key());
         }
+
         // `a = b` is one pair, but `a= b=c` are two.
         let (value, rest) = value(key, if key == before { after } else { after.trim_start() })?;
         if value.is_empty() && keys::names_machine(key) {
@@ -171,6 +174,7 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), Problem> {
             }
         }
     }
+
     let (value, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
     let mut later = value.split([',', ';']).skip(1);
     if keys::names_machine(key) && later.any(|part| part.is_empty() || part.contains('=')) {
@@ -194,6 +198,7 @@ fn quoted(text: &str, close: char) -> Option<(String, &str)> {
             letter => value.push(letter),
         }
     }
+
     let rest = letters.as_str();
     letters
         .next()
@@ -209,6 +214,7 @@ fn address(text: &str) -> Option<Address> {
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Some((addr.ip().to_canonical(), Some(addr.port())));
     }
+
     let bracketed = text.strip_prefix('[').and_then(|text| text.split_once(']'));
     let (ip, port) = match bracketed.unwrap_or((text, "")) {
         (ip, "") => (ip, None),
@@ -231,6 +237,7 @@ impl HostSelector {
         if let Some(addresses) = addresses(text) {
             return Ok(Self::Addresses(addresses));
         }
+
         let rid = match u64::from_str_radix(text, 16) {
             Ok(number) if text.len() == 16 => Rid::new(number),
             _ => None,

@@ -93,6 +93,7 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
     if !has_cache.unwrap_or_else(|| !skips_flushes(path)) {
         return Ok(false);
     }
+
     // Each layer takes its setting from the layers below it.
     for layer in path
         .with_all_above()
@@ -111,6 +112,7 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
                  see docs/storage.md#write-caches"
             ));
         }
+
         log_error(format_args!(
             "{disk} has a volatile write cache that the kernel had not detected. The kernel now flushes \
              {device}"
@@ -144,6 +146,7 @@ fn reload(name: &str) -> io::Result<()> {
         "L--r" => "reload --readonly",
         _ => return Err(io::Error::other("it is suspended, or has an inactive table")),
     };
+
     let table = run("table")?;
     // Other tables may be incomplete. That of an encrypted disk shows zeros in place of its key.
     let is_plain = |line: &str| matches!(line.split(' ').nth(2), Some("linear" | "striped" | "multipath"));
@@ -152,10 +155,12 @@ fn reload(name: &str) -> io::Result<()> {
             "it is not a plain logical volume or multipath device",
         ));
     }
+
     // With a pipe, dmsetup could load half a table if this process is killed.
     let input = File::from(memfd_create("table", MemfdFlags::CLOEXEC)?);
     input.write_all_at(table.as_bytes(), 0)?;
     dmsetup(reload, name, input.into())?;
+
     let resumed = run("resume --noflush --nolockfs --noudevsync");
     resumed.map(drop).inspect_err(|_| drop(run("clear")))
 }

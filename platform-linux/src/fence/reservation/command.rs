@@ -80,6 +80,7 @@ impl ReserveOut {
             Self::Preempt { key, victim } => (4, of_type, key, victim, false),
             Self::PreemptAndAbort { key, victim } => (5, of_type, key, victim, false),
         };
+
         let command = [RESERVE_OUT, action, of_type, 0, 0, 0, 0, 0, LIST_BYTES as u8, 0];
         let mut list = [0; LIST_BYTES];
         list[..8].copy_from_slice(&own.to_be_bytes());

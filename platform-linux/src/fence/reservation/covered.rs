@@ -43,6 +43,7 @@ impl Covered {
             devices.extend_from_slice(named);
         }
         let units = layout::below(&devices)?;
+
         // ostrakon itself erases nothing on the volume.
         let data_units = layout::below(&devices[1..])?;
         data_units.iter().try_for_each(Layout::check_erasing)?;

@@ -66,8 +66,8 @@ impl DiskState {
     fn lets_write(&self, path: u8) -> bool {
         let is_cleared = self.is_lio && self.cleared.contains(&(path / 10));
         // LIO takes each path of the holder's host for the holder.
-        let holds = |holder| holder == path || self.is_lio && holder / 10 == path / 10;
-        self.holder.is_none_or(holds) || self.keys.contains_key(&path) && !is_cleared
+        let holds = |holder| holder == path || (self.is_lio && holder / 10 == path / 10);
+        self.holder.is_none_or(holds) || (self.keys.contains_key(&path) && !is_cleared)
     }
 
     /// Returns whether the path stalls at this command, which is then saved for late delivery.

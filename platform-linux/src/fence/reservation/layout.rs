@@ -57,6 +57,7 @@ fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), Problem>
         (false, true) => vec![device.clone()],
         (false, false) => return lower.iter().try_for_each(|lower| descend(lower, units)),
     };
+
     let unit = Layout::of(device, paths)?;
     if !units.contains(&unit) {
         units.push(unit);
@@ -74,6 +75,7 @@ impl Layout {
             )
             .into());
         }
+
         let known = paths.iter().find_map(identify);
         let (protocol, id) = known.ok_or_else(|| {
             Problem::new(
@@ -84,6 +86,7 @@ impl Layout {
                 "Check its paths, or choose another fence",
             )
         })?;
+
         if let Some(layer) = top
             .with_all_above()
             .iter()
@@ -98,6 +101,7 @@ impl Layout {
                 "Use other disks, or a fence agent",
             ));
         }
+
         Ok(Self {
             top,
             id,

@@ -153,9 +153,11 @@ impl Reservation {
                 }
             })?);
         }
+
         for unit in &units {
             victims.bar_again(unit);
         }
+
         Ok(Self {
             covered,
             units,
@@ -195,12 +197,14 @@ impl Reservation {
                 "the former leader has the same reservation key as this node: restart this node".to_owned(),
             );
         }
+
         // The victim first, so that a host that cannot reach a disk fails before it bars uninvolved voters.
         let all = self.on_each_unit(|unit| unit.bar(key))?;
         self.victims.add(victim);
         if victim.host == self.host && all.iter().all(|&each| each == PreemptOutcome::Unregistered) {
             return Ok(PreemptOutcome::OwnHost);
         }
+
         // An in-flight write under one of these keys may land within W, which assumption A4 allows.
         self.on_each_unit(Unit::bar_all_others)?;
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));
@@ -283,6 +287,7 @@ impl Reservation {
         if tops(&now) != tops(&self.covered.units) {
             return Some("the volume or the data has moved to other disks".to_owned());
         }
+
         for (unit, layout) in self.units.iter().zip(&now) {
             unit.set_paths(paths_of(layout, self.limit));
         }

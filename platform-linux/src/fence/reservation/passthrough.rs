@@ -105,6 +105,7 @@ fn execute(
         duration_ms: 0,
         info: 0,
     };
+
     // SAFETY: SG_IO reads and writes one sg_io_hdr, and `Header` has that layout. Its three buffers
     // have the stated lengths, and live until the call returns. The kernel writes only to the
     // mutable ones. A device that knows no such request answers with an error and touches nothing.
@@ -119,6 +120,7 @@ fn check_status(status: u8, host_status: u16, sense: &[u8; SENSE_BYTES]) -> Resu
         0x72 | 0x73 => (sense[1] & 0xf, sense[2]),
         _ => (0, 0),
     };
+
     match (status, key) {
         (0, _) if host_status == 0 => Ok(()),
         (0x18, _) => Err(CommandError::Conflict),
@@ -205,9 +207,11 @@ pub(super) fn nvme(
         ..Passthrough::default()
     };
     let request = NvmeRequest(if command.is_admin { NVME_ADMIN } else { NVME_IO }, passthrough);
+
     // SAFETY: the only buffer is `data`. It has the stated length, is mutable, and lives until the
     // call returns. Callers give each command a buffer of the size that the command transfers.
     let status = unsafe { ioctl(device, request) }.map_err(|errno| CommandError::System(errno.into()))?;
+
     // The higher bits are hints for a retry.
     match status & 0x7ff {
         0 => Ok(()),

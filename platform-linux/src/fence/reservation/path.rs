@@ -111,6 +111,7 @@ impl DeviceNode {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
+
         let path = self.device.number().and_then(devices::name);
         let path = path.ok_or_else(|| CommandError::Other("the path is gone".to_owned()))?;
         let opened = rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());

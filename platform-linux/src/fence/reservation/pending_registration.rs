@@ -39,6 +39,7 @@ impl PendingRegistration {
                 self.0.display()
             ));
         }
+
         std::fs::remove_file(&self.0).map_err(|error| self.describe(&error))
     }
 

@@ -31,6 +31,7 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), Problem> 
     if longest.as_millis() <= limit.as_millis() {
         return Ok(());
     }
+
     let disk = disk.name();
     let found = longest.as_millis();
     let limit = limit.as_millis();

@@ -101,6 +101,7 @@ impl Unit {
         let paths = self.responsive_paths()?;
         self.pending
             .resolve(&paths.iter().map(|path| path.name()).collect::<Vec<_>>())?;
+
         let first = &*paths[0];
         self.persists = persists(first)?;
         match (why_volatile(self.persists, first), volatile) {
@@ -112,6 +113,7 @@ impl Unit {
                 self.name
             )),
         }
+
         if let Some(other) = held(first)?.filter(|held| !has_our_type(held)) {
             return Err(format!(
                 "the disk has a foreign reservation with scope and type {:#04x} and key {:016x}. Clearing it \
@@ -122,6 +124,7 @@ impl Unit {
                 other.scope_and_type, other.key
             ));
         }
+
         // A failed registration may still arrive, even after a fence, so any failure is fatal to the mount.
         let result = paths.iter().try_for_each(|path| self.register(&**path, self.key));
         let result = result
@@ -130,6 +133,7 @@ impl Unit {
             .and_then(|()| self.remove_earlier_keys(&paths));
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
         result.inspect_err(|_| self.leave())?;
+
         // On failure the keys stay, because the operator needs them for a manual rescan.
         for path in paths {
             path.enable_flushes()?;
@@ -145,6 +149,7 @@ impl Unit {
                 Err(error) => return Err(with_context("reserving", &error)),
             }
         }
+
         if !keys(path)?.contains(&self.key) {
             return Err("the device did not keep the registration of this host's key".to_owned());
         }
@@ -161,6 +166,7 @@ impl Unit {
         let nobody = Key(crate::entropy::rid().value());
         let key = self.key.0;
         let victim = nobody.0;
+
         // LIO can hang in an abort, and the next fence then locks up the whole target.
         if path.is_lio() {
             return self.preempt(path, nobody, InFlightCommands::Finish).map(drop);
@@ -185,6 +191,7 @@ impl Unit {
         let first = &*paths[0];
         let mut earlier = keys(first)?;
         earlier.retain(|&key| key != self.key && key.is_of_same_host(self.key));
+
         let renew_all = || paths.iter().try_for_each(|path| self.renew(&**path));
         renew_all()?;
         earlier.into_iter().try_for_each(|key| {
@@ -216,6 +223,7 @@ impl Unit {
         // unless we hold the reservation.
         others.sort_by_key(|&key| (Some(key) != holder, key));
         others.dedup();
+
         for key in others {
             self.remove(&*path, key, InFlightCommands::Finish)?;
         }
@@ -250,6 +258,7 @@ impl Unit {
         if !keys(path)?.contains(&victim) {
             return Ok(PreemptOutcome::Unregistered);
         }
+
         let barred = self.preempt(path, victim, commands)?;
         if keys(path)?.contains(&victim) {
             Err(format!(
@@ -312,6 +321,7 @@ impl Unit {
             if !path.is_lio() {
                 return path.reserve_out(confirm);
             }
+
             let confirmed = || confirmed.lock().expect("no holder panics");
             let count = path.keys()?.into_iter().filter(|&key| key == own).count();
             let has_changed = confirmed().get(&path.name()) != Some(&count);
@@ -331,6 +341,7 @@ impl Unit {
                 *path = Arc::clone(known);
             }
         }
+
         // The kernel may give the name of a removed path to a new one.
         let mut confirmed = self.confirmed.lock().expect("no holder panics");
         confirmed.retain(|name, _| listed.iter().any(|path| path.name() == *name));
@@ -346,11 +357,13 @@ impl Unit {
         let Ok(paths) = self.responsive_paths() else {
             return;
         };
+
         // After a failed registration, the holder may have another key of this host.
         let is_other = |key| key != NO_SINGLE_HOLDER && !Key(key).is_of_same_host(self.key);
         if !matches!(paths[0].held(), Ok(Some(held)) if is_other(held.key)) {
             return;
         }
+
         for path in &paths {
             if let Err(why) = self.unregister(&**path, self.key) {
                 // The next mount of this host removes the key.
@@ -406,6 +419,7 @@ impl Unit {
         if !self.commit_to(KeyUse::Fence) {
             return Err("this node is shutting down".to_owned());
         }
+
         let confirm = self.confirmation();
         let mut why = "no path responds".to_owned();
         for (path, answer) in self.query_all(move |path| path.reserve_out(confirm)) {
@@ -459,6 +473,7 @@ where
             unasked.push(Arc::clone(free));
         }
     }
+
     let deadline = Instant::now() + limit;
     std::iter::from_fn(move || {
         let left = deadline.saturating_duration_since(Instant::now());

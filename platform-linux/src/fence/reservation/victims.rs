@@ -35,6 +35,7 @@ impl Victims {
         if victims.is_empty() {
             return;
         }
+
         let keys = unit.keys();
         for (key, addr) in victims.into_iter().filter(|(key, _)| keys.contains(key)) {
             let outcome = match unit.bar(key) {
