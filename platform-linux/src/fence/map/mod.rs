@@ -197,9 +197,9 @@ impl Sections {
         match syntax::parse(text)? {
             Parsed::Nothing => Ok(()),
             Parsed::AllHosts(pairs) => section.add_common(pairs, number),
-            Parsed::Host(who, pairs) => section.add_line(Line {
+            Parsed::Host(selector_of_host, pairs) => section.add_line(Line {
                 number,
-                selector: who,
+                selector: selector_of_host,
                 pairs,
             }),
             Parsed::Client(selector, pairs) => {

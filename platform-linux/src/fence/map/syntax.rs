@@ -83,18 +83,18 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Problem> {
     if first == "*" {
         return pairs(rest, pair_for_all).map(Parsed::AllHosts);
     }
-    parse_host(line).map(|(who, pairs)| Parsed::Host(who, pairs))
+    parse_host(line).map(|(selector, pairs)| Parsed::Host(selector, pairs))
 }
 
 fn parse_host(line: &str) -> Result<(HostSelector, Pairs), Problem> {
     let (first, mut rest) = word(line);
-    let mut who = first.to_owned();
-    while !is_end_of_line(rest) && (who.ends_with(',') || rest.trim_start().starts_with(',')) {
+    let mut selector = first.to_owned();
+    while !is_end_of_line(rest) && (selector.ends_with(',') || rest.trim_start().starts_with(',')) {
         let (more, after) = word(rest);
-        who += more;
+        selector += more;
         rest = after;
     }
-    Ok((HostSelector::parse(&who)?, pairs(rest, pair)?))
+    Ok((HostSelector::parse(&selector)?, pairs(rest, pair)?))
 }
 
 /// Whether only blanks or a comment follow.
