@@ -144,6 +144,7 @@ impl Hooks {
                     wake();
                 }
             };
+
             if has_work {
                 std::thread::Builder::new()
                     .name("ostrakon-hooks".to_owned())
@@ -151,6 +152,7 @@ impl Hooks {
             }
             io::Result::Ok(jobs)
         };
+
         let disk_errors = commands.deposed.is_some().then(DiskErrors::watch);
         Ok(Self {
             leader_jobs: thread(
@@ -181,6 +183,7 @@ impl Hooks {
         if command.is_none() && !needs_note {
             return false;
         }
+
         let mut environment = self.environment.clone();
         environment.push(("OSTRAKON_HOOK", occasion.name().to_owned()));
         environment.push(("OSTRAKON_TERM", ballot.term.0.to_string()));
@@ -190,6 +193,7 @@ impl Hooks {
             command,
             environment,
         };
+
         let jobs = match occasion {
             Occasion::Connected => &self.connected_jobs,
             Occasion::Elected | Occasion::Deposed => &self.leader_jobs,
@@ -216,6 +220,7 @@ fn run_recorded(
         let error = std::fs::write(hooked?, "").err()?;
         return Some(format!("cannot record that --on-deposed must run: {error}"));
     };
+
     let run = |note| hook::run(command, job.environment.clone(), note, false);
     let not_started = |why: &str| format!("not started: {why}");
     match job.occasion {

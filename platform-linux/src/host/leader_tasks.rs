@@ -95,12 +95,14 @@ impl LeaderTasks {
             }
             self.hook_ended(&report, &mut output);
         }
+
         let mut stops = matches!(leadership, Leadership::StepDown { .. });
         let is_left_alone = self.policy == ServicePolicy::Keep;
         while let Some(runner) = &mut self.runner
             && let Some((event, failure)) = runner.next_event(now, is_left_alone)
         {
             let on_exit = runner.on_exit();
+
             if matches!(event, RunnerEvent::Started(..)) {
                 self.output_expander = None;
             }
@@ -108,6 +110,7 @@ impl LeaderTasks {
             if matches!(event, RunnerEvent::Started { .. }) && !self.has_lasting_leftover {
                 self.remains = Remains::Nothing;
             }
+
             if let RunnerEvent::Gone(end) = &event
                 && matches!(end, End::Killed | End::Left(_))
             {
@@ -117,28 +120,33 @@ impl LeaderTasks {
             if matches!(event, RunnerEvent::Gone(End::Left(_))) {
                 self.give_up(MountRequest::Resign, &mut output);
             }
+
             if failure.is_some() && on_exit == OnExit::Leave && !is_left_alone {
                 self.ending.get_or_insert(match event {
                     RunnerEvent::Ended(ending) => ending,
                     _ => FAILURE_EXIT,
                 });
             }
+
             output.notices.push(Notice::Program(event));
             if let Some(why) = failure {
                 self.fail(why, on_exit, &mut output);
             }
         }
+
         if self.abandoned_ballot != self.ballot()
             && self.runner.as_ref().is_some_and(|runner| runner.is_stuck(now))
         {
             self.give_up(MountRequest::Resign, &mut output);
         }
+
         while self.advance(now, leadership) {}
         self.output_expander = match self.stage {
             Stage::Idle => None,
             Stage::Elected(_) | Stage::Leading(_) if !stops => self.output_expander.take(),
             _ => self.output_expander.take().or_else(OutputBufferGuard::start),
         };
+
         if let (Stage::Idle, Leadership::StepDown { until, .. }) = (self.stage, leadership) {
             // A program that was killed at lease expiry did not stop cleanly. But reporting that would
             // end the mount, and the next lease renewal may still succeed. So hold it back while the
@@ -162,6 +170,7 @@ impl LeaderTasks {
         if self.policy == ServicePolicy::Keep {
             return;
         }
+
         output.notices.push(Notice::ServiceFailed(why));
         match on_exit {
             OnExit::Resign => self.give_up(MountRequest::Resign, output),
@@ -205,12 +214,14 @@ impl LeaderTasks {
             }
             _ => None,
         };
+
         let next = match (self.stage, lead) {
             (Stage::Idle, Some((ballot, _))) => {
                 debug_assert!(
                     self.is_program_gone(),
                     "a leadership starts only after the last program is gone"
                 );
+
                 if !self.has_lasting_leftover {
                     self.remains = Remains::Nothing;
                 }
@@ -218,6 +229,7 @@ impl LeaderTasks {
                 if let Some(runner) = &self.runner {
                     runner.begin(self.hooks.command(Occasion::Elected).is_some());
                 }
+
                 if self.hooks.begin(Occasion::Elected, ballot) {
                     Stage::Elected(ballot)
                 } else {
@@ -240,11 +252,13 @@ impl LeaderTasks {
                     (Leadership::Lead { .. }, ServicePolicy::Stop(kind)) => kind,
                     _ => self.step_down,
                 };
+
                 if let Some(runner) = self.runner.as_mut().filter(|runner| !runner.is_idle()) {
                     runner.renew(until);
                     runner.stop(now, by, kind);
                     return false;
                 }
+
                 if self.hooks.begin(Occasion::Deposed, ballot) {
                     Stage::Deposed(ballot)
                 } else {
@@ -253,6 +267,7 @@ impl LeaderTasks {
             }
             (Stage::Idle, None) | (Stage::Elected(_) | Stage::Deposed(_), _) => return false,
         };
+
         self.stage = next;
         true
     }

@@ -55,6 +55,7 @@ impl HostOptions {
                 "an offline command is modifying the volume: wait until it finishes",
             ));
         }
+
         Ok(Self {
             config: Config {
                 host: machine::host_id(),

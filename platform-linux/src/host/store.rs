@@ -98,6 +98,7 @@ impl StoreHeap {
         self.requests_bytes =
             REQUESTS_BYTES_MIN.max(needs.request_bytes + REQUESTS_SPARE_BYTES) + self.long_key_bytes;
         let length = pages * BLOCK_BYTES + LOG_BYTES + self.requests_bytes + needs.map_bytes;
+
         // Without any of these, the store reports that it lacks memory, and tries again.
         if let Ok(bytes) = MmapMut::map_anon(length)
             && let Some(frames) = try_filled(pages, || Frame::EMPTY)

@@ -158,6 +158,7 @@ impl System {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }
+
             let ours = events.iter().filter(|event| event.token().0 >= NET_TOKENS);
             for event in ours {
                 self.net.ready(event);
@@ -167,6 +168,7 @@ impl System {
                     mirror.set_ready(event);
                 }
             }
+
             if events.iter().count() < EVENTS_MAX {
                 break;
             }
@@ -181,6 +183,7 @@ impl System {
         if std::mem::take(&mut self.resigns) {
             mount.resign(now);
         }
+
         if self.device_is_gone && !self.tasks.is_active() {
             // The kernel may recreate the device at the same path, but our descriptor refers to the old one.
             mount.force();
@@ -188,6 +191,7 @@ impl System {
         if self.rejoins_at().is_some_and(|at| at <= now) {
             mount.force();
         }
+
         let is_leaderless = self.applied_command == Order::Unmount && mount.connected_to().is_none();
         let is_leaderless = is_leaderless && self.mirror.as_ref().is_some_and(MirrorDriver::cannot_lead);
         self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(now));
@@ -197,10 +201,12 @@ impl System {
         {
             mount.force();
         }
+
         let command = self.orders.standing();
         if command <= self.applied_command {
             return;
         }
+
         match command {
             Order::Stay => {}
             Order::Unmount if self.delays_unmount => return,
@@ -243,6 +249,7 @@ impl System {
             let notice = Notice::IoUringRefused(error.to_string());
             self.pending_events.push(HostEvent::Notice(notice));
         }
+
         while let Some(completed) = self.pool.next_completed(clock::now()) {
             let message = match completed.outcome {
                 Outcome::Done => None,
@@ -261,12 +268,14 @@ impl System {
                     Some("timed out in the queue: earlier requests are stuck in the device".to_owned())
                 }
             };
+
             if let (DiskRequest::Write { first, .. }, Some(view)) = (completed.request, mount.super_view())
                 && first >= view.state.geometry.clients
             {
                 self.device.data_writes.fetch_add(1, Ordering::Relaxed);
             }
             mount.handle_disk(clock::now(), completed.id(), completed.outcome());
+
             if message != self.last_disk_error
                 && let Some(words) = message.clone()
             {
@@ -277,6 +286,7 @@ impl System {
             self.last_disk_error = message;
             self.pool.release(completed);
         }
+
         // A clean stop begins with a read, so this takes effect before its first write.
         if mount.is_stopping() {
             self.pool.forbid_writes_while_hung();
@@ -294,10 +304,12 @@ impl System {
                 Fenceability::Unanswered(why) => Notice::FenceSelfTest(why),
             }));
         }
+
         while let Some(what) = self.fencer.as_ref().and_then(Fencer::next_forgotten) {
             self.pending_events
                 .push(HostEvent::Notice(Notice::FenceForgotten(what)));
         }
+
         let lost = self.fencer.as_ref().and_then(Fencer::lost_registration);
         if let Some(why) = lost
             && self.applied_command == Order::Stay
@@ -307,6 +319,7 @@ impl System {
                 .push(HostEvent::Notice(Notice::Unregistered(why.to_owned())));
             mount.unmount(clock::now());
         }
+
         while let Some(report) = self.fencer.as_mut().and_then(Fencer::next_report) {
             let now = clock::now();
             let outcome = match report.how {
@@ -330,10 +343,12 @@ impl System {
         for signal in self.orders.take_signals() {
             self.tasks.signal(signal);
         }
+
         let output = self.tasks.step(now, leadership);
         self.program_changed = !output.notices.is_empty();
         self.pending_events
             .extend(output.notices.into_iter().map(HostEvent::Notice));
+
         match output.request {
             Some(MountRequest::Resign) => self.resigns = true,
             Some(MountRequest::Leave) => self.orders.leave_unrequested(),
@@ -345,12 +360,14 @@ impl System {
     /// How the mount has ended, once it may be dropped.
     pub(super) fn ended(&self, mount_has_ended: bool) -> Option<Unmounted> {
         let how = self.ended?;
+
         // A forced unmount waits briefly for the killed program, but not for a hung device. The lock is
         // released after the last I/O.
         let may_run_agent = self.fencer.as_ref().is_some_and(Fencer::may_run_agent);
         if (!self.tasks.is_program_gone() || may_run_agent) && clock::now() < self.kill_deadline {
             return None;
         }
+
         // A service manager kills what this process leaves behind, and the fenced host would then stay off.
         if self.applied_command == Order::Unmount && self.fencer.as_ref().is_some_and(Fencer::is_rebooting) {
             return None;
@@ -360,6 +377,7 @@ impl System {
         {
             return None;
         }
+
         let over = how == Unmounted::Forced || mount_has_ended;
         let clean = matches!(
             how,
@@ -387,6 +405,7 @@ impl System {
             .as_mut()
             .map(|mirror| mirror.begin_wait(self.poll.registry(), DISK));
         self.net.flush();
+
         let wait = self.next_wait(earliest(&[deadline, mirror]));
         if wait >= IDLE_WAIT_MIN && !self.pool.is_busy(clock::now()) {
             // Keep an unused buffer: every iteration asks for one, and would otherwise map a new one.
@@ -412,6 +431,7 @@ impl System {
         if has_changed || self.resigns || self.net.has_work() || !self.pending_events.is_empty() {
             return Duration::ZERO;
         }
+
         let now = clock::now();
         let due = earliest(&[
             mount,

@@ -149,10 +149,12 @@ impl WaitReporter {
         {
             self.refusal = Refusal::By(leader);
         }
+
         let Some(wait) = self.current_cause(situation) else {
             self.schedule = None;
             return None;
         };
+
         let kind = discriminant(&wait);
         let schedule = match &mut self.schedule {
             Some(schedule) if schedule.kind == kind => schedule,
@@ -166,6 +168,7 @@ impl WaitReporter {
         if now < schedule.due {
             return None;
         }
+
         let time = now.since(schedule.since);
         schedule.due = now + time.min(PAUSE_MAX);
         Some(Waiting {
@@ -202,6 +205,7 @@ impl WaitReporter {
         if let Some((votes, needed)) = self.votes.filter(|(votes, needed)| votes < needed) {
             return Some(Wait::Votes { votes, needed });
         }
+
         let view = situation.view?;
         match (view.live_server(), view.state.server_addr) {
             (Some(server), _) if self.refusal == Refusal::By(server) => None,

@@ -186,6 +186,7 @@ impl Watchdog {
         state
             .iter()
             .try_for_each(|_| check_reboot(&Root::default(), path))?;
+
         // Before the device is opened, because the kernel feeds it then.
         let note = ResetNote::take(path, runtime, state)?;
         let device = open(path)?;
@@ -194,6 +195,7 @@ impl Watchdog {
         if would_not_reset(options) {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
+
         // In whole seconds. 0 would mean "for ever", or be an error.
         let wanted = i32::try_from(lease.0 / 1_000_000).unwrap_or(i32::MAX).max(1);
         // Try longer timeouts too, so that the error can name the shortest lease that works.
@@ -203,6 +205,7 @@ impl Watchdog {
         let seconds = set.map_or_else(|| kernel::watchdog_timeout(&device), Ok);
         let seconds = seconds.map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
         let timeout = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+
         Self::with(path, (device, note), timeout, lease, now)
     }
 
@@ -221,6 +224,7 @@ impl Watchdog {
             return Err(WatchdogError::NotAWatchdog(path.to_owned(), Errno::NOTTY.into()));
         };
         check_reboot(root, path)?;
+
         if let Some(note) = runtime.map(|runtime| runtime.watchdog_note_path(number.into())) {
             let is_held = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_err();
             if File::open(&note).is_ok_and(is_held) {
@@ -228,11 +232,13 @@ impl Watchdog {
             }
             check_note(&note, &read_setting(&note), Some(&dir.join("state")))?;
         }
+
         // Older kernels lack these two files.
         let setting = |name| read_setting(&dir.join(name));
         if u32::from_str_radix(setting("options").trim_start_matches("0x"), 16).is_ok_and(would_not_reset) {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
+
         let path = path.to_owned();
         let timeout = Duration::from_secs(setting("min_timeout").parse().unwrap_or(0).max(1));
         if timeout > lease {
@@ -274,6 +280,7 @@ impl Watchdog {
             fed_at: now,
             note,
         };
+
         let note = &watchdog.note;
         let linger = watchdog.linger();
         let nowayout =
@@ -285,11 +292,13 @@ impl Watchdog {
                 .map_err(WatchdogError::Keeper)
                 .inspect_err(|_| watchdog.disarm())?,
         );
+
         if timeout == Duration::ZERO || timeout > lease {
             watchdog.disarm();
             let path = path.to_owned();
             return Err(WatchdogError::TooSlow { path, timeout, lease });
         }
+
         watchdog.feed(now);
         Ok(watchdog)
     }
@@ -323,6 +332,7 @@ impl Watchdog {
             let _ = device.write_all(b"V");
             self.note.set(false);
         }
+
         // The kernel stops the watchdog when the last process closes it.
         if let Some(keeper) = self.keeper.take() {
             keeper.end();
@@ -349,6 +359,7 @@ impl ResetNote {
             fs::metadata(watchdog).map_err(|error| WatchdogError::Open(watchdog.to_owned(), error))?;
         let number = number(&found).map_or(found.ino(), u64::from);
         let path = runtime.watchdog_note(number).map_err(WatchdogError::Note)?;
+
         let mut options = File::options();
         let options = options
             .read(true)
@@ -359,10 +370,12 @@ impl ResetNote {
         let mut file = options.open(&path).map_err(WatchdogError::Note)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| WatchdogError::Open(watchdog.to_owned(), Errno::BUSY.into()))?;
+
         let mut text = String::new();
         // An unreadable note is not from an earlier leader.
         let _ = file.read_to_string(&mut text);
         check_note(&path, &text, state.as_deref())?;
+
         let boot = machine::boot_id();
         file.write_all_at(format!("{NOT_DUE}{boot}").as_bytes(), 0)
             .map_err(WatchdogError::Note)?;

@@ -120,6 +120,7 @@ impl Answer {
         let Some(mailbox) = &self.mailbox else {
             return Poll::Ready(None);
         };
+
         let error = match std::task::ready!(mailbox.take(context.waker())) {
             Delivery::Part { part, has_caught_up } => {
                 if has_caught_up {
@@ -131,6 +132,7 @@ impl Answer {
             Delivery::End(ResponseEnd::Failed(failure)) => Some(Error::Store(failure)),
             Delivery::End(ResponseEnd::Abandoned) => Some(self.shared.end_reason()),
         };
+
         self.mailbox = None;
         Poll::Ready(error.map(Err))
     }
@@ -157,6 +159,7 @@ impl Iterator for Answer {
         if let Poll::Ready(part) = self.poll_part(&mut Context::from_waker(Waker::noop())) {
             return part;
         }
+
         let waker = thread_waker();
         loop {
             match self.poll_part(&mut Context::from_waker(&waker)) {

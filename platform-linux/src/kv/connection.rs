@@ -97,8 +97,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Joins the cluster of the volume on `device`, without waiting for a leader. `timeout` is a
-    /// timeout, raised to at least a second: the connection ends after that long without a leader.
+    /// Joins the cluster of the volume on `device`, without waiting for a leader. The connection ends
+    /// after `timeout` without a leader. A shorter timeout than one second is raised to that.
     ///
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
@@ -143,6 +143,7 @@ impl Connection {
         timeout: std::time::Duration,
     ) -> Result<(Self, PolledMount), Error> {
         let volume = Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))?;
+
         let shared = Arc::<SharedState>::default();
         let (calls, waiting) = mpsc::channel();
         let dispatcher = Dispatcher {
@@ -155,6 +156,7 @@ impl Connection {
             space_check: None,
             next_lane: Lane(0),
         };
+
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let connection = Self::new(options.config.rid, calls, shared);

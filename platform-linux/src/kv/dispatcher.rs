@@ -63,6 +63,7 @@ impl Call {
         let (Ok(length) | Err(length)) = encode(&mut []);
         let mut request = vec![0; length];
         encode(&mut request).expect("the length was measured");
+
         Self {
             request,
             is_watch,
@@ -239,11 +240,13 @@ impl Dispatcher {
         if now < due {
             return Some(due);
         }
+
         let lane = client.free_lane()?;
         let watches = client.application.0.iter_mut().flatten();
         for call in watches {
             call.idle_since = None;
         }
+
         let nothing = |bytes: &mut [u8]| Request::of(&[]).encode(bytes);
         *client.application.on(lane) = Some(Call::new(nothing, false, Arc::default()));
         client.begin(lane);
@@ -320,9 +323,11 @@ fn deliver_to_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool 
         client.cancel(lane);
         return true;
     }
+
     if !call.parts.is_empty() {
         call.mailbox.deliver(&mut call.parts, None);
     }
+
     let is_paused = call.mailbox.should_pause(call.is_paused);
     let has_changed = std::mem::replace(&mut call.is_paused, is_paused) != is_paused;
     if has_changed {
@@ -346,10 +351,12 @@ impl LoopExtension<Caller> for Dispatcher {
         let leader = mount.connected_to().map(|(ballot, _)| ballot);
         self.shared.begin_turn(leader);
         self.leaderless_since = leader.is_none().then(|| self.leaderless_since.unwrap_or(now));
+
         let client = &mut mount.service().caller;
         let mut is_due = deliver_to_readers(client);
         is_due |= self.shared.orders.standing() == Order::Stay
             && begin_queued(client, &self.waiting, &mut self.next_lane);
+
         let mut idle_since = None;
         let mut probe_at = None;
         if self.timeout_scope == TimeoutScope::Responses && self.shared.orders.standing() == Order::Stay {
@@ -358,6 +365,7 @@ impl LoopExtension<Caller> for Dispatcher {
         }
         let until =
             earliest(&[self.leaderless_since, idle_since]).and_then(|since| self.check_timeout(now, since));
+
         Steering {
             next_turn: earliest(&[is_due.then_some(now), until, probe_at]),
             ..Steering::default()

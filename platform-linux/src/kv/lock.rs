@@ -80,6 +80,7 @@ impl Connection {
             Tenure::Mount => self.own_lease(),
             Tenure::LeaseMs(time_ms) => self.grant(time_ms)?.id,
         };
+
         let put = Op::Put {
             key,
             value,
@@ -91,6 +92,7 @@ impl Connection {
             self.end_lease(lease)?;
             return Ok(Err(outcome.revision));
         }
+
         Ok(Ok(Lock {
             key: key.to_vec(),
             token: outcome.revision,
@@ -152,6 +154,7 @@ impl Lock {
             Some(Err(Error::Store(Failure::NoSuchLease))) => return Ok(None),
             kept => drop(kept.transpose()?),
         }
+
         let has_lease = Compare {
             field: Field::Lease(self.lease),
             ..was_created(&self.key, self.token)

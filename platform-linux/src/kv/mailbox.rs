@@ -56,11 +56,13 @@ impl Mailbox {
     pub(super) fn deliver(&self, parts: &mut Vec<Part>, ending: Option<ResponseEnd>) {
         let bytes = parts.iter().map(Part::bytes).sum();
         self.unread_bytes.fetch_add(bytes, Ordering::SeqCst);
+
         let mut content = self.content();
         content.parts.extend(parts.drain(..));
         content.ending = ending;
         let reader = content.reader.take();
         drop(content);
+
         if let Some(waker) = reader {
             waker.wake();
         }
@@ -90,6 +92,7 @@ impl Mailbox {
         } else if let Some(ending) = content.ending {
             return Poll::Ready(Delivery::End(ending));
         }
+
         content.reader = Some(reader.clone());
         Poll::Pending
     }

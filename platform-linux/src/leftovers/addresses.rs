@@ -91,6 +91,7 @@ fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
     let Ok((interfaces, addresses)) = serde_json::from_slice::<(_, Vec<_>)>(&text) else {
         return Ok(None);
     };
+
     let before = Addresses {
         interfaces,
         addresses: addresses.into_iter().collect(),

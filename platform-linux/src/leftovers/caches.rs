@@ -153,8 +153,10 @@ impl Disks {
         self.restore_links();
         let disks = FreeDisks::among(self);
         disks.uncounted().map_or(Ok(()), Err)?;
+
         let deadline = Instant::now() + REFRESH_TIME;
         run_all(&disks.drainable, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
+
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
         // This host writes to a disk whose flush is slow. An unnamed one belongs to another
         // service.
@@ -173,6 +175,7 @@ impl Disks {
         self.refresh()?;
         let uppermost = self.parts(volume, BlockDevice::uppermost);
         check_free(&uppermost)?;
+
         let named = self.resolve().into_iter().map(BlockDevice::of);
         let parts: BTreeSet<_> = named.flat_map(|disk| disk.numbers_upward()).collect();
         let deadline = Instant::now() + REFRESH_TIME;
@@ -357,6 +360,7 @@ fn poll_step(disk: &Path, step: CacheStep, begun: &mut StepProgress) -> bool {
     if begun.get(disk).is_some_and(|done| done.load(Ordering::SeqCst)) {
         return true;
     }
+
     let path = disk.to_owned();
     let running = Arc::new(());
     let thread = Arc::downgrade(&running);
@@ -398,6 +402,7 @@ impl FreeDisks {
         if named.as_ref().is_some_and(BTreeSet::is_empty) {
             return free;
         }
+
         let mounted = in_use();
         let counts = |device: &Device| named.as_ref().is_none_or(|named| is_related(*device, named));
         for device in Sysfs::default()
@@ -438,6 +443,7 @@ fn flush(disk: &Path) {
             rustix::fs::fadvise(&disk, 0, None, Advice::DontNeed)
         })
     });
+
     // An offline disk cannot be opened, but keeps its cache until its path returns. `sync` reaches
     // that cache: each write then succeeds or is dropped. An empty drive has another error.
     if matches!(flushed, Err(Errno::NXIO | Errno::NOMEM)) {
@@ -454,6 +460,7 @@ fn purge(disk: &Path) -> Result<(), Errno> {
     // A disk and its partition cannot be claimed at the same time.
     static PURGE_LOCK: Mutex<()> = Mutex::new(());
     let _guard = PURGE_LOCK.lock();
+
     let disk = open(disk, OFlags::EXCL)?;
     let usual = kernel::block_size(&disk)?;
     kernel::set_block_size(&disk, usual / 2).or_else(|_| kernel::set_block_size(&disk, usual * 2))?;
@@ -468,6 +475,7 @@ fn flush_share(root: &Path) {
         // A file server may forbid root to open the directory. Then sync all filesystems.
         Err(_) => rustix::fs::sync(),
     }
+
     // No flush waits for the direct write of a killed process. This request is sent after it, and
     // hangs as long as the kernel tries to reach the server. On a soft mount the kernel gives up,
     // so only a refusal counts as an answer.

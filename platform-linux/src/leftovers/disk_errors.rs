@@ -43,6 +43,7 @@ impl DiskErrors {
             unsent: None,
             changed_at: None,
         }));
+
         let watched = Arc::downgrade(&seen);
         // Without this thread, `wait_out` treats an old error as new, which is safe.
         let _ = thread::Builder::new().spawn(move || {
@@ -82,12 +83,14 @@ impl DiskErrors {
             seen.counters = counters;
             seen.changed_at = Some(Instant::now());
         }
+
         let unsent = seen.sockets.unsent();
         // A socket that has become empty may have delivered its write just now.
         if unsent != seen.unsent {
             seen.unsent = unsent;
             seen.changed_at = Some(Instant::now());
         }
+
         seen.unsent.clone().map_or(Ok(seen.changed_at), Err)
     }
 }

@@ -71,6 +71,7 @@ impl DiskSockets {
         if connections.is_none() && !self.has_nbd {
             return None;
         }
+
         match self.sockets() {
             Ok(sockets) => connections
                 .and_then(|connections| self.unsent_by_iscsi(&connections, &sockets))
@@ -85,6 +86,7 @@ impl DiskSockets {
             let stat = || inspect::read_to_string(disk.join("stat")).unwrap_or_default();
             inspect::name(&disk).starts_with("nbd") && stat().split_whitespace().any(|count| count != "0")
         });
+
         let connections = self.connections()?;
         self.ports
             .extend(connections.iter().filter_map(|connection| connection.port));
@@ -95,6 +97,7 @@ impl DiskSockets {
         if !self.has_nbd {
             return None;
         }
+
         let outgoing = self.outgoing_ports().unwrap_or(0..=u16::MAX);
         let socket = sockets.iter().find(|socket| {
             socket.queued > 1 && SHUT_DOWN.contains(&socket.state) && outgoing.contains(&socket.own_port)
@@ -118,6 +121,7 @@ impl DiskSockets {
             .iter()
             .filter(|socket| self.ports.contains(&socket.port))
             .collect();
+
         // A kernel that does not shut the socket down leaves one open socket too many.
         let working = connections
             .iter()
@@ -128,6 +132,7 @@ impl DiskSockets {
             .filter(|socket| OPEN.contains(&socket.state))
             .count();
         let is_left_open = working < connections.len() && working < open;
+
         let has_failed = |state| SHUT_DOWN.contains(state) || (is_left_open && OPEN.contains(state));
         let socket = sockets
             .iter()
@@ -173,6 +178,7 @@ impl Socket {
         let [_, own, remote, state, queues, ..] = fields[..] else {
             return None;
         };
+
         let port = |address: &str| u16::from_str_radix(address.split_once(':')?.1, 16).ok();
         Some(Self {
             own_port: port(own)?,

@@ -137,12 +137,14 @@ fn watch(
                 continue;
             }
         };
+
         loop {
             match reopen.recv_timeout(WATCH_INTERVAL) {
                 Ok(delay) => break std::thread::sleep(delay),
                 Err(RecvTimeoutError::Disconnected) => return None,
                 Err(RecvTimeoutError::Timeout) => {}
             }
+
             // Another error says nothing about the path.
             let is_gone = |own: &mut _| match rustix::fs::stat(path) {
                 Ok(found) => identity(&found) != *own,
@@ -151,6 +153,7 @@ fn watch(
             if opened_id.take_if(is_gone).is_some() {
                 emit(DeviceEvent::Removed);
             }
+
             if let (Some(_), blocks @ 1..) = (opened_id, missing_extent.load(Ordering::Relaxed)) {
                 let extended = extend_replica(path, blocks).map_err(|error| error.to_string());
                 emit(DeviceEvent::Extended(extended.map(|()| blocks)));
@@ -170,6 +173,7 @@ impl DeviceDriver {
         let (sender, events) = mpsc::channel();
         let (reopen, reopen_requests) = mpsc::channel();
         let missing_extent = Arc::<AtomicU64>::default();
+
         let missing = Arc::clone(&missing_extent);
         let own = path.to_owned();
         let woken = Arc::clone(&wake);
@@ -177,6 +181,7 @@ impl DeviceDriver {
         std::thread::Builder::new()
             .name("ostrakon-open".to_owned())
             .spawn(move || watch(&own, &open, &emit, &reopen_requests, &missing))?;
+
         Ok(Self {
             device,
             path: path.to_owned(),
@@ -244,6 +249,7 @@ impl DeviceDriver {
         for id in self.refused.drain(..) {
             mirror.handle_transfer(now, self.device, id, DiskOutcome::Failed(DiskError::Failed));
         }
+
         let mut has_failed = false;
         while let Some((completed, pool)) = self
             .pool
@@ -261,10 +267,12 @@ impl DeviceDriver {
             mirror.handle_transfer(now, self.device, completed.id(), completed.outcome());
             pool.release(completed);
         }
+
         // Reopen a failed witness, which the kernel may have recreated. The mirror itself closes a replica.
         if has_failed && self.device == Device::Witness {
             self.handle_removal(now, mirror);
         }
+
         while let Ok(event) = self.events.try_recv() {
             match event {
                 DeviceEvent::Opened(file) => self.open(now, file, mirror),

@@ -81,11 +81,13 @@ impl Diagnostics {
             self.undo = undo;
             self.invalidate();
         }
+
         self.has_witness_worked |= report.witness.is_none();
         self.is_witness_unverified = match report.witness {
-            Some(_) => self.is_witness_unverified || !self.has_witness_worked && witness.error.is_some(),
+            Some(_) => self.is_witness_unverified || (!self.has_witness_worked && witness.error.is_some()),
             None => self.is_witness_unverified && report.replicas != Redundancy::Two,
         };
+
         let mut has_lasted = |index: usize, is_faulty: bool, time| {
             self.faulty_since[index] = is_faulty.then(|| self.faulty_since[index].unwrap_or(now));
             self.faulty_since[index].is_some_and(|at| now.since(at) >= time)
@@ -117,9 +119,11 @@ impl Diagnostics {
             witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
         ];
         self.is_witness_unverified |= reportable[1] && !is_slow;
+
         if self.last.replace((report, reportable)) == Some((report, reportable)) {
             return None;
         }
+
         let mut impaired = BTreeMap::new();
         if let Some(reason) = &replica.extension_error {
             impaired.insert(
@@ -146,11 +150,13 @@ impl Diagnostics {
                 );
             }
         }
+
         if reportable[1]
             && let Some(fault) = report.witness
         {
             impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
         }
+
         Some(MirrorHealth {
             copies: reportable[2]
                 .then(|| replication_status(&report, self.is_stopping, is_verifying, &self.undo, export)),
@@ -227,6 +233,7 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
             _ => advice,
         }
     };
+
     match fault {
         WitnessTrouble::Fails => format!(
             "the witness {path} cannot be used: {}. {RISK}. Restore access to it. {}",
@@ -408,6 +415,7 @@ fn replication_status(
         Redundancy::Resyncing(percent) => (1, Some(percent), "a resync is running".to_owned()),
         Redundancy::One(cause) => (1, None, describe_degraded(cause, &peer)),
     };
+
     let standing = report.standing.map(|standing| match standing {
         Standing::Behind => crate::host::CopyStanding::Behind,
         Standing::Paired => crate::host::CopyStanding::Paired,

@@ -52,6 +52,7 @@ fn serve(storage: &UndoStorage, requests: &Receiver<(ExportRequest, FileInUse)>,
             listed.clone_from(&files);
             emit(ExportEvent::Listed(files));
         }
+
         match requests.recv_timeout(if listed.is_empty() {
             Duration::MAX
         } else {
@@ -80,6 +81,7 @@ impl ExportDriver {
         std::thread::Builder::new()
             .name("ostrakon-export".to_owned())
             .spawn(move || serve(&storage, &queue, &emit))?;
+
         Ok(Self {
             requests,
             events,

@@ -70,6 +70,7 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
     let Ok(device) = DeviceFile::open(path, Access::Read) else {
         return [None, None];
     };
+
     let rivalry = LazyCell::new(|| Rivalry::of(&device));
     let is_witness_due =
         Followed::with(volume, |followed| followed.needs_witness(clock::now())) && rivalry.is_witness;
@@ -83,6 +84,7 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
     if is_witness_due {
         Followed::with(volume, |followed| followed.note_witness(clock::now(), *rivalry));
     }
+
     copies.map(|copy| {
         let (state, bytes) = copy?;
         // The device is read without the lock.
@@ -143,6 +145,7 @@ impl BlockIo for SuperblockFinder {
             .iter()
             .position(|&at| at == first)
             .ok_or(Errno::INVAL)?;
+
         let mut sources = self.sources.lock();
         let changed = &self.sources.changed;
         for (index, source) in sources
@@ -152,6 +155,7 @@ impl BlockIo for SuperblockFinder {
         {
             source.is_busy = self.start_read(index);
         }
+
         let is_any_busy = |all: &mut Vec<Source>| all.iter().any(|source| source.is_busy);
         let lacks_response = |all: &mut Vec<Source>| {
             is_any_busy(all)
@@ -166,11 +170,13 @@ impl BlockIo for SuperblockFinder {
             is_any_busy,
         );
         let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);
+
         let found = sources.iter().filter_map(|source| source.found[copy].as_ref());
         let newest = found.max_by_key(|read| (read.state.server.map(Mark::at), read.state.seq));
         let newest = newest
             .filter(|read| read.bytes.len() == bytes.len())
             .ok_or(IoError::Medium)?;
+
         Followed::with(self.volume, |followed| {
             if !newest.is_of_rival || followed.superblocks[copy].is_empty() {
                 followed.superblocks[copy].clone_from(&newest.bytes);

@@ -69,7 +69,7 @@ impl Followed {
     /// Whether another leader, whose device shows `rivalry`, may lack writes that these clients have seen.
     pub(super) fn is_rival(&self, named: Option<Ballot>, rivalry: Rivalry) -> bool {
         let is_promoted = (named.zip(rivalry.promotion)).is_some_and(|(named, floor)| named.term > floor);
-        rivalry.is_split || self.has_outlived_promotion && is_promoted
+        rivalry.is_split || (self.has_outlived_promotion && is_promoted)
     }
 }
 

@@ -71,6 +71,7 @@ impl Connection {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
             Err(_) => return Err(Closed),
         };
+
         let end = self.filled + count;
         let consumed = self.tunnel.receive(&mut self.input[..end]).map_err(|_| Closed)?;
         self.input.copy_within(consumed..end, 0);
@@ -181,14 +182,16 @@ impl Link {
     pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) {
         self.candidates
             .retain(|candidate| now.since(candidate.since) < self.settings.peer_timeout());
+
         let is_ready = std::mem::take(&mut self.is_ready);
-        if is_ready && self.receive(now, mirror).is_err() || self.is_broken {
+        if (is_ready && self.receive(now, mirror).is_err()) || self.is_broken {
             match self.open.as_ref().and_then(|open| open.tunnel.refusal()) {
                 Some(refusal) => mirror.handle_refused(now, refusal),
                 None => mirror.handle_unlinked(now),
             }
             self.disconnect();
         }
+
         if is_ready {
             self.accept(now, mirror);
             self.poll_handshakes(now, mirror);
@@ -200,6 +203,7 @@ impl Link {
         let Some(open) = &mut self.open else {
             return Ok(());
         };
+
         for _ in 0..READS_MAX {
             let has_more = open.read()?;
             if std::mem::take(&mut open.has_received) {
@@ -214,6 +218,7 @@ impl Link {
                 return Ok(());
             }
         }
+
         self.is_ready = true;
         self.is_read_closed = is_read_closed;
         Ok(())

@@ -111,6 +111,7 @@ impl MirrorDriver {
             io_delay,
             health_channel,
         } = options;
+
         let now = clock::now();
         let time = clock::std_duration(settings.write_time_max);
         let driver = |device: Device, path: PathBuf| {
@@ -133,6 +134,7 @@ impl MirrorDriver {
             };
             DeviceDriver::start(device, &path, Box::new(open), time, Arc::clone(wake))
         };
+
         let storage = Arc::new(UndoStorage::of(
             &replica,
             settings.codec.identity,
@@ -176,6 +178,7 @@ impl MirrorDriver {
         if let Some(view) = mount.super_view() {
             self.link.use_key(view.state.key);
         }
+
         self.link.take_input(now, &mut self.mirror);
         self.replica.take_input(now, &mut self.mirror);
         self.witness.take_input(now, &mut self.mirror);
@@ -185,14 +188,17 @@ impl MirrorDriver {
         if self.export.take_input(now, &mut self.mirror) {
             self.diagnostics.invalidate();
         }
+
         self.turn(mount);
         self.has_completions = false;
+
         let requested = self.health_channel.requested_extent.load(Ordering::Relaxed);
         self.replica
             .set_missing_extent(self.mirror.missing_extent(requested));
         self.health_channel
             .shared_extent
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
+
         let report = self.mirror.report(now);
         let drivers = [&self.replica, &self.witness];
         if let Some(health) =
@@ -218,6 +224,7 @@ impl MirrorDriver {
         let now = clock::now();
         self.mirror
             .turn(now, mount, self.health_channel.is_cut_off.load(Ordering::Relaxed));
+
         while let Some(output) = self.mirror.next_output() {
             match output {
                 Output::Transfer(Device::Copy, request, bytes) => self.replica.submit(now, request, &bytes),
@@ -273,6 +280,7 @@ impl MirrorDriver {
         self.link.flush();
         self.replica.begin(now, registry, token);
         self.undo.begin(now, registry, token);
+
         if self.has_completions || self.link.has_work() || self.replica.has_work() || self.witness.has_work()
         {
             now
