@@ -124,9 +124,9 @@ fn watch(
     loop {
         let mut opened_id = match open() {
             Ok(file) => {
-                let own = rustix::fs::fstat(&file).ok().as_ref().map(identity);
+                let file_id = rustix::fs::fstat(&file).ok().as_ref().map(identity);
                 emit(DeviceEvent::Opened(file));
-                own
+                file_id
             }
             Err(reason) => {
                 emit(DeviceEvent::OpenFailed(reason));
@@ -146,8 +146,8 @@ fn watch(
             }
 
             // Another error says nothing about the path.
-            let is_gone = |own: &mut _| match rustix::fs::stat(path) {
-                Ok(found) => identity(&found) != *own,
+            let is_gone = |file_id: &mut _| match rustix::fs::stat(path) {
+                Ok(found) => identity(&found) != *file_id,
                 Err(errno) => [Errno::NOENT, Errno::STALE].contains(&errno),
             };
             if opened_id.take_if(is_gone).is_some() {
@@ -175,12 +175,12 @@ impl DeviceDriver {
         let missing_extent = Arc::<AtomicU64>::default();
 
         let missing = Arc::clone(&missing_extent);
-        let own = path.to_owned();
+        let watched_path = path.to_owned();
         let woken = Arc::clone(&wake);
         let emit = move |event| sender.send(event).map_or((), |()| woken());
         std::thread::Builder::new()
             .name("ostrakon-open".to_owned())
-            .spawn(move || watch(&own, &open, &emit, &reopen_requests, &missing))?;
+            .spawn(move || watch(&watched_path, &open, &emit, &reopen_requests, &missing))?;
 
         Ok(Self {
             device,

@@ -113,18 +113,21 @@ impl MirrorDriver {
         } = options;
 
         let now = clock::now();
-        let time = clock::std_duration(settings.write_time_max);
+        let write_time_max = clock::std_duration(settings.write_time_max);
         let driver = |device: Device, path: PathBuf| {
-            let own = path.clone();
+            let device_path = path.clone();
             let stall = stall_files[device as usize].clone();
             let open = move || {
-                crate::offline::witness::prime_name_cache(&own);
+                crate::offline::witness::prime_name_cache(&device_path);
                 let mut file = match device {
-                    Device::Copy => {
-                        open_replica(&own, settings.codec.identity, &settings.state, settings.seat)?
-                    }
+                    Device::Copy => open_replica(
+                        &device_path,
+                        settings.codec.identity,
+                        &settings.state,
+                        settings.seat,
+                    )?,
                     // The replication rules tolerate late writes to the witness, so a restart need not wait.
-                    _ => DeviceFile::open(&own, Access::ReadWrite)
+                    _ => DeviceFile::open(&device_path, Access::ReadWrite)
                         .inspect(DeviceFile::abandon_at_exit)
                         .map_err(|error| crate::offline::witness::explain(&error))?,
                 };
@@ -132,7 +135,7 @@ impl MirrorDriver {
                 file.set_delay(io_delay);
                 Ok(file)
             };
-            DeviceDriver::start(device, &path, Box::new(open), time, Arc::clone(wake))
+            DeviceDriver::start(device, &path, Box::new(open), write_time_max, Arc::clone(wake))
         };
 
         let storage = Arc::new(UndoStorage::of(
