@@ -46,6 +46,7 @@ impl DueHook<'_> {
             };
             unmount(host, hooked, added, command).map(Leftover::HookFailed)
         };
+
         match self.owner {
             HookOwner::ThisNode { hooked, added } => undo(hooked, added),
             HookOwner::DeadNode { hooked, .. } if !inspect::exists(hooked) => None,
@@ -91,12 +92,14 @@ pub(crate) fn run(
             // If the command fails, its whole process group is killed.
             .process_group(0)
             .spawn()?;
+
         let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
         let noted = if undoes { Ok(()) } else { noted };
         let released = match shell.stdin.take() {
             Some(mut stdin) if noted.is_ok() => stdin.write_all(b"begin\n"),
             _ => Ok(()),
         };
+
         let status = shell.wait()?;
         if !status.success() {
             // The hook counts as running until its group is gone. This delays the clean stop.
@@ -104,6 +107,7 @@ pub(crate) fn run(
         }
         noted.and(released).map(|()| status)
     };
+
     match run() {
         Ok(status) if status.success() => None,
         Ok(status) => Some(status.to_string()),
@@ -127,6 +131,7 @@ fn unmount(
     if let Some(error) = command().or_else(|| added.address_left()) {
         return Some(error);
     }
+
     let unmounted = &(&before - &mounted::mounted_here()) | &added.devices;
     let note = match hooked {
         Some(hooked) if !unmounted.is_empty() => Some(hooked.with_extension(Note::Unmounted.extension())),
@@ -139,6 +144,7 @@ fn unmount(
         let _ = hooked.map(fs::remove_file);
         let _ = hooked.map(Added::note).map(fs::remove_file);
     }
+
     let Some(held) = host.held(&unmounted) else {
         // Remove the note: this node may lead again, and mount the device again.
         let _ = note.map(fs::remove_file);

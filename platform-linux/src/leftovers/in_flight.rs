@@ -66,6 +66,7 @@ pub(super) fn await_reads(node: &Path) {
     let Some(disk) = Requests::probe(node) else { return };
     // Record the error counter now, so that `await_writes` need not pause unless it changes.
     disk.may_retry(Instant::now());
+
     let before = disk.0.counter("stat", READS);
     let is_steady = |waited| waited >= STEADY_TIME && disk.0.counter("stat", READS) >= before + STEADY_READS;
     wait_while(|waited| disk.0.counter("inflight", READS) > 0 && !is_steady(waited));
@@ -187,11 +188,13 @@ impl Requests {
                 .map(|path| path.text("device/ioerr_cnt"))
                 .collect::<Vec<_>>()
         };
+
         wait_while(|_| {
             let before = path_errors();
             if !probe() {
                 return false;
             }
+
             let was_idle = !self.may_write();
             // In this order, because the kernel counts the error before it stops counting the request.
             wait_while(|_| self.may_write() | self.may_retry(Instant::now()));

@@ -51,6 +51,7 @@ fn ask_udev(name: &Path) -> Option<()> {
     let (number, _) = noted.split_once(' ')?;
     let device = devices::number(number).filter(|&device| describe(device) == noted)?;
     fs::write(BlockDevice::of(device).sysfs_dir().join("uevent"), "change").ok()?;
+
     let deadline = Instant::now() + LINK_TIME;
     while !inspect::exists(name) && Instant::now() < deadline {
         thread::sleep(LINK_INTERVAL);

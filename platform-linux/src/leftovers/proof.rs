@@ -149,6 +149,7 @@ pub(super) fn prove_with(
             }
             return Err(left);
         }
+
         match (check, footprint.lock) {
             (Check::NewAddresses, Some(lock)) => notes::addresses_are_gone(lock),
             (Check::Caches | Check::ShareCaches, _) => written_at = Instant::now(),
@@ -180,6 +181,7 @@ impl Check {
             errors,
             ..
         } = footprint;
+
         match self {
             Self::ServiceAddresses => footprint.stuck_address.clone().map(Leftover::StuckAddress),
             Self::NewAddresses => match host.new_address(footprint.addresses.as_ref()?) {

@@ -29,6 +29,7 @@ pub(super) fn of(devices: &BTreeSet<Device>) -> Option<String> {
     if devices.is_empty() {
         return None;
     }
+
     let deadline = Instant::now() + BUSY_TIME;
     loop {
         let writer = find(devices)?;
@@ -54,6 +55,7 @@ fn find(devices: &BTreeSet<Device>) -> Option<String> {
         if own.as_deref() == process.file_name().map(Path::new) {
             return None;
         }
+
         let thread = living_thread(&process)?;
         let mut files = entries(&thread.join("fd")).chain(shared_mappings(&thread));
         let node = files.find_map(|file| written_node(&file, devices))?;
@@ -86,6 +88,7 @@ fn shared_mappings(thread: &Path) -> Vec<PathBuf> {
         let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).ok());
         Some(thread.join(format!("map_files/{:x}-{:x}", start?, end?)))
     };
+
     // Line by line, because any user can make this file very large.
     let links = inspect::retry_on_shortage(thread, |thread| {
         let mut links = Vec::new();
@@ -102,6 +105,7 @@ fn written_node(link: &Path, devices: &BTreeSet<Device>) -> Option<PathBuf> {
     if inspect::symlink_metadata(link).ok()?.mode() & WRITABLE == 0 {
         return None;
     }
+
     // The file may be on a share that hangs. With this flag the kernel answers from its cache.
     let ask = |link| statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
     let found = inspect::retry_on_shortage(link, ask).ok()?;

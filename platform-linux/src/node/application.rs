@@ -59,6 +59,7 @@ impl OwnApplication {
         if let (true, Some(map)) = (own.has_fenced_clients(), &setup.map) {
             self.client_hosts.reload(map);
         }
+
         let geometry = volume.state().geometry;
         let memory = vec![0; self.spec.memory_bytes(geometry.clients_max)];
         let mut server = Server::new(self.spec, self.logic, memory);
@@ -66,6 +67,7 @@ impl OwnApplication {
         if !earlier.is_some_and(|found| self.can_upgrade(&mut server, volume, found)) {
             check_owner(volume, own).map_err(|why| Cause::Unusable.because(why))?;
         }
+
         let needed = geometry.reserved.0 + self.spec.disk_blocks(geometry.clients_max);
         if geometry.total_blocks() < needed {
             let [found, needed] =
@@ -75,6 +77,7 @@ impl OwnApplication {
                 geometry.clients_max
             )));
         }
+
         check_blank(volume, &self.spec).map_err(|why| Cause::Unusable.because(why))?;
         if let Ok(Some(state)) = read_state(volume)
             && server.try_state(&state, geometry.clients_max) == Err(Problem::RestoreUnsupported)
@@ -85,6 +88,7 @@ impl OwnApplication {
                 Problem::RestoreUnsupported
             )));
         }
+
         shutdown::note_voter(volume.state().volume);
         Ok(server)
     }
@@ -95,6 +99,7 @@ impl OwnApplication {
             return server.try_state(&state, volume.state().geometry.clients_max)
                 != Err(Problem::OtherApplication);
         }
+
         let mut memory = vec![0; ostrakon_core::durable::STATE_BYTES_MAX];
         let mut empty = Buffer::new(&mut memory, Error::StateTooLarge);
         self.logic.upgrade(&mut empty, found.version()).is_ok()

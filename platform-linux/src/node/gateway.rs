@@ -150,6 +150,7 @@ impl GatewayProcess {
     pub(crate) fn start(mut command: Command) -> Result<Self, GatewayStartError> {
         let mut running =
             Running::start(command.env(PAUSE_VARIABLE, "0")).map_err(GatewayStartError::CannotStart)?;
+
         let health = GatewayHealth::default();
         let first = await_heartbeat(&running.socket, START_INTERVALS_MAX, &health);
         if first == Heartbeat::Missed {
@@ -162,6 +163,7 @@ impl GatewayProcess {
             let ended = running.process.wait();
             return Err(ended.map_or_else(GatewayStartError::CannotStart, GatewayStartError::Ended));
         }
+
         running
             .watch(true, health.clone())
             .map_err(GatewayStartError::CannotStart)?;
@@ -192,6 +194,7 @@ impl GatewayProcess {
         let Ok(Some(status)) = running.process.try_wait() else {
             return true;
         };
+
         state.pause = if running.since.elapsed() < STEADY_TIME {
             (state.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX)
         } else {
@@ -201,6 +204,7 @@ impl GatewayProcess {
         if status.success() || !state.is_wanted {
             return false;
         }
+
         state.health.set(Some(GatewayFault::Down));
         log_error(format_args!(
             "the etcd gateway exited ({}); restarting it",

@@ -144,6 +144,7 @@ pub(crate) fn run(
     {
         log_error(warning);
     }
+
     let _port = options.server_addr.map(hold_port).transpose()?;
     let _replication_port = options
         .replica_addr()
@@ -152,6 +153,7 @@ pub(crate) fn run(
     if let Some(addr) = options.server_addr {
         exempt_own_address(addr.ip());
     }
+
     let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(&error))?;
     let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);
     let guard = options
@@ -160,6 +162,7 @@ pub(crate) fn run(
     let guard = guard
         .transpose()
         .map_err(failed("cannot create the lease guard thread"))?;
+
     let outcome =
         Node::new(prepared, printer, guard.clone(), linger, gateway, application).and_then(Node::run);
     drop(guard.as_ref().map(Guard::release_watchdog));
@@ -174,6 +177,7 @@ pub(crate) fn run_gateway_only(gateway: GatewayProcess) -> Result<Outcome, Failu
     orders.set_wake(Arc::new(move || waiter.unpark()));
     handle_signals(orders.clone(), false, None, Some(gateway))
         .map_err(failed("cannot install signal handlers"))?;
+
     notify.send("READY=1\nSTATUS=the etcd gateway is running without a voter");
     while orders.standing() == Order::Stay {
         notify.send("WATCHDOG=1");
@@ -198,6 +202,7 @@ impl Node {
         } = prepared;
         let options = &setup.options;
         let orders = Orders::default();
+
         let metrics = match metrics {
             Some(metrics) => Some(metrics),
             None => start_metrics(options).map_err(failed("--metrics-file cannot be written"))?,
@@ -209,10 +214,12 @@ impl Node {
         if options.is_voter() {
             reporter.allow_for_leaving(options.io_timeout, options.unmount_timeout);
         }
+
         let gateway_health = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
         handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)
             .map_err(failed("cannot install signal handlers"))?;
         raise_file_limit();
+
         Ok(Self {
             setup,
             warnings,

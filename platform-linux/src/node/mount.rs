@@ -46,11 +46,13 @@ impl Node {
         let Some((volume, stack)) = self.open()? else {
             return Ok(Unmounted::NeverMounted);
         };
+
         let options = &self.setup.options;
         self.setup.protect_images()?;
         let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
         self.setup.examine_paths().accept()?;
         notices.append(&mut self.warnings);
+
         let application = self
             .application
             .map(|own| own.server_for(&self.setup, &volume))
@@ -62,6 +64,7 @@ impl Node {
                  Format another volume for this service"
             )));
         }
+
         let id = volume.state().volume;
         let rid = entropy::rid();
         if let (Some(program), false) = (&self.setup.program, self.carried.has_mounted) {
@@ -73,6 +76,7 @@ impl Node {
         if volume.mirror().is_none() {
             RuntimeDir::default_dir().forget_mirror(&options.device);
         }
+
         // The mirror locks its replica, which takes the place of both the device claim and the seat.
         let mirror = mirror_options(options, &volume, &self.carried.mirror_health);
         let claim = match volume.mirror() {
@@ -80,6 +84,7 @@ impl Node {
             None => claim(&options.device, || other_local_mount(id, rid).is_some()),
         };
         notices.extend(claim.as_ref().err().cloned());
+
         let seat = match options.seat() {
             Some(seat) if mirror.is_none() => {
                 let Some(seat) = self.take_seat(seat, &volume, rid)? else {
@@ -89,10 +94,12 @@ impl Node {
             }
             _ => None,
         };
+
         let replicated = ReplicatedVolume::of(&volume);
         let barrier = volume.state().unmount_barrier;
         self.reporter.begin(rid, id, options.server_addr);
         let leader = options.is_scsi().then(|| leader(&volume)).flatten();
+
         let mut host = HostOptions {
             claim: claim.ok().flatten(),
             ..self.host_options(volume, rid)?
@@ -101,6 +108,7 @@ impl Node {
             return Ok(Unmounted::Forced);
         }
         self.carried.has_mounted = true;
+
         let param = host.config.voter.map(|voter| voter.fence_param);
         self.start_monitors(id, replicated, param.unwrap_or_default())?;
         if let Some(health) = &mut self.carried.health {
@@ -115,6 +123,7 @@ impl Node {
                     .start(own.spec.label(), fence_config, own.client_hosts, &self.orders);
             }
         }
+
         self.run_event_loop(host, application, (seat.as_ref(), mirror), &notices, barrier)
     }
 
@@ -141,6 +150,7 @@ impl Node {
         let lock = RuntimeDir::default_dir().lock(id, rid);
         let lock = lock.map_err(failed("cannot acquire this node's lock file"))?;
         lock.note_device(&self.setup.options.device);
+
         let mut config = self.setup.options.config(rid);
         if let Some(voter) = &mut config.voter {
             voter.linger = self.linger;
@@ -173,6 +183,7 @@ impl Node {
         let (Some(fence_config), Some(voter)) = (&mut host.means, &mut host.config.voter) else {
             return Ok(true);
         };
+
         debug_assert!(host.lock.is_some(), "the mount lock precedes the registration");
         let registered = reserve::register(self, fence_config, host.claim.is_some());
         let Ok(Some(reservation)) = registered else {
@@ -183,11 +194,13 @@ impl Node {
             }
             return registered.map(|_| false);
         };
+
         if host.claim.is_none() {
             // An earlier mount had the claim, and is gone now.
             notices.retain(|notice| !matches!(notice, Notice::DeviceInUse(_)));
             host.claim = claim(&fence_config.device, || false).ok().flatten();
         }
+
         voter.fence_param = reservation.param();
         let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
         notices.extend(mismatch.map(Notice::NotFenceable));
@@ -212,6 +225,7 @@ impl Node {
                 self.orders.clone(),
             ));
         }
+
         if let (Some(addr), None) = (options.server_addr, &self.carried.health) {
             let check = self_check(self.setup.clone(), param, replicated);
             let network = Network::watch(network_needs(options, addr), self.orders.clone());
@@ -223,6 +237,7 @@ impl Node {
                     .map(|application| application.spec.label().to_string()),
                 ..voter(options, addr)
             };
+
             let health = HealthMonitor::watch(volume, own, network, check, grower, &self.orders);
             let health = self.carried.health.insert(health);
             health.gateway = self.gateway_health.clone();
@@ -232,6 +247,7 @@ impl Node {
                 health.cloned_disk.probe(&options.device);
             }
         }
+
         if let (Some(service), Some(health), None) =
             (&options.service, &self.carried.health, &self.carried.member)
         {
@@ -259,6 +275,7 @@ impl Node {
             .and_then(|fence_config| fence_config.reservation.clone());
         host.heartbeat =
             heartbeat().map_err(failed("cannot create the thread that monitors the event loop"))?;
+
         let mut service = with_store(Board::default());
         service.backend.memory().cache_size = self.setup.options.cache_size();
         debug_assert!(
@@ -271,6 +288,7 @@ impl Node {
         if let Some((number, holder)) = seat.map(|seat| (seat.number, seat.holder)).or(replica_seat) {
             service.backend = service.backend.with_seat(number, holder);
         }
+
         let own_volume = application
             .as_ref()
             .and(host.means.as_ref())
@@ -279,6 +297,7 @@ impl Node {
             built_in: service,
             application,
         };
+
         let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error.to_string()))?;
         if let Some(mirror) = mirror {
             host.use_mirror(mirror)
@@ -287,6 +306,7 @@ impl Node {
             let io_timeout = self.setup.options.io_timeout;
             health.cloned_disk.attach(host.device(), io_timeout, &self.orders);
         }
+
         if seat.is_some_and(HeldSeat::is_quiet) {
             host.skip_seat_wait();
         } else if let (Some(_), Some(health)) = (seat, &mut self.carried.health) {
@@ -295,6 +315,7 @@ impl Node {
         if let Some(service) = &self.setup.options.service {
             host.set_process(service.process.clone());
         }
+
         let on_event = |event| {
             self.reporter.emit(&event);
             if let (Some(volume), HostEvent::Mount(Event::Unmounting)) = (own_volume, &event)
@@ -309,6 +330,7 @@ impl Node {
                 }
             }
         };
+
         let member = self.carried.member.as_mut();
         let mut monitors = self
             .carried
@@ -319,6 +341,7 @@ impl Node {
         let ended = host.run_steered(&mut StoreNews::new(&mut controller), on_event);
         self.carried.ending = host.program_ending().or(self.carried.ending);
         let how = ended.map_err(failed("cannot wait for events"))?;
+
         if let Some(seat) = seat
             && !host.may_write_late()
         {

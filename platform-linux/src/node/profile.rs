@@ -126,6 +126,7 @@ pub(super) fn self_check(
             Err(error) => return vec![error.to_string().into()],
         };
         let leader = volume.as_ref().and_then(leader);
+
         let (findings, has_failed_query) = match scope {
             CheckScope::Risks => return texts(&setup.risks(replicated)),
             CheckScope::ToolRisks => return texts(&setup.tool_risks()),
@@ -145,6 +146,7 @@ pub(super) fn self_check(
                 (found.findings, found.has_failed_query)
             }
         };
+
         findings
             .into_iter()
             .map(|finding| Reason {
@@ -173,6 +175,7 @@ fn why_cannot_fence(options: &Options, param: FenceParam, leader: &LogEntry) -> 
     if !options.agents().is_empty() || (options.is_scsi() && leader.fence_param == param) {
         return None;
     }
+
     let why = if options.is_scsi() {
         "it has not reserved the same disks"
     } else {

@@ -54,10 +54,12 @@ pub(super) fn register(
     let notify = node.reporter.notify();
     let mut logged = String::new();
     let mut logged_at = Instant::now();
+
     loop {
         // This extends both systemd's start timeout and `WatchdogSec=`.
         let allowed = ATTEMPT_TIME + config.write_time_max * IO_TIMEOUTS_PER_ATTEMPT;
         notify.send(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
+
         let covered = Covered::find(&config.device, &config.disks).map_err(|why| failed(why.into()))?;
         covered.assign(&config.runtime, config.volume).map_err(failed)?;
         let Some(why) = obstacle(config, &covered, has_claim) else {
@@ -69,6 +71,7 @@ pub(super) fn register(
             Covered::find(&config.device, &config.disks).map_err(|why| failed(why.into()))?;
             return Ok(Some(reservation));
         };
+
         if !node.carried.has_mounted {
             return Err(Cause::Unusable.because(format_args!("--fence scsi: {why}")));
         }
@@ -78,6 +81,7 @@ pub(super) fn register(
             logged = why;
             logged_at = Instant::now();
         }
+
         notify.send("WATCHDOG=1");
         std::thread::sleep(POLL_INTERVAL);
         if node.orders.standing() != Order::Stay {
@@ -94,6 +98,7 @@ fn obstacle(config: &FenceConfig, covered: &Covered, has_claim: bool) -> Option<
              expected one node per host. Stop that node first"
         ));
     }
+
     let proof = covered.prove_free(
         has_claim,
         notes::open_device(config.volume),

@@ -74,10 +74,12 @@ impl Node {
         if !self.await_hung_requests(&lock, volume)? {
             return Ok(None);
         }
+
         let of_store =
             |error: StoreError| Cause::Host.because(format_args!("cannot take seat {number}: {error}"));
         let source = Source::open(volume).map_err(of_store)?;
         let seats = Seats::read(&source).map_err(of_store)?;
+
         // The preflight check has already rejected a seat that belongs to another host.
         let recorded = seats.owner(number).map_err(of_store)?.name_of(holder);
         let holder = recorded.unwrap_or(holder);
@@ -92,12 +94,14 @@ impl Node {
                  seat. If this seat is refused again, the error explains how to reassign it"
             )));
         }
+
         let last = seats.signature(number).map_err(of_store)?;
         let wait = if is_new || last.is_some_and(|last| lock.last_mount() == LastMount::Quiet(last.0)) {
             Duration::ZERO
         } else {
             clock::std_duration(self.setup.options.io_timeout)
         };
+
         lock.begin(rid)
             .map_err(failed("cannot record which node holds the seat"))?;
         let signature = seats.sign(number, holder, &mut write_durably).map_err(of_store)?;
@@ -123,6 +127,7 @@ impl Node {
         if !self.wait_while(|| !thread.is_finished()) {
             return Ok(false);
         }
+
         let waited = thread.join().expect("a panic aborts the process");
         waited.map_err(failed(
             "cannot wait for the writes of the previous node with this seat",

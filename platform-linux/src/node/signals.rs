@@ -45,6 +45,7 @@ pub(crate) fn handle_signals(
         // The gateway may have died before the handler was installed.
         signal_hook::low_level::raise(SIGCHLD)?;
     }
+
     std::thread::Builder::new()
         .name("ostrakon-signal".to_owned())
         .spawn(move || {
@@ -68,6 +69,7 @@ pub(crate) fn handle_signals(
                     SIGCHLD => orders.give(Order::Unmount),
                     _ => orders.pass_on(signal),
                 }
+
                 // Stop the gateway now: it is a client, and the last voter waits for its clients to leave.
                 if orders.standing() != Order::Stay
                     && let Some(process) = &gateway

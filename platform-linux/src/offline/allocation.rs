@@ -60,6 +60,7 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
     if !fs::metadata(path)?.is_file() {
         return Ok(());
     }
+
     let file = OpenOptions::new().write(true).open(path)?;
     let bytes = blocks * BLOCK_BYTES as u64;
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes) {
@@ -86,6 +87,7 @@ pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
         }
         allocated?;
     }
+
     if is_short()? {
         Err(io::Error::other(format!(
             "{} cannot be extended in place. Enlarge it to {} MiB first (for a file, use `truncate`)",

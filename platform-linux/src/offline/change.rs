@@ -97,6 +97,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     let mut volume = Volume::on(open_locked(path)?)?;
     let region = Region::read(&volume);
     exclusive::check_idle(&volume, &region, &Table::read(&volume))?;
+
     let before = *volume.state();
     let mut view = *volume.view();
     // Randomize the sequence number. If another host's concurrent change used the same one, readers would
@@ -105,6 +106,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     let mut ours = view.state;
     ours.seq += 1;
     change(&mut ours);
+
     write(volume.device(), &view, change)?;
     volume.reread()?;
     if *volume.state() != ours || Region::read(&volume).blocks != region.blocks {
@@ -145,17 +147,20 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     if let Some(&ballot) = region.live_entries(view.silent_up_to()).keys().next() {
         return Err(ChangeError::EntryLive(ballot));
     }
+
     let corrupt = region.damaged().count();
     // A seal survives the loss of this many blocks (rule R4).
     if corrupt > TORN_MAX {
         let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what));
     }
+
     let mounted = table.records(view.state.unmount_barrier);
     let mounted = mounted.filter(|record| !record.evicted).count();
     if mounted > 0 {
         return Err(ChangeError::Mounted(mounted));
     }
+
     if let Some(lost) = table.lost().next() {
         let what = format!(
             "both copies of a client table block are corrupt (blocks {} and {})",
@@ -175,6 +180,7 @@ pub(super) fn write(
     let mut writer = SuperWriter::new(view);
     let mut buffer = AlignedBuffer::blocks(1);
     writer.start(change);
+
     let mut writes = 0;
     loop {
         let limit = ostrakon_core::platform::time::Duration::ZERO;
@@ -185,6 +191,7 @@ pub(super) fn write(
         else {
             unreachable!("a busy writer asks for a write, not for {request:?}");
         };
+
         super::writes::write(device, first, buffer.bytes(), durable)
             .map_err(|error| io_error(device, first.0, error))?;
         writes += 1;

@@ -45,6 +45,7 @@ pub(crate) fn names(path: &Path) -> Vec<String> {
         .args(["--noheadings", "--output", "TYPE,OFFSET", "--"])
         .arg(path);
     let stdout = child::run(wipefs, "", WIPEFS_TIME).map_or_else(|_| Vec::new(), |output| output.stdout);
+
     let stdout = String::from_utf8_lossy(&stdout);
     let marks = stdout.lines().filter_map(|line| line.trim().split_once(' '));
     marks
@@ -59,6 +60,7 @@ pub(crate) fn clear_ends(device: &DeviceFile) -> Result<(), IoError> {
     for at in SUPER_COPIES {
         writes::write(device, at, &buffer.bytes()[..BLOCK_BYTES], true)?;
     }
+
     for end in ends(device)? {
         writes::write(
             device,

@@ -47,9 +47,10 @@ pub(super) fn completed_view(volume: &Volume) -> SuperView {
         let decode = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
         volume.read_with_retries(SUPER_COPIES[copy], 1, decode)[0].is_ok_and(|older| {
             older.silent_up_to == view.state.silent_up_to
-                || older.server == view.state.server && older.live_server().is_none()
+                || (older.server == view.state.server && older.live_server().is_none())
         })
     };
+
     if !matches!(view.copies, Copies::Newer(newer) if !has_same_stop(1 - newer)) {
         view.copies = Copies::Equal;
     }
@@ -74,6 +75,7 @@ pub(super) fn await_crashed_voters(
     if !volume.has_serial_leader() && volume.state().server_addr.is_some_and(listens) {
         return Err(unclean);
     }
+
     let logged = volume.log_position().logged;
     std::thread::sleep(write_time);
     if volume.log_position().logged == logged && Region::read(volume).blocks == region.blocks {

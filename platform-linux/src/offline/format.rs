@@ -32,7 +32,7 @@ const FIRMWARE_CLIENTS_MAX: u32 = 64;
 /// so the table's size remains a hint.
 pub(crate) const fn may_have_firmware_leader(layout: &Layout, geometry: &Geometry) -> bool {
     layout.may_have_firmware_leader()
-        || !layout.is_large() && !layout.has_seats() && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
+        || (!layout.is_large() && !layout.has_seats() && geometry.clients_max <= FIRMWARE_CLIENTS_MAX)
 }
 
 /// Options of a new volume.
@@ -101,6 +101,7 @@ impl StoreOptions {
             0
         };
         let blocks = self.blocks(geometry).saturating_sub(seats);
+
         let for_firmware = match self.request_bytes {
             Some(bytes) => Layout::plan_for(blocks, bytes),
             None => Layout::plan(blocks),
@@ -113,6 +114,7 @@ impl StoreOptions {
             .ok()
             .map(Layout::for_large_caches)
             .filter(|layout| suggests_firmware && layout.may_have_firmware_leader());
+
         let planned = match (leaders, for_either) {
             (Leaders::Firmware, _) => for_firmware,
             (Leaders::Unspecified, Some(layout)) => Ok(layout),
@@ -123,6 +125,7 @@ impl StoreOptions {
             expected: expected + seats,
             others: geometry.reserved.0,
         })?;
+
         let layout = if layout.is_for_firmware() && !geometry.has_seats() {
             layout.in_third_format()
         } else {
@@ -325,6 +328,7 @@ pub(crate) fn format_within(
     let Some(size) = options.size else {
         return format_existing(path, options, store, volume_blocks);
     };
+
     let failed = |error| FormatError::Create {
         path: path.to_owned(),
         error,
@@ -333,6 +337,7 @@ pub(crate) fn format_within(
     // Only the owner may read the file, because it will hold the volume's key.
     let file = new.write(true).create_new(true).mode(0o600).open(path);
     let file = file.map_err(failed)?;
+
     disable_copy_on_write(&file);
     let sized = file
         .set_len(size)
@@ -340,6 +345,7 @@ pub(crate) fn format_within(
     let formatted = sized
         .map_err(failed)
         .and_then(|()| format_existing(path, options, store, volume_blocks));
+
     if formatted.is_err() {
         // Only a file that was just created is removed.
         let _ = fs::remove_file(path);
@@ -362,6 +368,7 @@ fn format_existing(
             expected: blocks,
         });
     }
+
     let geometry = Geometry::plan(blocks, options.clients_max).map_err(|expected| FormatError::TooSmall {
         found: blocks,
         expected,
@@ -373,11 +380,13 @@ fn format_existing(
     let store = store
         .map(|(store, leaders)| store.plan_new(&geometry, leaders))
         .transpose()?;
+
     let found = inspect(&device).map_err(|error| io_error(&device, error))?;
     if !found.is_empty() && !options.force {
         let path = path.to_owned();
         return Err(FormatError::Holds { path, found });
     }
+
     let used = geometry.reserved.0 + store.map_or(0, |layout| layout.blocks());
     allocate(path, used).map_err(|error| FormatError::Create {
         path: path.to_owned(),
@@ -390,6 +399,7 @@ fn format_existing(
     } else {
         Some(Exposed::Still)
     };
+
     let state = SuperBlock::of_new_volume(
         entropy::volume_id(),
         entropy::volume_key(),
@@ -403,6 +413,7 @@ fn format_existing(
         erase_application_area(&device, &geometry)?;
     }
     lay_out(&device, &state, store).map_err(|error| io_error(&device, error))?;
+
     Ok(Formatted {
         state,
         store,
@@ -417,6 +428,7 @@ fn open(path: &Path, force: bool) -> Result<DeviceFile, FormatError> {
     if force {
         return Ok(DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?);
     }
+
     let device = match DeviceFile::open(path, Access::Exclusive) {
         Err(error) if error.is_busy() => return Err(in_use()),
         opened => opened.map_err(OfflineError::Open)?,
@@ -441,6 +453,7 @@ fn inspect(device: &DeviceFile) -> Result<Vec<String>, IoError> {
     let Some(first) = content::first_byte(device)? else {
         return Ok(Vec::new());
     };
+
     let mut found = Vec::new();
     if has_superblock(device)? {
         found.push(describe_volume(device));
@@ -471,6 +484,7 @@ fn describe_volume(device: &DeviceFile) -> String {
         Ok(volume) => volume,
         Err(error) => return format!("an ostrakon volume that cannot be read ({error})"),
     };
+
     let state = volume.state();
     let server = match (volume.view().live_server(), state.server_addr) {
         (Some(ballot), Some(addr)) => {
@@ -487,6 +501,7 @@ fn describe_volume(device: &DeviceFile) -> String {
         }
         (None, _) => "no leader".to_owned(),
     };
+
     let mounted = Table::read(&volume).records(state.unmount_barrier).count();
     format!(
         "ostrakon volume {} with quorum count {}, {server}, registered nodes: {mounted}",
@@ -499,6 +514,7 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Re
     if let Some(layout) = store {
         lay_out_store(device, &NewStore::new(state, layout, checksum))?;
     }
+
     let mut buffer = AlignedBuffer::blocks(1);
     let geometry = state.geometry;
     let volume = state.volume;
@@ -509,6 +525,7 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Re
     lay_out_doorbell(device, geometry.doorbell, volume, &mut buffer)?;
     lay_out_table(device, &geometry, volume)?;
     writes::flush(device)?;
+
     for at in SUPER_COPIES {
         state.encode(at, checksum, buffer.bytes_mut());
         writes::write(device, at, buffer.bytes(), true)?;

@@ -82,6 +82,7 @@ pub fn salvage(volume: &Path) -> Result<Vec<u8>, Failure> {
     let volume = Volume::open(volume, Access::Read).map_err(reported)?;
     let found = Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {}));
     let found = found.map_err(reported)?;
+
     let mut writer = Writer::new(Vec::new());
     found
         .write(&mut writer, StoreError::Allocation)

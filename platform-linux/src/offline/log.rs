@@ -1,9 +1,9 @@
 //! Clears an election log that has filled up with entries of lease-holding leaders.
 //!
-//! It does what an election winner does under R7 and R8, on behalf of the highest ballot in the log: it
-//! waits until the lower ballots' leases have expired, and records that in the superblock's
-//! `silent_up_to`. The highest ballot stays, because nothing stops it from renewing its lease. The next
-//! leader deals with it as usual.
+//! It does what an election winner does on behalf of the highest ballot in the log: it waits until the
+//! lower ballots' leases have expired (R7), and records that in the superblock's `silent_up_to` (R8).
+//! The highest ballot stays, because nothing stops it from renewing its lease. The next leader deals
+//! with it as usual.
 
 use std::fmt;
 use std::path::Path;
@@ -64,6 +64,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     if volume.state().geometry.has_seats() {
         return Err(ClearError::HasSeats);
     }
+
     let mut view = *volume.view();
     let region = Region::read(&volume);
     let corrupt = region.damaged().count();
@@ -71,6 +72,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what).into());
     }
+
     // An interrupted run may have written one copy. The next leader would then fence a host that stopped cleanly.
     let completed = completed_view(&volume);
     let is_unfinished = completed.is_complete() && !view.is_complete() && view.live_server().is_none();
@@ -79,6 +81,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         Some((highest, _)) if !entries.is_empty() || is_unfinished => highest,
         _ => return Ok(0),
     };
+
     // The leader that the superblock names must have one of these entries, or its lease is unknown.
     if let Some(named) = view.live_server().filter(|named| !entries.contains_key(named)) {
         return Err(ChangeError::ServerLive(named).into());
@@ -89,15 +92,18 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     {
         return Err(ClearError::NoLease(entry.ballot));
     }
+
     // While the quorum region is unchanged, a lower ballot sees the highest one and cannot renew its lease.
     let quiet_ms = entries.values().map(|entry| entry.quiet_ms).max().unwrap_or(0);
     wait(Duration::from_micros(quiet_time(quiet_ms, clock::ERROR_PPM).0));
+
     // Any write during the wait may mean that a lease was renewed, so the wait would prove nothing.
     let is_same = Region::read(&volume).blocks == region.blocks;
     volume.reread()?;
     if !is_same || *volume.view() != view {
         return Err(ChangeError::Changed.into());
     }
+
     // Randomize the sequence number. If another host's concurrent change used the same one, readers would
     // trust neither copy.
     view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
@@ -106,6 +112,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         state.silent_up_to = silent_up_to;
         state.server_addr = None;
     })?;
+
     volume.reread()?;
     if volume.state().silent_up_to < silent_up_to {
         return Err(ChangeError::Changed.into());

@@ -89,6 +89,7 @@ impl Region {
             *void = head.void_term.max(*void);
         }
         let is_void = |ballot: Ballot| voids.get(&ballot.rid).is_some_and(|&void| void >= ballot.term);
+
         let entries = self.written().flat_map(|(_, log)| log);
         let mut live = BTreeMap::new();
         for entry in entries.filter(|entry| !fenced.covers(entry.ballot) && !is_void(entry.ballot)) {

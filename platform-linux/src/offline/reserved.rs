@@ -39,6 +39,7 @@ pub(super) fn first_foreign_block(
                 block: first,
                 error,
             })?;
+
         let mut numbered = bytes.chunks(BLOCK_BYTES).zip((first..).map(BlockNo));
         if let Some((_, at)) = numbered
             .find(|&(block, at)| Some(at) != except && holds_data(block, at, volume.state().volume, checksum))
@@ -130,6 +131,7 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
             spec.label()
         ));
     }
+
     let geometry = volume.state().geometry;
     let torn = BlockNo(geometry.reserved.0 + FIRST_WRITE);
     match first_foreign_block(volume, spec.disk_blocks(geometry.clients_max), Some(torn)) {

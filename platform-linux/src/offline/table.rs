@@ -68,6 +68,7 @@ impl Table {
             .into_iter()
             .map(|decoded| decoded.unwrap_or_else(CopyState::Damaged))
             .collect();
+
         let (ones, twos) = copies.split_at(count);
         let numbered = (first.0..).zip(ones.iter().zip(twos));
         let blocks = numbered

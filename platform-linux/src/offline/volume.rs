@@ -54,6 +54,7 @@ impl Volume {
         if access != Access::Read {
             return witness::probe(path).and_then(|()| Self::open_path(path, access));
         }
+
         witness::open(path, WITNESS_TIME).or_else(|_| {
             let mut opened = replicas
                 .iter()
@@ -87,6 +88,7 @@ impl Volume {
         if found <= SUPER_COPIES[1].0 {
             return Err(OfflineError::NotAVolume(device.path().to_owned()));
         }
+
         device.set_mirrored(None);
         device.set_saved_blocks(None);
         let (view, mirror) = match read_superblock(&device, translate_superblock) {
@@ -99,10 +101,12 @@ impl Volume {
             }
             view => (view?, None),
         };
+
         if let Some((identity, Label::Copy(label))) = &mirror {
             // Ignore an unusable undo file, so that the replica can still be salvaged.
             device.set_saved_blocks(mirror::saved_blocks(&device, *identity, label).and_then(Result::ok));
         }
+
         let expected = match mirror {
             Some((_, Label::Witness(_))) => {
                 device.set_read_timeout(witness::TIMEOUT);
@@ -117,6 +121,7 @@ impl Volume {
                 expected,
             });
         }
+
         Ok(Self {
             device,
             view,
@@ -207,6 +212,7 @@ impl Volume {
                 Err(error) => decoded.extend((0..blocks).map(|_| Err(Damage::Unreadable(error)))),
             }
         }
+
         for _ in 1..READ_ATTEMPTS {
             if decoded.iter().all(Result::is_ok) {
                 break;
@@ -256,6 +262,7 @@ fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperV
     let mut reader = SuperReader::new(None);
     let mut buffer = AlignedBuffer::blocks(1);
     reader.start();
+
     let mut reads = 0;
     loop {
         let request = reader.poll_disk(IoId(reads), ostrakon_core::platform::time::Duration::ZERO);
@@ -266,6 +273,7 @@ fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperV
         if read.is_ok() && blocks::identify([buffer.bytes(); 2], checksum).is_some() {
             return Err(OfflineError::of_mirror(device.path()));
         }
+
         let block = translate(buffer.bytes());
         let outcome = match read {
             Ok(()) => DiskOutcome::Read(&block),
@@ -273,6 +281,7 @@ fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperV
         };
         let result = reader.handle_disk(id, outcome, checksum);
         reads += 1;
+
         match (result, read) {
             (Some(Ok(reading)), _) => return Ok(*reading),
             (Some(Err(SuperError::Io(_))), Err(error)) => {

@@ -47,6 +47,7 @@ fn lock_lookups(path: &Path) -> io::Result<File> {
     let device = above
         .max_by_key(|mount| mount.path.as_os_str().len())
         .map(|mount| mount.device);
+
     let name =
         RuntimeDir::default_dir().disk_note("lookup", fnv1a(format!("{path:?} {device:?}").as_bytes()))?;
     let file = File::options().append(true).create(true).mode(0o600).open(name)?;
@@ -82,6 +83,7 @@ pub(crate) fn explain(error: &OpenError) -> Problem {
         OpenError::Os { path, error } if error.kind() == io::ErrorKind::NotFound => path,
         _ => return error.into(),
     };
+
     match Location::of(path).missing_mount() {
         Some(mount) => {
             let directory = shell_word(&mount.directory);
@@ -121,6 +123,7 @@ pub(crate) fn require_response(path: &Path, limit: Duration) -> Result<(), Offli
             .read_at(SUPER_COPIES[0], AlignedBuffer::blocks(1).bytes_mut())
             .err()
     };
+
     match call(path, limit, read) {
         Err(_) | Ok(Some(TIMED_OUT)) => Err(OfflineError::Io {
             path: path.to_owned(),

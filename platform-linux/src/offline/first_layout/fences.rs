@@ -84,6 +84,7 @@ impl FenceRing {
         if geometry.reserved.0 != first + RING_BLOCKS as u64 {
             return Self::default();
         }
+
         let decode_block = |at, bytes: &[u8]| Ok(decode(bytes, at, id).map(|record| (at, record)));
         let blocks = volume.read_with_retries(BlockNo(first), RING_BLOCKS, decode_block);
         let mut records: Vec<_> = blocks.into_iter().flatten().flatten().collect();
@@ -112,6 +113,7 @@ fn decode(block: &[u8], at: BlockNo, volume: VolumeId) -> Option<FenceRecord> {
     {
         return None;
     }
+
     let port = u16::from_le_bytes(field(block, 98));
     Some(FenceRecord {
         seq: u64_at(64),

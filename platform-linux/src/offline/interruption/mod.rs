@@ -161,7 +161,7 @@ impl Run {
         let index = self.steps.len();
         self.steps.push(step);
         let is_due =
-            |due: &Interruption| due.step == index || due.step < index && due.fault == Fault::LostDevice;
+            |due: &Interruption| due.step == index || (due.step < index && due.fault == Fault::LostDevice);
         let Some(Interruption { fault, seed, .. }) = self.interruption.filter(is_due) else {
             return Ok(());
         };

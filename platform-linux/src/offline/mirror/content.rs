@@ -54,6 +54,7 @@ impl Content {
             }
             opened => opened.map_err(OfflineError::Open)?,
         };
+
         match identify(&device) {
             Some((identity, Label::Copy(label))) => return Ok(Self::Replica(identity, label)),
             Some((identity, Label::Witness(id))) => return Ok(Self::Witness(identity, id)),
@@ -63,6 +64,7 @@ impl Content {
         if let Some(volume) = SUPER_COPIES.into_iter().find_map(volume) {
             return Ok(Self::Volume(volume));
         }
+
         // Less than one block cannot be read, so it cannot be shown to be blank.
         if device
             .size()
@@ -70,6 +72,7 @@ impl Content {
         {
             return Ok(Self::Other);
         }
+
         let ends = content::ends(&device).map_err(|error| device_error(&device, BlockNo(0), error))?;
         let mut foreign: Vec<BlockNo> = Vec::new();
         for end in ends.into_iter().filter(|end| !end.is_empty()) {
@@ -91,7 +94,7 @@ impl Content {
 
         // Filesystems keep their superblock where a label belongs, so only the whole device shows a torn label.
         let is_blank = foreign.is_empty()
-            || foreign.iter().all(|at| LABELS.contains(at)) && is_zero_around_labels(&device)?;
+            || (foreign.iter().all(|at| LABELS.contains(at)) && is_zero_around_labels(&device)?);
         Ok(if is_blank { Self::Blank } else { Self::Other })
     }
 
@@ -186,7 +189,9 @@ pub(super) fn open_exclusive(path: &Path) -> Result<DeviceFile> {
 /// Opens a device with an exclusive lock.
 pub(super) fn open_locked(path: &Path) -> Result<DeviceFile> {
     let device = open_exclusive(path)?;
-    // Rule C1 needs a real lock on a replica. A witness may be on a share without locks.
+
+    // A replica needs a real lock, so that it has one role at a time (C1). A witness may be on a share
+    // without locks.
     let is_witness = matches!(identify(&device), Some((_, Label::Witness(_))));
     let locked = if is_witness {
         device.hold(Hold::Alone)
@@ -233,6 +238,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
             "Check the device name with `lsblk`",
         )));
     }
+
     Location::of(path).require_configured_mount()?;
     let file = OpenOptions::new()
         .write(true)
@@ -268,6 +274,7 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     if device.kind() == DeviceKind::Block {
         return Ok(());
     }
+
     let path = device.path();
     let found = device
         .size()
@@ -277,12 +284,14 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     if found == 0 {
         disable_copy_on_write(device);
     }
+
     let resize = |bytes: u64| rustix::fs::ftruncate(device, bytes).map_err(std::io::Error::from);
     let grown = resize(found.max(blocks * BLOCK_BYTES as u64)).and_then(|()| allocate(path, blocks));
     // A failed allocation keeps the blocks that it got, for example up to a quota.
     grown
         .inspect_err(|_| drop(resize(found)))
         .map_err(creation_error(path))?;
+
     if found < blocks * BLOCK_BYTES as u64 {
         writes::note(path);
     }
@@ -295,6 +304,7 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
         Content::Replica(_, label) => blocks.max(label.extent),
         _ => blocks,
     };
+
     let location = Location::of(path);
     if content.is_vacant() {
         location.require_configured_mount()?;
@@ -303,6 +313,7 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
     if content == Content::Missing {
         return location.require_space(blocks * BLOCK_BYTES as u64);
     }
+
     let device = DeviceFile::open(path, Access::Read).map_err(OfflineError::Open)?;
     let found = size_blocks(&device)?;
     if content == Content::Blank || device.kind() == DeviceKind::Block {
@@ -346,6 +357,7 @@ pub(crate) fn open_replica(
         require_storage(path, Content::Missing, identity.volume, blocks)?;
         create_if_missing(path)?;
     }
+
     let device = open_locked(path)?;
     // Classified under the lock, so that no tool on this host can change the device after the check.
     let content = Content::of(path, Some(identity.volume))?;
@@ -353,6 +365,7 @@ pub(crate) fn open_replica(
         return Err(MirrorError::refused(why));
     }
     require_storage(path, content, identity.volume, blocks)?;
+
     if content == Content::Blank {
         preallocate(&device, blocks)?;
     }

@@ -56,6 +56,7 @@ fn is_unclaimed(witness: &Volume, identity: Identity, label: &CopyLabel) -> bool
     let Some(seat) = label.seat else {
         return false;
     };
+
     let index = Rules::ALL.slot(label.head.epoch, SLOTS);
     let at = slot_block(&witness.state().geometry, other(seat), index);
     let bytes = read(witness.device(), at, 1).unwrap_or_default();
@@ -68,6 +69,7 @@ impl Volume {
         let (Some((identity, _)), Some(label)) = (self.mirror(), self.replica_label()) else {
             return Currency::Current;
         };
+
         // The witness is read first, so that a running voter cannot publish more than the replica then shows.
         let witness = witness.and_then(|path| open_witness(path, identity));
         let view = witness
@@ -75,6 +77,7 @@ impl Volume {
             .and_then(Volume::witness_view)
             .unwrap_or_default();
         let own = self.histories().own;
+
         if has_diverged(&label, own.as_ref(), &view) {
             Currency::Diverged
         } else if self.has_lost_writes()
@@ -82,8 +85,8 @@ impl Volume {
         {
             Currency::OutOfDate
         } else if label.head.standing == Standing::Alone
-            || view.newest().is_some()
-                && witness.is_some_and(|witness| is_unclaimed(&witness, identity, &label))
+            || (view.newest().is_some()
+                && witness.is_some_and(|witness| is_unclaimed(&witness, identity, &label)))
         {
             Currency::Current
         } else {

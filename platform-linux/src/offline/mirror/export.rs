@@ -34,6 +34,7 @@ pub(crate) fn verify_replica(replica: &Path, open: OpenReplica<'_>, first_checkp
             first_checkpoint,
         )?)
     };
+
     // An online growth ends a scan.
     match scan().or_else(|_| scan()) {
         Ok(corrupt) => corrupt.map_or(Verification::Intact, Verification::Corrupt),
@@ -134,6 +135,7 @@ impl Exports<'_> {
             .suffix(UNFINISHED)
             .tempfile_in(&directory.path)
             .map_err(failed)?;
+
         let volume = open()?;
         let mut writer = Writer::new(BufWriter::new(file.as_file()));
         let gaps = match Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {})) {
@@ -157,6 +159,7 @@ impl Exports<'_> {
             }
             Err(error) => return Err(error.into()),
         };
+
         let written = writer.finish(Gaps {
             may_be_out_of_date: true,
             ..gaps

@@ -31,6 +31,7 @@ pub(crate) fn publish_limits(witness: &Path, id: VolumeId, layout: Layout) -> Re
         Some(codec) if volume.is_witness() && state.volume == id => codec,
         _ => return Ok(()),
     };
+
     for (at, block) in Codec::LABELS.map(|at| codec.label(at, false)) {
         let at = BlockNo(state.geometry.reserved.0 + at);
         // Each copy is durable before the next is written, so a power cut tears at most one. A copy that is

@@ -49,6 +49,7 @@ impl Rivalry {
         let Ok(bytes) = read(device, first, seat_history_block(SeatNumber::Two).0 + 1 - first.0) else {
             return Self::default();
         };
+
         let block = |at: BlockNo| &bytes[(at.0 - first.0) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
         match identify([block(first), &[]], checksum) {
             Some((identity, Label::Witness(_))) => {
@@ -120,6 +121,7 @@ impl Volume {
         if !self.is_witness() {
             return None;
         }
+
         let first = status_record_block(SeatNumber::One);
         let last = seat_history_block(SeatNumber::Two);
         let bytes = read(self.device(), first, last.0 + 1 - first.0).ok()?;

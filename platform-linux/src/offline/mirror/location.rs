@@ -46,6 +46,7 @@ impl Location {
             Some(resolved)
         });
         let path = resolved.unwrap_or(path);
+
         let table = Root::default().mounts();
         let above = table
             .iter()
@@ -81,6 +82,7 @@ impl Location {
                 mount => &mount?.source,
             }
         };
+
         let name = device.to_str()?;
         let driver = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
         ["/dev/ram", "/dev/zram"]
@@ -185,6 +187,7 @@ impl Location {
         let Some((mount, directory_inode)) = mount.zip(self.directory_inode()) else {
             return Ok(());
         };
+
         let record = MountRecord {
             mount_point: mount.path.clone(),
             directory_inode,
@@ -192,6 +195,7 @@ impl Location {
         if self.recorded(volume).as_ref() == Some(&record) {
             return Ok(());
         }
+
         let path = self.record_path(volume);
         let directory = path.parent().unwrap_or(&path);
         fs::create_dir_all(directory)?;
@@ -212,6 +216,7 @@ impl Location {
         if allocated >= bytes || self.is_device() {
             return Ok(());
         }
+
         let needed = (bytes - allocated).saturating_add(FREE_BYTES_MIN);
         let usage = rustix::fs::statvfs(&self.path).or_else(|_| rustix::fs::statvfs(self.directory()));
         // Some filesystems report no size at all.

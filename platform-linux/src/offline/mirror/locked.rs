@@ -58,12 +58,14 @@ impl LockedReplica {
         let (Some((identity, _)), Some(label)) = (volume.mirror(), volume.replica_label()) else {
             return Err(not_a_replica(replica));
         };
+
         let witness = open_witness(witness, identity);
         let is_named = (witness.as_ref().and_then(Volume::mirror))
             .is_some_and(|(_, found)| found == Label::Witness(label.head.witness));
         let view = witness.and_then(|witness| witness.witness_view());
         let knows_peer = (view.as_ref().zip(label.seat))
             .is_some_and(|(view, seat)| view.status_record(other(seat)).is_some());
+
         Ok(Self {
             is_informed: is_named || knows_peer,
             has_witness: view.is_some(),
@@ -86,6 +88,7 @@ impl LockedReplica {
                 witness.display()
             )));
         }
+
         let listens = |addr: &SocketAddr| {
             !addr.ip().is_unspecified() && TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).is_ok()
         };
@@ -101,6 +104,7 @@ impl LockedReplica {
                 "the voter with the replication address {addr} is still running. Stop both voters first"
             )));
         }
+
         Ok(voters.check(&self.volume)?)
     }
 
@@ -119,6 +123,7 @@ impl LockedReplica {
         let (Some(seat), Some(id)) = (self.label.seat, head.witness) else {
             return Ok(());
         };
+
         let device = open_exclusive(witness)?;
         let codec = codec(self.identity);
         let index = Rules::ALL.slot(head.epoch, SLOTS);
@@ -130,6 +135,7 @@ impl LockedReplica {
                 .read_slot(theirs, &bytes)
                 .is_some_and(|found| Rules::ALL.passes(reading, &head, found)))
         };
+
         // C4: each host makes its own slot durable before it rereads the other's. So of two concurrent
         // claims, at least one sees the other, and at most one replica becomes standalone.
         if passes(Reading::Before)? {
@@ -322,6 +328,7 @@ impl LockedReplica {
         let (Some(seat), Some(rank)) = (self.label.seat, self.label.head.rank()) else {
             return Ok(());
         };
+
         let status_record = StatusRecord {
             stamp: OFFLINE_STAMP,
             addr: self
@@ -337,6 +344,7 @@ impl LockedReplica {
             served: self.histories.own.clone(),
             ..SeatHistories::default()
         };
+
         let device = open_exclusive(witness)?;
         // The record declares the histories valid, so they must be durable first. Otherwise a crash could
         // make it vouch for older ones.
@@ -346,6 +354,7 @@ impl LockedReplica {
             &codec(self.identity).seat_histories(seat, &histories),
         )?;
         flush(&device)?;
+
         write(
             &device,
             status_record_block(seat),

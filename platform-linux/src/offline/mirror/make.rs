@@ -130,6 +130,7 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
             geometry.clients_max
         )));
     }
+
     Source::open(volume)?.open_layout().map_err(MirrorError::Store)
 }
 
@@ -165,6 +166,7 @@ fn label_first_replica(
     // A replica's superblocks lie beside the usual ones, so a plain volume keeps its own until the labels
     // overwrite them.
     write_election(&device, state)?;
+
     let label = CopyLabel {
         // There is no other replica yet that could be promoted (C19).
         is_confirmed: true,
@@ -186,6 +188,7 @@ fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bo
         Content::Witness(identity, None) if Some(identity.volume) == volume => true,
         Content::Witness(..) | Content::Volume(_) | Content::Replica(..) | Content::Other => force,
     };
+
     let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     if name(path) == name(replica) {
         let why = "the witness and the replica are the same file. Put the witness on a third machine";
@@ -201,6 +204,7 @@ fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bo
             hint.unwrap_or_default()
         )));
     }
+
     create_if_missing(path)?;
     // Voters do not lock a witness. On NFS, their opening it could cost this process its own lock.
     let device = match content {
@@ -222,11 +226,13 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
     let source = Source::open(replica)?;
     let end = witness_blocks(&geometry);
     preallocate(device, end)?;
+
     // A complete witness holds no store. An unfinished one may still hold part of the former volume's.
     let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
     // The label without an id comes first, and the one with the id last. A crash in between leaves a device
     // that no voter uses, and that `mirror convert` or `mirror witness` can complete.
     write_labels(device, identity, UNFINISHED)?;
+
     let size = device
         .size()
         .map_err(|error| device_error(device, BlockNo(0), error))?
@@ -234,6 +240,7 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
     if had_store {
         content::zero(device, geometry.reserved.0..size.min(geometry.total_blocks()))?;
     }
+
     write_election(device, *replica.state())?;
     // Clients read the limits of the store.
     for (at, block) in source
@@ -243,6 +250,7 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
     {
         write(device, BlockNo(geometry.reserved.0 + at), &block)?;
     }
+
     for (at, block) in codec(identity)
         .new_witness(geometry, id)
         .filter(|(at, _)| !SUPER_COPIES.contains(at))
@@ -267,6 +275,7 @@ pub(crate) fn create(
             .or_else(|| Some(replica.metadata().ok()?.len()))
             .unwrap_or(0),
     )?;
+
     let was_missing = Content::of(witness, None)? == Content::Missing;
     let device = open_witness(witness, replica, None, creation.force)?;
     let options = FormatOptions {
@@ -275,6 +284,7 @@ pub(crate) fn create(
         size: creation.size,
         force: creation.force,
     };
+
     let geometry = Geometry::plan(u64::MAX, CLIENTS_DEFAULT).map(Geometry::with_seats);
     // The witness's space is reserved first, so that a witness that is too small fails the command before the
     // replica is overwritten.
@@ -288,6 +298,7 @@ pub(crate) fn create(
         let _ = std::fs::remove_file(witness);
     }
     formatted?;
+
     let (replica, id) = convert_in_place(Volume::on(open_locked(replica)?)?)?;
     record_mount(replica.device().path(), replica.state().volume);
     write_witness(&device, &replica, id)?;
@@ -309,7 +320,8 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
         _ => None,
     };
     let may_become_witness =
-        on_witness.is_vacant() || matches!(on_witness, Content::Witness(_, None)) || force && own.is_none();
+        on_witness.is_vacant() || matches!(on_witness, Content::Witness(_, None)) || (force && own.is_none());
+
     let (replica, id, device) = match (on_witness, Content::of(replica, own)?) {
         // The conversion is complete, except perhaps for the witness's second label and its truncation.
         (Content::Witness(of, Some(_)), Content::Replica(own, _)) if of == own => {
@@ -328,6 +340,7 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
                     replica.display()
                 )));
             }
+
             let state = *volume.state();
             let device = open_exclusive(witness)?;
             complete_labels(&device)?;
@@ -373,6 +386,7 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
             )));
         }
     };
+
     // If the store was moved, this erases the original. The replica is durable and labeled by now, so at
     // every moment one device has all the data.
     write_witness(&device, &replica, id)?;
@@ -393,13 +407,16 @@ fn shrink(witness: &DeviceFile, state: &SuperBlock) -> Result<()> {
 fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)> {
     let volume = Volume::on(open_locked(from)?)?;
     let state = idle_superblock(volume.state(), &layout_of(&volume)?);
+
     create_if_missing(to)?;
     let device = open_locked(to)?;
     preallocate(&device, state.geometry.total_blocks())?;
+
     // This label comes first, so that a partial copy is never a valid replica, and a rerun recognizes it.
     let identity = new_identity(&state);
     write_labels(&device, identity, UNFINISHED)?;
     copy_store(volume.device(), &device, &state.geometry)?;
+
     // The new device is never an ordinary volume, so no interruption leaves two of them.
     let (replica, id) = label_first_replica(device, state, identity)?;
     assign_seats(&replica)?;
@@ -414,6 +431,7 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     let volume = Volume::on(DeviceFile::open(replica, Access::Read).map_err(OfflineError::Open)?)?;
     // The witness gets the store's label, so a replica without one must fail before `--force` erases anything.
     Source::open(&volume)?;
+
     witness::probe(witness)?;
     let on_witness = Content::of(witness, None)?;
     let is_own = matches!(on_witness, Content::Witness(found, Some(_)) if found == identity);
@@ -438,6 +456,7 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     {
         return Err(MirrorError::refused(format!("{} {why}", witness.display())));
     }
+
     // The id is new, because the claims on the old witness are lost. A host claims only on the witness
     // that its header names (C4), so it cannot take the empty slots as proof that its peer has not claimed.
     write_witness(

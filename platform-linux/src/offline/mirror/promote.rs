@@ -49,6 +49,7 @@ impl KnownEpochs {
         // odd for seat 1 and even for seat 2.
         let abandoned_max = self.newest_epoch / EPOCHS_PER_LEAP;
         let target = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
+
         let [by_generation, by_epoch_records] = [store.checkpoint.generation.number, store.next_generation]
             .map(|number| number / GENERATIONS_PER_LEAP);
         let by_revision = store.revision / REVISIONS_PER_LEAP;
@@ -58,6 +59,7 @@ impl KnownEpochs {
             0 => 0,
             _ => own_min.max(by_revision.min(self.own_epoch / EPOCHS_PER_LEAP)),
         };
+
         // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served
         // since.
         let is_done = own_min == target && store.checkpoint.generation.term == 0;
@@ -65,6 +67,7 @@ impl KnownEpochs {
             0 if !is_done => LEAPS_RESERVED,
             leaps => leaps,
         };
+
         let skip = Skip {
             revisions: leaps * REVISIONS_PER_LEAP,
             generations: (by_generation + leaps).saturating_sub(by_epoch_records) * GENERATIONS_PER_LEAP,
@@ -143,6 +146,7 @@ fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
     else {
         return Ok(());
     };
+
     match witness::open(witness, witness::TIMEOUT)?.await_heartbeat(
         &locked.view,
         seat,
@@ -206,6 +210,7 @@ pub(crate) fn promote(
     } else if needs_no_promotion(&locked, &inspection) {
         return confirm(witness, locked, &inspection);
     }
+
     // A voter that still runs would keep acknowledging writes, in the history that this command abandons.
     require_silent_peer(witness, &locked)?;
     if inspection.needs_repair() {
@@ -238,6 +243,7 @@ fn confirm(witness: &Path, mut locked: LockedReplica, inspection: &Inspection) -
         // The operator has chosen this replica, which an unknown earlier promotion may have given up.
         locked.begin_branch();
     }
+
     locked.label.is_confirmed = true;
     locked.write_label()?;
     Ok(Completed {
@@ -253,11 +259,13 @@ fn note_contents(locked: &mut LockedReplica, inspection: &Inspection) -> (u64, b
     let Some(own) = &mut locked.histories.own else {
         return (inspection.kept_revision(), loses_data);
     };
+
     // An interrupted run may have advanced the store's revision already.
     let is_rerun = locked.label.head.pair == Some(UNDER_PROMOTION);
     if !is_rerun || inspection.kept_revision() < own.position.revision {
         own.position.revision = inspection.kept_revision();
     }
+
     // The recorded position of an out-of-date replica does not show that its log has lost its end since. Any other
     // position is the log's own, and includes the records of a half-written request, which the peer counts too.
     if locked.label.head.standing == Standing::Behind && !is_rerun {
@@ -268,6 +276,7 @@ fn note_contents(locked: &mut LockedReplica, inspection: &Inspection) -> (u64, b
             ..own.position
         });
     }
+
     if loses_data {
         own.note_corruption();
     }
@@ -297,6 +306,7 @@ fn known_revisions(locked: &LockedReplica, unix_ms: Option<u64>) -> KnownRevisio
     let revisions = histories
         .chain(&locked.histories.rival)
         .map(|history| history.position.revision);
+
     let knows_peer = locked.is_informed && locked.view.latest(other(locked.seat())).is_some();
     KnownRevisions {
         highest: revisions.max().unwrap_or(0),
@@ -341,6 +351,7 @@ fn promote_locked(
             .map(|rank| rank.epoch)
             .fold(old.epoch.max(epoch_of_term), u64::max),
     };
+
     // Out of date before the first change to the store. After a crash, the half-promoted replica then cannot
     // lead (C2). Its pair id matches no leader's, so it cannot consent to its peer going standalone either
     // (C5).
@@ -349,6 +360,7 @@ fn promote_locked(
         pair: Some(UNDER_PROMOTION),
         ..old.with(Standing::Behind)
     })?;
+
     // An unfinished resync has mixed both replicas' blocks, and the counters can only be advanced in a
     // consistent store (C12).
     if let Some(saved) = saved_blocks(locked.volume.device(), locked.identity, &locked.label) {
@@ -356,6 +368,7 @@ fn promote_locked(
     }
     // If this fails, the voter deletes the file when it starts.
     let _ = locked.remove_unused_undo_file();
+
     let mut epoch: u64 = 0;
     let plan = |store: StorePosition| {
         let skip: Skip;
@@ -372,6 +385,7 @@ fn promote_locked(
             && revision / REVISIONS_PER_LEAP > epochs.newest_epoch / EPOCHS_PER_LEAP,
         "C17: a promotion exceeds each rank and each leap that it knows of"
     );
+
     let mut own = History::standalone(locked.histories.own.as_ref(), &old, fork, new_id(), epoch);
     own.position = locked.volume.log_position();
     for history in &abandoned {
@@ -381,6 +395,7 @@ fn promote_locked(
         own: Some(own),
         rival: None,
     };
+
     // The commit point. The store's new checkpoint is durable, so the replica never leads with its old
     // counters. A crash between the two leaves it out of date, and a rerun does not leap again.
     locked.label.is_confirmed = true;
@@ -391,6 +406,7 @@ fn promote_locked(
         // A replica without a seat has never served, so it has no history to protect.
         witness: locked.label.seat.map(|_| PROMOTED).or(old.witness),
     })?;
+
     // The witness comes last. Otherwise a crash could make the other replica yield to a promotion that never
     // took effect, and neither could lead.
     let published = locked

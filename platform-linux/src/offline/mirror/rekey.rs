@@ -32,10 +32,12 @@ pub(crate) fn rekey(
     rewrite::check_rewritable(&locked.volume)?;
     let witness = Volume::on(open_exclusive(witness)?)?;
     locked.require_writable(witness.device())?;
+
     // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
     // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(locked.label.head)?;
     let replica = rewrite::revoke_tokens(locked.volume, tokens_slot, write)?;
+
     let shared = witness.state();
     let own = replica.state();
     // Either device may have the later superblock, because the hosts continue without an unreachable witness.
@@ -44,6 +46,7 @@ pub(crate) fn rekey(
         seq: shared.seq.max(own.seq),
         ..*std::cmp::max_by_key(own, shared, |state| (state.server.map(Mark::at), state.seq))
     });
+
     // The witness comes first. After a crash in between, the voters take the new key from it.
     for volume in [&witness, &replica] {
         write_all(volume, superblock_copies(volume, &state), write)?;

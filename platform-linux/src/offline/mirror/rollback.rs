@@ -60,6 +60,7 @@ pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     let device = volume.device();
     let blocks = store(&volume.state().geometry);
     let extent = volume.replica_label().map_or(0, |label| label.extent);
+
     // The superblock keeps its old size after an online growth. The label's extent covers the added blocks,
     // which the resync may have overwritten too (C15).
     for (first, count) in chunks(blocks.start..blocks.end.max(extent)) {

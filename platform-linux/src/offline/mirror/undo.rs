@@ -82,6 +82,7 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
         Spare::Zeroed(device) => erase_labels(device)?,
         Spare::Absent => {}
     }
+
     Ok(Undone {
         was_plain,
         is_other_erased: !matches!(spare, Spare::Absent),
@@ -108,6 +109,7 @@ fn commit(
         )));
     }
     locked.require_intact()?;
+
     let head = locked.label.head;
     let source = Source::open(&locked.volume)?;
     let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
@@ -117,6 +119,7 @@ fn commit(
         Ok(())
     })?;
     drop(source);
+
     let witness = is_own.then(|| open_locked(witness)).transpose()?;
     let target = if onto_witness { witness.as_ref() } else { None };
     if let Some(device) = &witness {
@@ -130,6 +133,7 @@ fn commit(
         }
         preallocate(device, state.geometry.total_blocks())?;
     }
+
     // No voter will open this replica again, and delete the file.
     locked.remove_unused_undo_file()?;
 
@@ -139,10 +143,12 @@ fn commit(
     if let Some(device) = &witness {
         write_labels(device, locked.identity, UNFINISHED)?;
     }
+
     let own = locked.volume.device();
     if let Some(device) = target {
         copy_store(own, device, &state.geometry)?;
     }
+
     // Up to here the pair can serve again. With free seats the replica cannot, so it never serves beside the
     // plain volume.
     for device in target.into_iter().chain([own]) {
@@ -150,6 +156,7 @@ fn commit(
             write_durably(device, *at, block).map_err(|error| device_error(device, *at, error))?;
         }
     }
+
     clear_election(target.unwrap_or(own), state)?;
     write_superblocks(target.unwrap_or(own), &state)?;
 
@@ -232,6 +239,7 @@ fn resume_move(
             ))
         })?,
     };
+
     if !onto_witness {
         return Err(refuse(
             "To finish an interrupted `mirror undo`, which erases the replica, add --onto-witness",

@@ -161,6 +161,7 @@ impl<'a> Seats<'a> {
                 .into_iter()
                 .filter_map(|(_, block)| block?.host),
         };
+
         let mut hosts = Vec::new();
         for host in named {
             if !hosts.contains(&host) {
@@ -251,6 +252,7 @@ impl<'a> Seats<'a> {
                     .map(|number| Marker { number, host }),
             };
             let record = record.ok_or(StoreError::NeedsRepair(self.source.volume_block(blocks[0])))?;
+
             // An invalid copy is written first, so that a torn write always leaves a valid one (F3).
             if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
                 blocks.reverse();

@@ -49,6 +49,7 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
                 .to_owned(),
         );
     }
+
     let truncated = |expected: usize| {
         format!(
             "the export is truncated: it has {} bytes, expected at least {expected}. Use another copy",
@@ -61,6 +62,7 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
             "the export has format version {version}, expected {VERSION}. Import it with the release that wrote it"
         ));
     }
+
     let end = HEADER_BYTES.saturating_add(length as usize);
     let (covered, (crc, rest)) = (bytes.split_at_checked(end))
         .and_then(|(covered, rest)| Some((covered, rest.split_at_checked(CHECKSUM_BYTES)?)))
@@ -76,6 +78,7 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
             end + CHECKSUM_BYTES
         ));
     }
+
     Stored::new(label, covered[HEADER_BYTES..].to_vec()).ok_or_else(|| {
         "the export has a valid checksum, but a malformed state. Use another export".to_owned()
     })

@@ -49,6 +49,7 @@ pub(crate) fn read_state(volume: &Volume) -> Result<Option<State>, Problem> {
     if application_label(volume).is_none() {
         return Ok(None);
     }
+
     let site = site(volume);
     let mut bytes = FIRST_BYTES;
     let mut attempts = 1;
@@ -80,12 +81,14 @@ fn reader(volume: &Volume) -> impl FnMut(BlockNo, &mut [u8; BLOCK_BYTES]) -> boo
                 Err(_) => 0..0,
             };
         }
+
         if cached.contains(&at.0) {
             block.copy_from_slice(
                 &window.bytes()[(at.0 - cached.start) as usize * BLOCK_BYTES..][..BLOCK_BYTES],
             );
             return true;
         }
+
         let is_read = volume.device().read_at(at, single.bytes_mut()).is_ok();
         block.copy_from_slice(single.bytes());
         is_read
@@ -117,6 +120,7 @@ pub(crate) fn import(
     check_idle(&volume, &region, &Table::read(&volume))?;
     check_capacity(&volume, state).map_err(ImportError::Refused)?;
     let old = check_replaceable(&volume, state, replaces).map_err(ImportError::Refused)?;
+
     let is_idle = || Region::read(&volume).blocks == region.blocks;
     let salt = u32::from_ne_bytes(entropy::bytes());
     state.import(&site(&volume), old.as_ref(), salt, |at, block| {
@@ -126,6 +130,7 @@ pub(crate) fn import(
         }
         write_all(&volume, [(at, block)], write)
     })?;
+
     if is_idle() {
         Ok(())
     } else {
@@ -174,6 +179,7 @@ fn check_replaceable(volume: &Volume, state: &State, replaces: bool) -> Result<O
             _ => Ok(None),
         };
     };
+
     if label.name() != state.label().name() {
         return Err(format!(
             "the volume belongs to the application {label}, and the export to {}. Check the device and the file",
@@ -184,6 +190,7 @@ fn check_replaceable(volume: &Volume, state: &State, replaces: bool) -> Result<O
             "the volume already has a state of {label}, or an interrupted import. Add --force to replace it"
         ));
     }
+
     let old = read_state(volume).ok().flatten();
     // The export cannot know what such a client holds now. The first leader waits for a confirmed one's last write.
     let may_write = |client: &FencedClient| client.stage != FenceStage::Confirmed;

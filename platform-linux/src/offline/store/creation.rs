@@ -40,6 +40,7 @@ pub(super) fn ensure_free(volume: &Volume, store: &NewStore, write: &mut Write<'
     let Some(first) = first_foreign_block(volume, STORE_BLOCKS_MAX, None)? else {
         return Ok(());
     };
+
     match first_foreign_block(volume, STORE_BLOCKS_MAX, interrupted_write(volume, store))? {
         Some(block) => Err(StoreError::ForeignData(block)),
         // Erased first, so that another power cut cannot leave two torn blocks.
@@ -60,6 +61,7 @@ pub(super) fn lay_out(volume: &Volume, store: &NewStore, write: &mut Write<'_>) 
     } else {
         Vec::from(superblock_copies(volume, &state))
     };
+
     // One superblock copy precedes the store's first block, and the other follows it. From then on, `copies`
     // is empty.
     let mut copies = copies.into_iter();

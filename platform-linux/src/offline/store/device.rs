@@ -127,11 +127,13 @@ impl<'a> Device<'a> {
         if self.unreadable.borrow().contains(&at) {
             return Ok(Vec::new());
         }
+
         for pause in PAUSES {
             let error = match self.read_once(BlockNo(number), 1, <[u8]>::to_vec) {
                 Ok(block) => return Ok(block),
                 Err(error) => error,
             };
+
             // Skip the pauses if the previous block was bad too.
             if !self.unreadable.borrow().contains(&at.wrapping_sub(1)) {
                 std::thread::sleep(pause);
@@ -141,6 +143,7 @@ impl<'a> Device<'a> {
                 return Err(change::io_error(device, number, error).into());
             }
         }
+
         self.unreadable.borrow_mut().insert(at);
         Ok(Vec::new())
     }

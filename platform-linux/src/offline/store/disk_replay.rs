@@ -34,6 +34,7 @@ impl CorruptionPolicy {
         if source.is_closed {
             return false;
         }
+
         match self {
             Self::Keep => {
                 survey.loses_data()
@@ -90,6 +91,7 @@ impl CheckpointWriter<'_> {
                     .expect("a map precedes its root"),
             );
         }
+
         let in_zone = page_flags(&codec, codec.zones(&map));
         let page_nos: Vec<u32> = codec
             .taken(&map)
@@ -113,6 +115,7 @@ impl CheckpointWriter<'_> {
             self.name.seq, found.name.seq,
             "the births of the pages fit their root"
         );
+
         // The in-memory replay has its own copy of the log, which never reaches the disk. So the record must
         // point to the original log, all of which a recovery replays again.
         let mut checkpoint = *found;
@@ -124,6 +127,7 @@ impl CheckpointWriter<'_> {
         if self.is_under_repair {
             checkpoint.damaged = Root::UNDER_REPAIR;
         }
+
         self.is_used = page_flags(&codec, page_nos.iter().copied());
         blocks.extend(codec.map(
             checkpoint.name,
@@ -156,6 +160,7 @@ pub(super) fn apply_log(
     if !policy.is_applicable(source, survey) {
         return Ok(Applied::Nothing);
     }
+
     let mut target = Target::Device(CheckpointWriter {
         name: survey.checkpoint.name,
         log: survey.checkpoint.log_from..survey.log_end,
@@ -168,6 +173,7 @@ pub(super) fn apply_log(
     } else {
         Ok(())
     };
+
     let replayed = masked.and_then(|()| replay(source, &mut target));
     let applied = match replayed {
         // Dropping the corrupt pages afterwards needs free pages.
@@ -176,6 +182,7 @@ pub(super) fn apply_log(
         }
         replayed => replayed.map(|_| Applied::All),
     };
+
     source.overlay.clear();
     applied
 }

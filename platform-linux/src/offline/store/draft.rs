@@ -127,6 +127,7 @@ impl Draft {
         let draft = Self::replayed(source, survey);
         source.overlay.clear();
         let draft = draft.and_then(|draft| draft.repaired(source, survey));
+
         // If a running leader has checkpointed since the survey, it may have reused any block that was read.
         if survey.is_outdated(source)? {
             return Err(ChangeError::Changed.into());
@@ -140,6 +141,7 @@ impl Draft {
             // An upgrade or growth was interrupted. It had applied the log before it locked out leaders.
             return Ok(Self::from_survey(survey));
         }
+
         let (losses, lacked_pages) = Self::replay_in_overlay(source, survey)?;
         Ok(Self {
             losses,
@@ -216,11 +218,13 @@ impl Draft {
             // be issued again.
             Logs::read(source)?.skip_lost(counters);
         }
+
         if survey.loses_data() {
             // Lost rows produce no watch events. Compacting the history makes every watch fail instead, so
             // that its client rereads the keys.
             self.discard_history(source, &survey.flaws)?;
         }
+
         self.checkpoint.name.seq = checkpoint.name.seq + 1;
         self.checkpoint.log_from = 0;
         self.checkpoint.log_until = 0;
@@ -364,6 +368,7 @@ impl Draft {
         let mut blocks = Vec::new();
         let mut page_nos = Vec::new();
         let mut free = survey.unused_pages(codec);
+
         if level.is_empty() {
             level.push((Vec::new(), DraftPage::New(Box::new(Sheet::new(0)))));
         }
@@ -390,6 +395,7 @@ impl Draft {
             }
             level = parents(source, survey, parent_level, &links)?;
         }
+
         checkpoint.used = page_nos.len() as u32;
         let new_pages = blocks.len();
         blocks.extend(codec.map(
@@ -481,6 +487,7 @@ fn unchanged_parent(
     let Some(page) = source.page(parent)? else {
         return Ok(None);
     };
+
     let count = page.children().count();
     let expected = children.iter().take(count).map(|(from, link)| (&from[..], *link));
     Ok(page
@@ -532,15 +539,18 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
     draft.checkpoint.damaged = 0;
     // The next leader recounts the usage, because rows may be lost.
     draft.checkpoint.charged_bytes = 0;
+
     merge_orphans(source, &survey.orphans, &mut draft)?;
     if codec.layout().is_large() && survey.loses_data() {
         repair_branches(source, &survey.flaws, &mut draft)?;
     }
+
     let highest = source.highest_generation()?;
     // Blank all checkpoint records, allocation maps and labels (which hold the layout), so that recovery
     // sees only those written below.
     let stale = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.write_overlay(stale.map(|at| (at, [0; _])));
+
     let checkpoint = match (draft.build_checkpoint(source, survey), target) {
         // In memory, every page except the surviving leaves can be reused.
         (Err(StoreError::NoFreePages), Target::Memory) => {
@@ -555,6 +565,7 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
         (checkpoint, _) => checkpoint?,
     };
     source.write_overlay(checkpoint.blocks);
+
     // Blank the blocks after the log's valid end, or recovery would take them as proof of lost records.
     let past_log_end =
         (survey.log_end..codec.log_numbers(&survey.checkpoint).end).take(codec.log_overshoot() as usize + 1);
@@ -563,6 +574,7 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
             .flat_map(|number| codec.log_blocks(survey.checkpoint.name, number))
             .map(|at| (at, [0; _])),
     );
+
     // Supply valid labels and epoch records.
     source.write_overlay(codec.label_blocks().map(|at| codec.label(at, false)));
     source.write_overlay(Codec::MARKERS.map(|at| codec.marker(at, highest)));

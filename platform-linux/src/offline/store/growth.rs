@@ -75,6 +75,7 @@ fn plan_with_exact_limit(
         Leaders::Linux
     };
     check_format(present, options, leaders)?;
+
     let is_request_chosen = options.request_bytes.is_some();
     // Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
     let scales_limit = !is_request_chosen
@@ -93,6 +94,7 @@ fn plan_with_exact_limit(
         .plan(&geometry, leaders)
         .ok()
     };
+
     // The layout that `format` would choose for this size. It is the model for the grown store's limits.
     let new_store = |reserved_blocks: u64| {
         let plan = |request_bytes: Option<usize>| new_store_for(reserved_blocks, request_bytes);
@@ -107,12 +109,14 @@ fn plan_with_exact_limit(
             new => Some(new),
         }
     };
+
     let grown_like = |blocks: u64, like: &Layout| match mode {
         Mode::Offline => present.grown(blocks, like),
         Mode::Online => present.grown_online(blocks, like),
     };
+
     // A default limit that failed to scale would look like the operator's choice from then on.
-    let may_keep_log = !(is_request_chosen || scales_limit && present.is_large());
+    let may_keep_log = !(is_request_chosen || (scales_limit && present.is_large()));
     let smaller_store = |blocks: u64| -> Option<Layout> {
         match new_store(blocks)? {
             new if scales_limit => new_store_for(
@@ -122,6 +126,7 @@ fn plan_with_exact_limit(
             new => Some(new),
         }
     };
+
     let may_hold_back = mode == Mode::Online || is_held_back(present);
     let grown = |blocks: u64| -> Option<Layout> {
         let kept = grown_like(blocks, present);
@@ -133,7 +138,8 @@ fn plan_with_exact_limit(
         if !may_hold_back || usual.is_some_and(|new| percent(&new) >= MOST_PERCENT) {
             return usual;
         }
-        let is_kept_valid = may_keep_log || scales_limit && is_held_back(present);
+
+        let is_kept_valid = may_keep_log || (scales_limit && is_held_back(present));
         let smaller = kept
             .and_then(|kept| {
                 with_affordable_log(present, &kept, smaller_store, |like| grown_like(blocks, like))
@@ -164,6 +170,7 @@ fn plan_with_exact_limit(
             _ => *present,
         });
     }
+
     let in_place = || match mode {
         Mode::Offline => present.with_longer_requests(chosen?),
         Mode::Online => None,
@@ -171,6 +178,7 @@ fn plan_with_exact_limit(
     if let Some(new) = grown(blocks).or_else(in_place) {
         return Ok(with_history(new));
     }
+
     match smallest_device(first + blocks, |device| grown(device - first).is_some()) {
         Some(device) => Err(StoreError::GrownTooLittle(device * BLOCK_BYTES as u64)),
         // The store is already at its maximum size.
@@ -258,6 +266,7 @@ pub(crate) fn plan_online(
     let base = store.planned.unwrap_or(store.layout);
     let mib = (geometry.reserved.0 + base.blocks()).div_ceil(GROWTH_STEP_BLOCKS);
     let has_space = options.blocks(&geometry) >= base.blocks() + GROWTH_STEP_BLOCKS;
+
     if let Some(why) = online_obstacle(&store.layout)
         && has_space
     {
@@ -338,6 +347,7 @@ pub(crate) fn remarks(old: &Layout, new: &Layout, volume: &Volume) -> Vec<String
         }
         remarks.push(text);
     }
+
     if is_held_back(new) && !new.has_default_request_bytes() {
         remarks.push(
             "the request limit is below the default for this size, which leaves more capacity. To raise it, \

@@ -48,6 +48,7 @@ impl StoreHead {
         if state.geometry.reserved_blocks < HeadBlock::COUNT {
             return None;
         }
+
         let torn = RefCell::new(Vec::new());
         let torn_checkpoint = |at, bytes: &[u8]| match HeadBlock::decode(
             &super::unfinished::torn_checkpoint(bytes)?,
@@ -58,6 +59,7 @@ impl StoreHead {
             Ok(HeadBlock::Root(record)) => Some(record),
             _ => None,
         };
+
         // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
         let decode = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
             // An earlier volume may have had another kind of block in this place.
@@ -74,6 +76,7 @@ impl StoreHead {
             Err(error @ (BlockError::Magic { .. } | BlockError::Volume { .. })) => Ok(Err(error.into())),
             decoded => decoded.map(|block| Ok(Some(block))),
         };
+
         if volume.is_witness() {
             // It has only the label.
             let at = Codec::LABELS.map(|at| BlockNo(first.0 + at));
@@ -82,6 +85,7 @@ impl StoreHead {
                 blocks: blocks.into(),
             });
         }
+
         let decoded = volume.read_with_retries(first, HeadBlock::COUNT as usize, decode);
         let numbered = |first: BlockNo, decoded: Vec<_>| {
             (first.0..)
@@ -91,6 +95,7 @@ impl StoreHead {
         let mut head = Self {
             blocks: numbered(first, decoded).collect(),
         };
+
         // Format 3 keeps the second copies of the checkpoint records in one separate run of blocks.
         let codec = head
             .layout()
@@ -104,6 +109,7 @@ impl StoreHead {
             head.blocks
                 .extend(numbered(from, volume.read_with_retries(from, far.len(), decode)));
         }
+
         head.report_durable(&torn.into_inner(), far.first().map(|at| BlockNo(first.0 + at)));
         Some(head)
     }
@@ -121,6 +127,7 @@ impl StoreHead {
                 records.push((at, record));
             }
         }
+
         let is_second = |at: BlockNo| second_copies.is_some_and(|from| at >= from);
         for &(at, record, error) in torn {
             let is_later = |&(other_at, other): &(BlockNo, RootSummary)| {

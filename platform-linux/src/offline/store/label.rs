@@ -60,6 +60,7 @@ pub(super) fn search(device: &Device<'_>) -> Result<Option<FoundLayout>> {
     if is_of_later_release {
         return Ok(None);
     }
+
     let mut blocks = device.read_ahead();
     for at in HeadBlock::COUNT..PAGES_FROM_MAX.min(state.geometry.reserved_blocks) {
         if let Some((codec, label)) = Codec::of_label(state, checksum, &blocks.read(at)?, at) {
@@ -70,6 +71,7 @@ pub(super) fn search(device: &Device<'_>) -> Result<Option<FoundLayout>> {
             }));
         }
     }
+
     for codec in candidates(device) {
         let source = Source::with(device.clone(), codec);
         if rescue::fits_layout(&source)? {
@@ -105,6 +107,7 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
         both.map(move |layout| if seats > 0 { layout.with_seats() } else { layout })
             .filter_map(|layout| Codec::of_layout(state, checksum, layout.in_second_format()))
     };
+
     let whole_mib = move || (1..=all.min(STORE_BLOCKS_MAX) / MIB_BLOCKS).map(|mib| mib * MIB_BLOCKS);
     // Largest first: of the request limits that give the same log size, only that can read every record.
     let limits = (1..=REQUEST_BYTES_LIMIT / 1024).rev().map(|kib| Some(kib * 1024));
@@ -129,6 +132,7 @@ fn with_format(source: &Source<'_>) -> Result<Codec> {
             return Ok(newest);
         }
     }
+
     for name in source.maps()? {
         for at in newest.log_blocks(name, 1).skip(1) {
             let found = codec.read_log(&source.read(at)?, at);
@@ -136,6 +140,7 @@ fn with_format(source: &Source<'_>) -> Result<Codec> {
                 return Ok(newest);
             }
         }
+
         let at = codec.log_block(name, 0) + 1;
         // Format 1 has no copies, so the first two blocks of a ring differ there.
         let read =

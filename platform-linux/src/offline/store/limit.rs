@@ -94,6 +94,7 @@ impl Limit {
         if needed > self.ceiling() {
             return format!("No store allows more than {}", self.ceiling());
         }
+
         let needs_format_4 = needed > self.firmware_ceiling() && !layout.is_large();
         let upgrade = if needs_format_4 && layout.may_have_firmware_leader() {
             format!(
@@ -107,6 +108,7 @@ impl Limit {
             "enlarge the device, and run `ostrakon grow --store-request-max {}K`",
             needed.div_ceil(1024)
         );
+
         if needs_format_4 && layout.is_for_firmware() {
             return "This store is for firmware: import its keys into one that is formatted with \
                  --store-for-linux, and without a --store-request-max of 32K or less"

@@ -78,6 +78,7 @@ impl LockedVolume {
         let volume = Volume::on(change::open_locked(path)?)?;
         voters.check(&volume)?;
         let region = Region::read(&volume);
+
         match (check_idle(&volume, &region, &Table::read(&volume)), voters) {
             // With corrupt seat records no voter can start, so none could stop cleanly.
             (Err(unclean), Voters::StoppedOrCrashed(write_time)) if volume.state().geometry.has_seats() => {
@@ -92,6 +93,7 @@ impl LockedVolume {
             },
             (outcome, _) => outcome?,
         }
+
         Ok(Self { volume, region })
     }
 
@@ -153,11 +155,13 @@ impl LockedVolume {
             if !draft.lacked_pages && draft.fits(source, &survey, EDIT_PAGES)? {
                 break;
             }
+
             let mut write_step = |source: &Source<'_>, blocks: Vec<Placed>| self.write(source, blocks, write);
             let applied = apply_log(source, &survey, policy, &mut write_step)?;
             if applied == Applied::Nothing {
                 continue;
             }
+
             let mut next = rescan(source, scope, &survey)?;
             if next.is_under_repair() {
                 // Unlike a later run, this one knows which rows were dropped.
@@ -166,6 +170,7 @@ impl LockedVolume {
                 next.flaws
                     .extend(survey.flaws.into_iter().filter(|flaw| flaw.kind.loses_data()));
             }
+
             let expected = draft.checkpoint.counters;
             draft = Draft::build(source, &next)?;
             survey = next;
@@ -202,15 +207,18 @@ impl LockedVolume {
                 }
                 count /= 2;
             }
+
             // The repair itself is committed even if no removal fits. That may free pages for the next round.
             if count > 0 || !is_committed {
                 self.commit(source, &survey, &draft, write)?;
             }
+
             rest = &rest[count..];
             // Garbage only wastes space, so it stays if a later round cannot remove any.
-            if rest.is_empty() || count == 0 && is_committed {
+            if rest.is_empty() || (count == 0 && is_committed) {
                 return Ok(());
             }
+
             *source = Source::open(source.volume)?;
             is_committed = true;
             survey = survey_for_rewrite(source)?;
@@ -231,10 +239,12 @@ impl LockedVolume {
             draft.checkpoint.log_from, draft.checkpoint.log_until,
             "a commit writes no log blocks, so the draft must have applied them all"
         );
+
         let codec = source.codec;
         // Built in memory first, so that a lack of free pages fails before any write.
         let checkpoint = draft.build_checkpoint(source, survey)?;
         let (pages, map_and_record) = checkpoint.blocks.split_at(checkpoint.new_pages);
+
         let corrupt_headers = survey
             .flaws
             .iter()
@@ -259,17 +269,20 @@ impl LockedVolume {
                 slots_to_erase.push(at);
             }
         }
+
         // Never erase the new checkpoint record, or the label copy that shares the fixed area.
         slots_to_erase.retain(|&at| {
             checkpoint.blocks.iter().all(|&(written, _)| written != at)
                 && codec.label_blocks().all(|label| label != at)
         });
         let erased: Vec<_> = slots_to_erase.into_iter().map(|at| (at, [0; _])).collect();
+
         if codec.layout().online_growths() > 0 {
             // The new checkpoint record carries no layout, so the labels must hold the current one first
             // (G3).
             self.write(source, source.labels(), write)?;
         }
+
         let epoch_records =
             Codec::MARKERS.map(|at| codec.marker(at, draft.checkpoint.name.generation.number));
         let seat_records = if codec.layout().has_seats() {
@@ -277,6 +290,7 @@ impl LockedVolume {
         } else {
             Vec::new()
         };
+
         // Each write is durable before the next:
         // 1. The epoch records reserve the generation number. After a crash the next leader takes a higher
         //    one, so it cannot mistake this attempt's blocks for its own (S1).
@@ -309,9 +323,11 @@ impl LockedVolume {
             source.volume_block(new.layout().blocks()).0,
         )
         .map_err(StoreError::Allocation)?;
+
         let draft = Draft::build(source, &survey)?;
         let (mut survey, mut draft) =
             self.ensure_space(source, Scope::WithoutLeaves, (survey, draft), write)?;
+
         // The new layout may use the first pages for other blocks. So move the tree out of them, and mark
         // them as used, which keeps the new checkpoint from allocating them.
         draft.relocate_leaves(source, &new)?;
@@ -322,9 +338,11 @@ impl LockedVolume {
             .used_pages
             .extend(source.codec.places().start..new.places().start);
         self.commit(source, &survey, &draft, write)?;
+
         if new.layout() == source.codec.layout() {
             return Ok(());
         }
+
         survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
         // The commit has made all copies of the old label valid, so a write that tears one leaves another.
         // The closed labels hold the new layout, from which a rerun continues after a crash.
@@ -332,6 +350,7 @@ impl LockedVolume {
         let Err(cause) = self.write(source, closed().chain(reopen_writes(&new, &survey)), write) else {
             return Ok(());
         };
+
         let old = source.codec;
         let added = new
             .label_blocks()
@@ -359,10 +378,12 @@ impl LockedVolume {
             Ok(_) | Err(StoreError::NoStore) => return Ok(()),
             Err(error) => return Err(error),
         };
+
         let survey = survey_for_rewrite(&source)?;
         let draft = Draft::build(&mut source, &survey)?;
         let (survey, mut draft) =
             self.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;
+
         // An interrupted run may have left the new checkpoint record without its second copy.
         if clear_private(&source, &mut draft, tokens_slot)?
             || !survey.flaws.is_empty()
@@ -379,6 +400,7 @@ impl LockedVolume {
         // The file comes first. Otherwise a crash would leave a superblock that claims more blocks than
         // exist, and the volume would be refused as truncated.
         extend_image(self.volume.device(), geometry.total_blocks()).map_err(StoreError::Allocation)?;
+
         // An interrupted run may have updated one copy. If one stands alone, the other may be unwritable.
         if geometry != old.geometry || (self.volume.view().copies != Copies::Equal && !old.alone) {
             let state = SuperBlock {

@@ -79,6 +79,7 @@ impl Logs {
             .rev()
             .map_while(|number| Some((number, blocks.get(&number)?)))
             .collect();
+
         let mut with_records = run.iter().filter_map(|&(number, ends)| Some((number, (*ends)?)));
         let (from, (first, _)) = with_records.clone().next_back()?;
         let (_, (_, last)) = with_records.next()?;

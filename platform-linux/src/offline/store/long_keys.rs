@@ -51,6 +51,7 @@ pub(super) fn each_below<E: From<StoreError>>(
         Some(bytes) if copy_of(branch).is_some() => bytes,
         _ => return Ok(()),
     };
+
     let stem = [stem, bytes].concat();
     let mut node = Scan::of(&node_below(branch));
     while let Some((row, value)) = node.next(rows)? {
@@ -98,6 +99,7 @@ pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
     while let Some((copy, _)) = copies.next(rows)? {
         rows.set(&copy[COPIES.len()..], Some(&[]))?;
     }
+
     let mut traversal = Traversal::default();
     let mut all = Scan::of(&[]);
     while let Some((row, _)) = all.next(rows)? {
@@ -105,6 +107,7 @@ pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
             repair_below(rows, &row, head, &mut traversal)?;
         }
     }
+
     let mut tails = Scan::of(&NODES);
     while let Some((row, _)) = tails.next(rows)? {
         if Tail::of(&row).is_some_and(|tail| !traversal.reached.contains(tail.node)) {
@@ -124,6 +127,7 @@ fn repair_below(
     let mut node = Scan::of(&node_below(branch));
     let mut keys = 0;
     traversal.reached.insert(node.from.clone());
+
     let is_reported = traversal
         .lost_prefixes
         .last()
@@ -132,11 +136,13 @@ fn repair_below(
     if !is_reported && copy_of(branch).is_some() && rows.may_be_lost(&node.from, &last) {
         traversal.lost_prefixes.push(stem.to_vec());
     }
+
     while let Some((row, value)) = node.next(rows)? {
         if let Some(segment) = branch_bytes(&row) {
             keys += repair_below(rows, &row, &[stem, segment].concat(), traversal)?;
             continue;
         }
+
         keys += 1;
         if let Some(Row::Key(item, ..)) = Row::decode(&row, &value)
             && item.lease != LeaseId::NONE
@@ -149,6 +155,7 @@ fn repair_below(
             }
         }
     }
+
     match (keys, copy_of(branch)) {
         (0, _) => remove(rows, branch)?,
         (2.., Some(copy)) => rows.set(&copy, Some(&[]))?,

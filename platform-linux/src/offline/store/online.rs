@@ -31,6 +31,7 @@ pub(crate) fn verify(source: &Source<'_>, progress: Progress<'_>) -> Result<Veri
         Ok(survey) => return Ok(Verified::Consistent(Box::new(survey))),
         Err(outdated) => outdated,
     };
+
     let is_in_tree = |flaw: &Flaw| -> bool { matches!(flaw.kind, FlawKind::Rows(..) | FlawKind::Inner) };
     let mut flaws: Vec<Flaw> = survey
         .flaws
@@ -45,6 +46,7 @@ pub(crate) fn verify(source: &Source<'_>, progress: Progress<'_>) -> Result<Veri
             flaws.retain(|flaw| again.flaws.contains(flaw));
         }
     }
+
     let mut scan: TreeScan<'_> = TreeScan {
         settled: survey.leaves.iter().map(|&(_, link)| link).collect(),
         pages: survey.used_pages,
@@ -69,10 +71,12 @@ pub(crate) fn find_corrupt_page(source: &Source<'_>, first_checkpoint: u64) -> R
     {
         return Ok(Some(source.volume_block(lost.at)));
     }
+
     let mut ignore_progress = |_, _| {};
     let mut scan = TreeScan::new(source, &mut ignore_progress, first_checkpoint)?;
     scan.unread_leaves = Some(Vec::new());
     scan.run()?;
+
     let leaves = scan.unread_leaves.take().unwrap_or_default();
     source.each_page(&leaves, |index, _| _ = scan.settled.insert(leaves[index]))?;
     if !leaves.iter().all(|link| scan.settled.contains(link)) {
@@ -128,6 +132,7 @@ impl<'a> TreeScan<'a> {
             flaws: Vec::new(),
         })
     }
+
     fn run(&mut self) -> Result<()> {
         let mut restarts: usize = 0;
         while restarts < RESTARTS_MAX {
@@ -153,17 +158,19 @@ impl<'a> TreeScan<'a> {
         let is_done = below.is_some_and(|below| below <= &self.resume_at[..]);
         // A page is never older than its children.
         let is_old = Codec::seq_of(link, self.oldest_seq) > checkpoint.name.seq;
-        if is_done || is_old || self.settled.contains(&link) || level == Some(0) && is_new {
+        if is_done || is_old || self.settled.contains(&link) || (level == Some(0) && is_new) {
             return Ok(Traversal::Complete);
         } else if let (Some(0), Some(unread)) = (level, &mut self.unread_leaves) {
             unread.push(link);
             return Ok(Traversal::Complete);
         }
+
         self.pages.insert(link.place);
         (self.progress)(
             self.pages.len().min(checkpoint.used as usize) as u64,
             checkpoint.used.into(),
         );
+
         let fits = |page: &Sheet| -> bool {
             level.is_none_or(|level| level == page.level()) && has_valid_rows(page)
         };

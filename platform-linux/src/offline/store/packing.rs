@@ -50,6 +50,7 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     let mut has_gained = false;
     let mut failures: usize = 0;
     let mut survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
+
     // Stop if the survey has met corrupt pages, because a checkpoint would silently drop them.
     while survey.checkpoint.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
         let run_leaves = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
@@ -58,12 +59,14 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
             failures += 1;
             continue;
         };
+
         source.write_overlay(step.blocks);
         target.handle_checkpoint(source, &step.record)?;
         has_gained = true;
         failures = 0;
         survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     }
+
     // A map of only the tree's pages releases the zones. They protect against the delayed writes of earlier
     // leaders (S1), and none can land during an offline rewrite.
     let mut map: Vec<u8> = vec![0; codec.layout().map_bytes()];
@@ -88,6 +91,7 @@ fn next_step(
         Some(leaves) => sparse_runs(source, survey, leaves, budget.min(STEP_PAGES_MAX) / leaves)?,
         None => sparse_parents(survey),
     };
+
     while !merges.is_empty() {
         match merged(source, survey, &merges, may_overwrite) {
             Ok(step) if step.record.used < survey.checkpoint.used => return Ok(Some(step)),
@@ -119,6 +123,7 @@ fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite:
             }
         }
     }
+
     // The next sequence number selects the other checkpoint slot, so the current record survives a crash
     // (S4).
     draft.checkpoint.name.seq += 1;
@@ -130,6 +135,7 @@ fn sparse_parents(survey: &Survey) -> Vec<Merge> {
     let has_parent = |&index: &usize| survey.parents.contains_key(&survey.leaves[index].1);
     let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
     starts.push(survey.leaves.len());
+
     let fits = |bounds: &&[usize]| {
         let mut page = Sheet::new(1);
         let children = &survey.leaves[bounds[0]..bounds[2]];
@@ -168,12 +174,14 @@ fn sparse_runs(
             }
             pages.push(page);
         }
+
         let rows = pages.iter().flat_map(Sheet::rows);
         let mut new = pack(0, rows.map(|(key, value)| (key.to_vec(), value)));
         if new.len() >= pages.len() {
             start += (pages.len() / 2).max(1);
             continue;
         }
+
         if let Some((from, _)) = new.first_mut() {
             from.clone_from(&survey.leaves[start].0);
         }

@@ -28,6 +28,7 @@ fn check(path: &Path) -> Result<()> {
     if source.codec.layout().is_large() || !new.is_large() {
         return Ok(());
     }
+
     let survey = Survey::scan(&source, Scope::WithoutLeaves, &mut |_, _| {})?;
     let draft = Draft::build(&mut source, &survey)?;
     let quota = new.capacity_bytes();
@@ -35,6 +36,7 @@ fn check(path: &Path) -> Result<()> {
     if u64::from(draft.checkpoint.used) * (BLOCK_BYTES as u64) < quota / 2 {
         return Ok(());
     }
+
     // The leader's recount skips corrupt leaves too.
     let pages = draft
         .leaves

@@ -55,7 +55,7 @@ impl Evidence {
             // The record of the tree's newest revision must have been replayed, unless that is known to be whole.
             LogEvidence::ReachesTree => {
                 self.whole_revision == start.revision
-                    || end.applied > start.applied && end.revision >= start.revision
+                    || (end.applied > start.applied && end.revision >= start.revision)
             }
             LogEvidence::NotNeeded => true,
             LogEvidence::Missing => false,
@@ -90,6 +90,7 @@ impl Pages {
                 None => return Ok(None),
             }
         }
+
         let zones: HashSet<u32> = codec.zones(&map).collect();
         let mut page_at = source.page_ahead();
         for page_no in codec.taken(&map).filter(|page_no| !zones.contains(page_no)) {
@@ -127,6 +128,7 @@ impl Pages {
         if page.level() > 0 {
             return self.children.extend(page.children().map(|(_, child)| child));
         }
+
         for (key, value) in page.rows() {
             self.revision = self.revision.max(revision_of_row(key, value).unwrap_or(0));
             self.is_guarded |= matches!(Row::decode(key, value), Some(Row::Private(GUARD_SLOT, ..)));
@@ -226,6 +228,7 @@ impl<'a> Rescue<'a> {
                 *root_page = std::cmp::max_by_key(*root_page, (page.level(), link), |root_page| root_page.0);
             }
         }
+
         let mut name = self.newest.map(|newest| newest.name).unwrap_or_default();
         name.generation = self.logs.newest_generation().unwrap_or(name.generation);
         let mut found = Vec::new();
@@ -253,19 +256,22 @@ impl<'a> Rescue<'a> {
         let logs = &self.logs;
         let generation = name.generation;
         let end = logs.end(name.generation);
+
         checkpoint.name = name;
         checkpoint.tree = tree;
         checkpoint.used = pages.count as u32;
         checkpoint.damaged = 0;
         checkpoint.log_from = end;
         checkpoint.log_until = end;
+
         let counters = &mut checkpoint.counters;
         counters.revision = counters.revision.max(pages.revision).max(1);
-        counters.is_guarded = pages.is_guarded || counters.is_guarded && pages.levels.len() < pages.count;
+        counters.is_guarded = pages.is_guarded || (counters.is_guarded && pages.levels.len() < pages.count);
+
         // A log that begins after the tree's next revision has a gap. Replaying it would apply later changes
         // without the earlier ones.
         let reaches = |tail: &LogTail| {
-            tail.is_entire_log && is_own_tree || tail.first.revision <= counters.revision + 1
+            (tail.is_entire_log && is_own_tree) || tail.first.revision <= counters.revision + 1
         };
         let joined = logs.tail(generation).filter(reaches);
         if let Some(tail) = joined {
@@ -273,6 +279,7 @@ impl<'a> Rescue<'a> {
             checkpoint.log_until = tail.until;
             counters.applied = tail.first.index.saturating_sub(1);
         }
+
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);
         // A generation that has served supersedes the final records of earlier ones.
         let has_served = self
@@ -283,6 +290,7 @@ impl<'a> Rescue<'a> {
             > 1;
         let is_relevant =
             |other: Generation| other.number > generation.number || !has_served || other == generation;
+
         // A later generation's log may be gone, but its second map proves that it completed a checkpoint.
         let is_overtaken = self.maps.windows(2).any(|pair| {
             pair[0].generation == pair[1].generation && pair[0].generation.number > generation.number
@@ -292,7 +300,7 @@ impl<'a> Rescue<'a> {
 
         // A tree that has a part of a revision has all records before that one.
         let overlaps_tree = |tail: LogTail| {
-            tail.is_entire_log && is_own_tree
+            (tail.is_entire_log && is_own_tree)
                 || tail.first.index <= older.applied + 1
                 || tail.first.revision < pages.revision
         };

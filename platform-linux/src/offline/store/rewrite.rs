@@ -48,6 +48,7 @@ pub(in crate::offline) fn with_new_key(old: &SuperBlock) -> SuperBlock {
 pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
     let mut locked = LockedVolume::open(path, voters)?;
     locked.revoke_tokens(tokens_slot, write)?;
+
     let state = with_new_key(locked.volume.state());
     // No lock excludes a voter on another host, but it writes its vote before it can lead. So the election
     // blocks are compared before the write, and again afterwards, when the new key is read back.
@@ -55,6 +56,7 @@ pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Wr
     if is_idle(&locked) {
         write_all(&locked.volume, superblock_copies(&locked.volume, &state), write)?;
     }
+
     locked.volume.reread()?;
     if *locked.volume.state() == state && is_idle(&locked) {
         Ok(())
@@ -129,6 +131,7 @@ pub(crate) fn repair(
         repair_rows(&source, &[], &mut repaired)?;
         garbage = repaired.garbage;
     }
+
     // A tree that leaves the next leaders too few free pages is rewritten even if it is intact.
     let needs_packing = is_overfull(source.codec.layout(), survey.checkpoint.used);
     // A commit also clears a leader's note of a corrupt page that has turned out to be intact.
@@ -143,6 +146,7 @@ pub(crate) fn repair(
         draft.garbage.extend(garbage);
         locked.commit_without_garbage(&mut source, (survey, draft), write)?;
     }
+
     Ok(Repaired {
         was_damaged: needs_repair,
         has_unfinished_import,
@@ -183,12 +187,14 @@ pub(crate) fn advance_counters(
     let locked = LockedVolume { volume, region };
     let mut source = Source::open(&locked.volume)?;
     let (survey, mut draft) = locked.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
+
     let position = StorePosition {
         revision: draft.revision(),
         checkpoint: survey.checkpoint.name,
         next_generation: draft.checkpoint.name.generation.number,
     };
     draft.advance_counters(&source, plan(position))?;
+
     let new = draft.revision();
     locked.commit_without_garbage(&mut source, (survey, draft), write)?;
     drop(source);
@@ -267,6 +273,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
     let found = size_blocks(locked.volume.device())?;
     let blocks = growth.device_blocks.unwrap_or(found).max(geometry.total_blocks());
     geometry.reserved_blocks = blocks.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;
+
     let old = match Source::open(&locked.volume) {
         Err(StoreError::NoStore) => None,
         Err(StoreError::NoLabel) if was_never_led(&locked.volume) => None,
@@ -275,6 +282,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
     let Some(old) = old else {
         return Ok([None, add_store(locked, geometry, growth, write)?]);
     };
+
     let layout = plan_growth(
         old.layout(),
         &geometry,
@@ -286,6 +294,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
         ..*locked.volume.state()
     };
     let new = Codec::of_layout(&grown, checksum, layout).ok_or(ChangeError::Changed)?;
+
     let mut source = Source::open(&locked.volume)?;
     // An interrupted run may have left the new layout in labels that are still closed.
     let converts = new.layout() != old.layout() || is_unfinished(&source)?;
@@ -294,6 +303,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
         plan_rewrite(&mut source)?.relocate_leaves(&source, &new)?;
     }
     drop(source);
+
     // The volume grows before the store, whose layout must fit into it. A crash in between leaves the old
     // store in a larger volume, and a rerun continues from there.
     locked.extend(geometry, write)?;
@@ -323,6 +333,7 @@ fn add_store(
     } else if geometry.is_for_electors() {
         return Err(StoreError::ForElectors);
     }
+
     let layout = growth
         .options
         .plan_new(&geometry, growth.leaders)
@@ -332,9 +343,11 @@ fn add_store(
         ..*locked.volume.state()
     };
     let store = NewStore::new(&state, layout, checksum);
+
     if !growth.overwrites {
         creation::ensure_free(&locked.volume, &store, write)?;
     }
+
     allocate(
         locked.volume.device().path(),
         geometry.reserved.0 + layout.blocks(),

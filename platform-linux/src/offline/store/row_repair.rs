@@ -85,6 +85,7 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
     let mut rows = EditedRows::new(source, draft, flaws);
     let mut candidates =
         vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
+
     let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
     if counters.private_version > 0 && rows.may_be_lost(&first, &last) {
         losses.push(Loss::PrivateValues);
@@ -92,6 +93,7 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
     if rows.may_lack_leases() {
         losses.push(Loss::Leases);
     }
+
     let mut row_repair = Mender::new(counters.clock);
     let mut lost_tails: HashSet<Vec<u8>> = HashSet::new();
     let history_bytes = loop {
@@ -106,11 +108,13 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
             Mended::Done(history_bytes) => break history_bytes,
         }
     };
+
     if !lost_tails.is_empty() {
         let keys = long_keys::keys_of(&mut EditedRows::new(source, draft, flaws), &lost_tails)?;
         losses.extend(keys.into_iter().map(Loss::Value));
         long_keys::repair(&mut rows)?;
     }
+
     let mut edits = rows.edits;
     // One lost leaf can orphan chunks in more leaves than one checkpoint has pages for.
     draft.garbage = Vec::new();
@@ -121,6 +125,7 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         }
         !is_garbage
     });
+
     draft.checkpoint.counters.history_bytes = history_bytes;
     // 0 means unknown, so the next leader recounts the usage.
     draft.checkpoint.charged_bytes = 0;
@@ -145,6 +150,7 @@ pub(super) fn repair_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut D
         .filter(|flaw| flaw.kind.keys() != Some((&[], None)))
         .cloned()
         .collect();
+
     let mut rows = EditedRows::new(source, draft, &flaws);
     let prefixes = long_keys::repair(&mut rows)?;
     let edits = rows.edits;
@@ -162,6 +168,7 @@ pub(super) fn merge_orphans(source: &Source<'_>, orphans: &[Link], draft: &mut D
                 .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
         );
     }
+
     if draft.leaves.is_empty() {
         draft
             .leaves
@@ -185,6 +192,7 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
     if edits.is_empty() {
         return Ok(false);
     }
+
     // The change counts as a record, so that every cached copy of the private values is stale.
     draft.checkpoint.counters.applied += 1;
     draft.checkpoint.counters.private_version = draft.checkpoint.counters.applied;
@@ -201,6 +209,7 @@ fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()>
             .rows()
             .map(|(key, value)| (key.to_vec(), Some(value.to_vec())))
             .collect();
+
         if own.iter().any(|(key, value)| rows.get(key) != Some(value)) {
             rows.extend(own);
             draft.leaves.splice(

@@ -40,11 +40,13 @@ impl<'a> Source<'a> {
         if volume.is_witness() || volume.replaces_witness() {
             return Err(StoreError::OnWitness);
         }
+
         let device = Device::new(volume);
         let is_absent = StoreHead::is_absent(volume);
         if is_absent && !label::has_store_blocks(&device) {
             return Err(StoreError::NoStore);
         }
+
         let mut copies = Vec::new();
         for at in Codec::LABELS {
             let found = Codec::of_label(volume.state(), checksum, &device.read(at)?, at);
@@ -57,6 +59,7 @@ impl<'a> Source<'a> {
         let is_half_closed = copies
             .windows(2)
             .any(|both| both[0].is_closed != both[1].is_closed);
+
         // Prefer an open copy: a leader of the first release uses one in format 1 even if the other is
         // closed.
         let FoundLayout {
@@ -71,6 +74,7 @@ impl<'a> Source<'a> {
                 StoreError::NoLabel
             })?,
         };
+
         // After an online growth, the newest checkpoint record has the layout, and the label may lag (G3).
         let mut ahead = device.read_ahead();
         let codec = codec.following_roots(|at| ahead.read(at))?;

@@ -128,6 +128,7 @@ impl Survey {
         if self.is_under_repair() && !lacks_checkpoint {
             return Ok(self);
         }
+
         let mut best = stored.is_some().then_some(self);
         let rescue = Rescue::new(source, stored)?;
         let mut try_all = |best: &mut Option<Self>, candidates: Vec<Candidate>| {
@@ -144,6 +145,7 @@ impl Survey {
             }
             Ok::<(), StoreError>(())
         };
+
         try_all(&mut best, rescue.by_maps()?)?;
         if lacks_checkpoint && best.as_ref().is_none_or(|best| best.lacks_changes) {
             try_all(&mut best, rescue.by_page_scan()?)?;
@@ -253,6 +255,7 @@ impl<'a> Pass<'a> {
             self.add_flaw(Codec::ROOTS.start, FlawKind::Checkpoint, 0);
             return Ok(self.found);
         };
+
         self.found.stored = Some(checkpoint);
         self.found.checkpoint = checkpoint;
         match lost.map(|lost| (lost.at, lost.content)) {
@@ -266,6 +269,7 @@ impl<'a> Pass<'a> {
             }
             None => {}
         }
+
         self.check()
     }
 
@@ -283,6 +287,7 @@ impl<'a> Pass<'a> {
         if !may_have_successor || flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint) {
             return Ok(());
         }
+
         if let Some(generation) = Logs::read(self.source)?.generation_beyond(&checkpoint) {
             let mut lost = checkpoint;
             lost.name.generation = generation;
@@ -318,6 +323,7 @@ impl<'a> Pass<'a> {
             // looks closed, and its log may hold writes that a repair would ignore.
             return Err(StoreError::NoLabel);
         }
+
         let mut gaps = Vec::new();
         self.visit(self.found.checkpoint.tree, None, (&[], None), &mut gaps)?;
         self.check_leaves()?;
@@ -345,6 +351,7 @@ impl<'a> Pass<'a> {
             .flat_map(StoreHead::damaged)
             .map(|(at, _)| at.0 - source.volume_block(0).0)
             .collect();
+
         let labels = source.codec.label_blocks();
         for (at, block) in labels
             .map(|at| source.codec.label(at, source.is_closed))
@@ -362,6 +369,7 @@ impl<'a> Pass<'a> {
             if found == block || is_reused {
                 continue;
             }
+
             let is_newest =
                 self.found.stored == Some(checkpoint) && source.codec.root_blocks().any(|slot| slot == at);
             if is_newest && unfinished::is_checkpoint_write(source, &checkpoint, at, &found, &block)? {
@@ -370,11 +378,13 @@ impl<'a> Pass<'a> {
                 corrupt.push(at);
             }
         }
+
         for at in source.codec.seat_blocks() {
             if source.codec.read_seat_marker(&source.read(at)?, at).is_none() {
                 corrupt.push(at);
             }
         }
+
         if source.label.is_none_or(|at| !Codec::LABELS.contains(&at)) {
             self.add_flaw(0, FlawKind::Label, 0);
         }
@@ -387,6 +397,7 @@ impl<'a> Pass<'a> {
         for at in corrupt {
             self.add_flaw(at, FlawKind::Header, 0);
         }
+
         if source.is_closed || source.is_half_closed {
             self.add_flaw(source.label.unwrap_or(0), FlawKind::ClosedLabel, 0);
         }
@@ -429,6 +440,7 @@ impl<'a> Pass<'a> {
                 if name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
                     continue;
                 }
+
                 if durable_end.is_none() {
                     durable_end = Some(unfinished::durable_log_end(source, &checkpoint, end)?);
                 }
@@ -439,6 +451,7 @@ impl<'a> Pass<'a> {
                 }
             }
         }
+
         if !is_intact {
             self.add_flaw(codec.log_block(checkpoint.name, end), FlawKind::Log, end);
         }
@@ -458,6 +471,7 @@ impl<'a> Pass<'a> {
         if self.scope == Scope::Quick && self.found.pages() >= QUICK_PAGES {
             return Ok(());
         }
+
         // A link out of range, or to a page already visited, is corrupt. This also ends any cycle.
         let is_possible =
             self.source.codec.places().contains(&link.place) && self.found.used_pages.insert(link.place);
@@ -535,6 +549,7 @@ impl<'a> Pass<'a> {
         for LostSubtree { link, rows } in gaps {
             self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner));
         }
+
         let map = match map {
             Some(map) if has_orphans => map,
             _ => return Ok(()),
@@ -544,6 +559,7 @@ impl<'a> Pass<'a> {
         if !self.found.flaws.is_empty() && self.found.is_outdated(self.source)? {
             return Ok(());
         }
+
         let zones: HashSet<u32> = codec.zones(map).collect();
         let mut page_at = self.source.page_ahead();
         for page_no in codec.taken(map).filter(|page_no| !zones.contains(page_no)) {
@@ -563,6 +579,7 @@ impl<'a> Pass<'a> {
                 None => self.add_flaw(codec.page_block(page_no), FlawKind::Rows(Vec::new(), None), 0),
             }
         }
+
         self.found.leaves.sort_by(|one, other| one.0.cmp(&other.0));
         self.drop_overlaps()
     }
@@ -581,6 +598,7 @@ impl<'a> Pass<'a> {
                 }
                 None => return Err(ChangeError::Changed.into()),
             };
+
             let last = page.rows().last().map_or(from.clone(), |(key, _)| key.to_vec());
             match kept.pop_if(|(_, _, before)| *before >= from) {
                 None => kept.push((from, link, last)),
@@ -595,6 +613,7 @@ impl<'a> Pass<'a> {
                 }
             }
         }
+
         self.found.leaves = kept.into_iter().map(|(from, link, _)| (from, link)).collect();
         Ok(())
     }
@@ -606,6 +625,7 @@ impl<'a> Pass<'a> {
             // There is no record of which rows a leader's interrupted repair has dropped.
             return self.add_page_flaw(self.found.checkpoint.tree, FlawKind::Rows(Vec::new(), None));
         }
+
         let was_read = self.scope == Scope::Everything
             || (self.scope == Scope::Quick && self.found.used_pages.contains(&page_no));
         if page_no != 0 && !was_read {

@@ -37,14 +37,15 @@ fn is_partial_write(found: &[u8], new: &[u8], before: Before) -> bool {
     if found.len() != BLOCK_BYTES {
         return false;
     }
+
     let is_new = |range: Range<usize>| found[range.clone()] == new[range];
-    if is_new(CHECKSUM) || is_new(IDENTITY) && is_new(NAME) {
+    if is_new(CHECKSUM) || (is_new(IDENTITY) && is_new(NAME)) {
         // The first sector has landed. An old sector could differ by only one byte, but far more rarely than
         // a bit flips.
         let differences = found.iter().zip(new).filter(|(found, new)| found != new);
         is_new(0..SECTOR_BYTES) && differences.count() > 1
     } else {
-        before == Before::Anything || is_new(IDENTITY) && is_new(BLOCK_NUMBER)
+        before == Before::Anything || (is_new(IDENTITY) && is_new(BLOCK_NUMBER))
     }
 }
 
@@ -75,6 +76,7 @@ pub(super) fn is_log_write(source: &Source<'_>, checkpoint: &Root, number: u64, 
     else {
         return Ok(false);
     };
+
     let mut new = source.read(other)?;
     if new.len() != BLOCK_BYTES {
         return Ok(false);
@@ -83,6 +85,7 @@ pub(super) fn is_log_write(source: &Source<'_>, checkpoint: &Root, number: u64, 
     new[BLOCK_NUMBER].copy_from_slice(&source.volume_block(at).0.to_le_bytes());
     let sum = checksum(&new[CHECKSUM.end..]);
     new[CHECKSUM].copy_from_slice(&sum.to_le_bytes());
+
     let ring = codec.log_numbers(checkpoint);
     let before = if number >= ring.end - ring.start {
         Before::SameKind
@@ -113,17 +116,20 @@ pub(super) fn is_checkpoint_write(
     if is_first || name.generation.number == 0 {
         return Ok(false);
     }
+
     // The next checkpoint begins only after this one is durable (S4).
     let is_next = |map: &RootName| map.generation == name.generation && map.seq > name.seq;
     if source.maps()?.iter().any(is_next) {
         return Ok(false);
     }
+
     let mut inherited_seq = None;
     for slot in codec.root_blocks() {
         let older = codec.read_root(&source.read(slot)?, slot).map(|older| older.name);
         let inherited = older.filter(|older| older.generation.number < name.generation.number);
         inherited_seq = inherited_seq.max(inherited.map(|older| older.seq));
     }
+
     Ok(match inherited_seq.map(|seq| name.seq.saturating_sub(seq)) {
         // A leader alternates between two slots, so it has overwritten a record, and changed only one sector.
         Some(3..) if name.generation.term != super::local_leader::TOOLS_TERM.0 => {

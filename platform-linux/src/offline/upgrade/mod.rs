@@ -63,17 +63,20 @@ fn convert(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, Ch
     if idle == Idle::ShownByDevice {
         check_idle(&volume, &region, &table)?;
     }
+
     let state = *volume.state();
     let superblocks = superblock_copies(&volume, &state);
     let closed = superblocks
         .iter()
         .map(|(at, block)| (*at, first_layout::closed_superblock(block)));
     write_all(&volume, closed, write)?;
+
     // An old voter may have read the superblock just before it was closed.
     volume.reread()?;
     if *volume.state() != state || Region::read(&volume).blocks != region.blocks {
         return Err(ChangeError::Changed);
     }
+
     write_all(
         &volume,
         emptied(&table, &state).into_iter().chain(superblocks),
@@ -96,6 +99,7 @@ fn finish(path: &Path, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
     if !lacks_a_copy(&volume) {
         return Err(ChangeError::Changed);
     }
+
     write_all(
         &volume,
         superblock_copies(&volume, volume.state()).into_iter().take(1),

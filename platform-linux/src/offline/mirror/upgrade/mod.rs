@@ -35,24 +35,29 @@ fn upgrade_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
     if is_converted(&locked, &witness::open(witness, witness::TIMEOUT)?)? {
         return Ok(false);
     }
+
     if !locked.was_in_sync() {
         locked.require_standalone()?;
     }
     locked.require_intact()?;
     rewrite::check_rewritable(&locked.volume)?;
     locked.require_writable(&open_exclusive(witness)?)?;
+
     // Only this replica is converted, so it must be standalone first (C4). If it stayed paired, the other
     // host could still lead with the old format, and overwrite the upgrade in a resync.
     locked.claim(witness)?;
     locked.require_standalone()?;
+
     // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
     // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(locked.label.head)?;
     // From this, the other host learns that its replica is out of date (C10).
     locked.write_card(witness)?;
+
     let witness = Volume::on(open_exclusive(witness)?)?;
     let replica = rewrite::upgrade_replica(locked.volume, write)?;
     let source = Source::open(&replica)?;
+
     // Last, so that clients never read limits that the store does not have yet. After a crash before this,
     // `is_converted` finds the old label on the witness, and a rerun completes the upgrade.
     write_all(
@@ -76,6 +81,7 @@ fn is_converted(locked: &LockedReplica, witness: &Volume) -> Result<bool> {
             .and_then(|head| head.layout())
             .is_some_and(|layout| layout.has_newest_format()));
     }
+
     let source = Source::open(&locked.volume)?;
     let is_shared = |(at, block): Placed| {
         read(witness.device(), source.volume_block(at), 1).is_ok_and(|found| found == block)
