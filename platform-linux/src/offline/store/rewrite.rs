@@ -195,10 +195,10 @@ pub(crate) fn advance_counters(
     };
     draft.advance_counters(&source, plan(position))?;
 
-    let new = draft.revision();
+    let new_revision = draft.revision();
     locked.commit_without_garbage(&mut source, (survey, draft), write)?;
     drop(source);
-    Ok((locked.volume, new))
+    Ok((locked.volume, new_revision))
 }
 
 /// Fails as a rewrite of the store would, for a command that must change something else first.
