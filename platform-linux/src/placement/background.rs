@@ -29,6 +29,7 @@ impl<T: Send + 'static> Background<T> {
         if self.is_busy() {
             return;
         }
+
         let (send, result) = mpsc::channel();
         let orders = self.orders.clone();
         let thread = std::thread::Builder::new().name("ostrakon-chore".to_owned());

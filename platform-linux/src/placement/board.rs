@@ -109,6 +109,7 @@ impl Board {
         if !all_know {
             return None;
         }
+
         let target = self.bulletin.heir()?;
         Some(&self.bulletin.hosts.get(&target)?.node)
     }
@@ -124,6 +125,7 @@ impl Board {
         if id != self.bulletin.leader {
             return;
         }
+
         self.last_polls.entry(id).and_modify(|poll| poll.at = now);
         if self.bulletin.leading() != Some(report) {
             self.extras.profiles.insert(id, profile.clone());
@@ -136,6 +138,7 @@ impl Board {
         let Arrival::Message(message) = self.inbox.put(from, body)? else {
             return Some(());
         };
+
         match serde_json::from_slice(&message) {
             Ok(ExtendedMessage::Report { report, profile }) => {
                 self.extras.profiles.insert(from, profile);
@@ -191,6 +194,7 @@ impl Board {
                 directives.cleaned = next_version;
             }
         }
+
         self.publish();
     }
 
@@ -225,6 +229,7 @@ impl Board {
         } = &mut self.bulletin;
         let may_run = |id| hosts.get(&id).is_some_and(|host| host.obstacle.is_none());
         target.take_if(|&mut id| id == *leader || !may_run(id) || directives.maintenance);
+
         let BulletinExtras {
             profiles,
             standby_commands,
@@ -235,6 +240,7 @@ impl Board {
                 |host| !matches!(host.last_executed, Some((number, _)) if number == command.number),
             )
         });
+
         let bulletin = self.bulletin.clone();
         let extras = self.extras.clone();
         let mut snapshot = ServiceSnapshot { bulletin, extras };
@@ -245,6 +251,7 @@ impl Board {
                 .filter(|&id| id != default);
             snapshot.bulletin.target = self.bulletin.target;
         }
+
         self.published.set(&snapshot);
     }
 }
@@ -279,6 +286,7 @@ impl Service for Board {
             LAST_MARKER => Some(self.marker_server.answer(from)),
             _ => return Reply::Unknown,
         };
+
         let Some(bytes) = answered else {
             return Reply::Now(Status::ServiceError, 0);
         };

@@ -55,10 +55,12 @@ impl Inbox {
         if message.len() != offset || total > MESSAGE_BYTES_MAX {
             return None;
         }
+
         message.extend(chunk);
         if message.len() >= total {
             return Some(Arrival::Message(message));
         }
+
         if self.0.len() >= HOSTS_MAX {
             self.0.pop_first();
         }

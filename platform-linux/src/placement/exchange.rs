@@ -117,6 +117,7 @@ impl Exchange {
         self.request = Request::None;
         self.next_at = now;
         self.is_unsupported = status == Status::UnknownCommand;
+
         match (&mut self.outgoing, status) {
             (Some((_, sent)), Status::Ok) => {
                 *sent += PUT_CHUNK_BYTES;
@@ -141,10 +142,12 @@ impl Exchange {
         let (&total, chunk) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
         let version = u64::from_le_bytes(version);
         let total = usize::from(u16::from_le_bytes(total));
+
         if std::mem::replace(&mut self.version, version) != version || self.incoming.len() >= total {
             self.incoming.clear();
         }
         self.incoming.extend(chunk);
+
         // Poll again at once, even after the last chunk: the next request acknowledges it.
         self.next_at = now;
         (self.incoming.len() == total).then(|| self.incoming.clone())
@@ -189,6 +192,7 @@ impl Exchange {
                 &[&self.version.to_le_bytes()[..], &encode_u16(self.incoming.len())].concat(),
             ),
         };
+
         // `submit` fails while the node is unmounting.
         self.request = Request::Sent(id?);
         Some(now)

@@ -57,6 +57,7 @@ impl LocalMonitor {
             mounted_by_hand: false,
         };
         watch.check_mounts();
+
         let shared = Arc::new(Mutex::new(Shared {
             local: watch.local(),
             directives,
@@ -109,12 +110,14 @@ impl Watch {
         if before == Saving::Done {
             return;
         }
+
         let saved = self.state.save_directives(&directives);
         if let (Saving::Pending, Err(error)) = (before, &saved) {
             log_error(format_args!(
                 "cannot save the maintenance setting, so this host will lose it on restart: {error}"
             ));
         }
+
         let after = saved.map_or(Saving::Failed, |()| Saving::Done);
         let mut shared = locked(shared);
         // Newer directives may have come during the write.

@@ -156,6 +156,7 @@ impl Member {
         if !self.exchange.is_free() || self.posted.as_ref().is_some_and(is_known) {
             return;
         }
+
         let (report, profile) = self
             .posted
             .insert((self.own.clone(), self.reporter.profile.clone()))
@@ -215,6 +216,7 @@ impl Member {
         if version > self.own.directives.version && version.0 <= term {
             self.local_monitor.set_directives(bulletin.directives);
         }
+
         for announcement in bulletin.hosts.values().filter_map(|host| host.stamp.as_deref()) {
             self.stamps.hear(announcement);
         }
@@ -222,6 +224,7 @@ impl Member {
         if !bulletin.hosts.contains_key(&id) {
             self.posted = None;
         }
+
         self.best_standby = ClusterView::new(0, None, Some(&snapshot)).best_successor();
         self.snapshot = Some(snapshot);
         self.has_asked_to_move = false;
@@ -297,6 +300,7 @@ impl Member {
         if now.since(self.failed_at) >= self.policy.failure_time {
             self.forget_failures();
         }
+
         let is_at_limit = self
             .policy
             .failure_limit
@@ -310,6 +314,7 @@ impl Member {
         } else {
             is_at_limit.then_some(Obstacle::Failures)
         };
+
         if obstacle != self.own.obstacle {
             notices.push(Notice::Eligibility(obstacle.as_ref().map(Obstacle::to_string)));
             self.own.obstacle = obstacle;
@@ -335,6 +340,7 @@ impl Member {
             .state()
             .floating
             .filter(|(loss, _)| *loss == Loss::Flapping)?;
+
         let quorum = mount.super_view()?.state.quorum_count;
         let view = ClusterView::new(quorum.into(), roster, self.snapshot.as_ref());
         let target = view.move_target(None).ok().filter(|host| !host.is_checking())?;
@@ -363,10 +369,12 @@ impl Member {
             self.reporter.handle_snapshot(&snapshot, id, &mut notices);
             self.handle_snapshot(snapshot, id, term);
         }
+
         self.follow_directives(&mut notices);
         self.update_stamps();
         self.update_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
+
         let policy = self.service_action(mount.service().board());
         let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
         if leads && policy != ServicePolicy::Run && self.program == Activity::Settling {
@@ -375,6 +383,7 @@ impl Member {
         self.note_activity(is_active, leads && policy == ServicePolicy::Run);
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
+
         let mut switches_over = false;
         if leads && !self.own.directives.maintenance && !self.agent_starts {
             self.leave_flapping_link(mount, roster);
@@ -388,6 +397,7 @@ impl Member {
                 }
             }
         }
+
         let for_clients = self
             .clients
             .as_mut()
@@ -461,6 +471,7 @@ impl Member {
             }
             _ => {}
         }
+
         self.clients
             .as_mut()
             .is_some_and(|clients| clients.handle_event(event))

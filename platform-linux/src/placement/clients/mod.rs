@@ -63,11 +63,13 @@ impl ConnectionTracker {
         if addresses.is_empty() {
             return Ok(None);
         }
+
         let table = Mutex::new(Table::new(u64::from_le_bytes(entropy::bytes())));
         let known = Arc::new(SharedConnections {
             table,
             runs_here: AtomicBool::new(false),
         });
+
         let weak = Arc::downgrade(&known);
         let ips: Vec<_> = addresses.iter().map(|address| address.ip).collect();
         thread::Builder::new()
@@ -105,6 +107,7 @@ impl ConnectionTracker {
         };
         self.request = None;
         self.next_at = now + INTERVAL;
+
         // A leader without floating IPs rejects the command.
         if status == Status::Ok
             && let Ok(mut table) = self.known.table.try_lock()
@@ -123,12 +126,14 @@ impl ConnectionTracker {
         runs_here: bool,
     ) -> Option<Instant> {
         self.known.runs_here.store(runs_here, Ordering::Relaxed);
+
         let is_follower = mount
             .connected_to()
             .is_some_and(|(server, _)| server.rid != mount.rid());
         if !is_follower || self.request.is_some() {
             return None;
         }
+
         if now >= self.next_at {
             self.request = Some((mount.submit_admin(NEXT_CLIENT, &self.seen.to_le_bytes())?, None));
         }
@@ -190,12 +195,14 @@ impl ActivePeriod {
                 .filter(is_of_service)
                 .collect();
         }
+
         if TICKLES.contains(&self.scans) {
             // Fails if there is no route to the client.
             for each in &self.inherited {
                 drop(each.tickle());
             }
         }
+
         match Connection::all() {
             Ok(all) => {
                 let earlier =
@@ -210,6 +217,7 @@ impl ActivePeriod {
             )),
             Err(_) => {}
         }
+
         self.scans += 1;
     }
 }

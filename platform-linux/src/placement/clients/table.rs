@@ -56,6 +56,7 @@ impl Table {
         let next = if seen > self.latest { 0 } else { seen + 1 };
         let (number, slot) = self.changes.range(next..).next()?;
         let (_, Connection { local, peer }) = self.slots[slot];
+
         let end = |end: SocketAddr| [&end.port().to_le_bytes()[..], &octets(end.ip())].concat();
         Some(
             [
@@ -104,6 +105,7 @@ pub(super) fn update(
         .intersection(earlier)
         .chain(open.difference(earlier))
         .filter(|each| !known.contains(each));
+
     (0..SLOTS)
         .filter(|slot| !used.contains(slot))
         .zip(new.copied())

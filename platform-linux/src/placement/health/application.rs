@@ -39,6 +39,7 @@ impl StateCheck {
             self.fault = None;
             return None;
         }
+
         if let Some((state, clients)) = &read {
             let found = state.label();
             let result = server.try_state(state, *clients);
@@ -51,6 +52,7 @@ impl StateCheck {
                 problem => problem.to_string(),
             });
         }
+
         if now >= self.read_at {
             self.read_at = now + STATE_CHECK_INTERVAL;
             let device = self.device.clone();
@@ -59,6 +61,7 @@ impl StateCheck {
                 Some((read_state(&volume).ok()??, volume.state().geometry.clients_max))
             });
         }
+
         read.map(|(state, _)| state)
     }
 }
@@ -156,6 +159,7 @@ impl ApplicationWatch {
             self.required = roster.voters.values().find_map(|voter| voter.application.clone());
         }
         mount.set_other_job(own.role == Role::Service);
+
         let leads = matches!(mount.connected_to(), Some((_, None)));
         let is_elected = leads || mount.writes_until(now).is_some();
         if let (Some(server), Some(check)) = (&mut mount.service().application, &mut self.state_check) {
@@ -168,6 +172,7 @@ impl ApplicationWatch {
             own.is_application_down = leads && !server.is_serving();
             return (check.fault.clone()).or_else(|| Some(server.problem()?.to_string()));
         }
+
         own.is_application_down = leads && self.required.is_some();
         if !own.is_application_down {
             return None;

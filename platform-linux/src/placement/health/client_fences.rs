@@ -153,6 +153,7 @@ impl ClientFences {
                 Progress::default()
             });
         }
+
         if let Some((report, client)) = self.fencer.next_report().zip(self.running) {
             self.running = None;
             let table = self.table_before_fence.drain(..);
@@ -165,6 +166,7 @@ impl ClientFences {
                 notices.extend(self.record(now, client, report));
             }
         }
+
         if self.running.is_none() {
             notices.extend(self.start_next(now, &quarantined));
             if self.running.is_some() {
@@ -172,17 +174,20 @@ impl ClientFences {
                 self.table_before_fence = table.collect();
             }
         }
+
         // The agent is cancelled if the client has released itself, or this node no longer leads.
         self.fencer.supervise(|victim, _| match find(victim.rid) {
             Some(client) if client.is_fence_due => FenceStatus::Needed,
             Some(_) => FenceStatus::Unchecked,
             None => FenceStatus::Leaving,
         });
+
         for (&rid, progress) in &mut self.clients {
             progress
                 .outcome
                 .take_if(|outcome| server.confirm_fence(rid, *outcome).is_ok());
         }
+
         let obstacles = quarantined.iter().filter_map(|client| {
             let why = self.obstacle(now, client)?;
             Some((client.rid.to_string(), truncate_reason(&why)))
@@ -224,6 +229,7 @@ impl ClientFences {
             .filter_map(|client| Some((self.clients.get(&client.rid)?.retry_at, client)))
             .filter(|&(retry_at, _)| now >= retry_at)
             .min_by_key(|&(retry_at, _)| retry_at)?;
+
         let victim = client_as_victim(client);
         if let Err(why) = self.hosts.check(client.address) {
             let report = FenceReport {
@@ -235,6 +241,7 @@ impl ClientFences {
             };
             return self.record(now, client, report);
         }
+
         self.fencer.start(&FenceRequest { victim, attempt: 1 });
         self.running = Some(*client);
         None

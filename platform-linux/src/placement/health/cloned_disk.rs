@@ -151,6 +151,7 @@ impl ClonedDisk {
             // A new mount has not been told to trust the disk.
             None => self.trusted_seq = None,
         }
+
         self.saving.take();
         if self.saved != self.record && !self.saving.is_busy() {
             let volume = self.volume;
@@ -186,12 +187,13 @@ impl ClonedDisk {
             .take()
             .filter(|recheck| recheck.0 == self.record)
             .and_then(|recheck| recheck.1);
+
         match (mount.connected_to(), evidence) {
             // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
             (Some((_, Some(_))), _)
                 if is_provisional
-                    || self.record.and_then(CloneRecord::leader).is_some()
-                        && mount.shares_disk() != Some(true) =>
+                    || (self.record.and_then(CloneRecord::leader).is_some()
+                        && mount.shares_disk() != Some(true)) =>
             {
                 self.distrust(mount, CloneRecord::Unexplained);
             }
@@ -218,6 +220,7 @@ impl ClonedDisk {
                     Some(_) => None,
                     None => self.unproven,
                 };
+
                 self.recheck.begin(move || {
                     if is_provisional {
                         return (record, rival(&device, Some(own)).map(Evidence::Rival));

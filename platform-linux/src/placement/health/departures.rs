@@ -24,6 +24,7 @@ impl DepartureWatch {
         if mount.service().board().roster_server().roster().leader != id {
             return;
         }
+
         let is_unmounting = mount.is_unmounting();
         let mut departures = Departures::default();
         if is_unmounting || mount.holds_farewell() {
@@ -40,6 +41,7 @@ impl DepartureWatch {
         } else if self.scanned_at.take().is_none() {
             return;
         }
+
         if is_unmounting {
             departures.stopping.insert(id, own.addr);
             departures.is_leader_active = is_active;

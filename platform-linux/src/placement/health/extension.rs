@@ -46,6 +46,7 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
         if self.health.cloned_disk.handle_event(event) {
             return true;
         }
+
         let is_own =
             self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
         self.health.has_response |= is_own;
@@ -64,6 +65,7 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
                 self.health.self_check.forget();
             }
         }
+
         self.health.poll_fence_devices(now, mount, self.member.as_deref());
         let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);
         self.health.departures.poll(now, mount, &self.health.own, acts);

@@ -85,10 +85,12 @@ impl FenceDevices {
                 && view.standbys().any(|host| host.id == own && has_service(host));
             return;
         }
+
         // A follower without fence agents publishes no plug, and queries no fence device.
         self.lacks_peer = view
             .possible_leaders()
             .all(|host| host.voter.is_none_or(|voter| voter.plug.is_none()));
+
         self.standbys
             .retain(|&id, _| view.possible_leaders().any(|host| host.id == id));
         for entry in view.possible_leaders().filter_map(entry_of) {
@@ -162,6 +164,7 @@ impl HealthMonitor {
         if self.own.plug.is_none() || mount.is_unmounting() {
             return;
         }
+
         if self.has_response {
             let snapshot = member.and_then(|member| member.snapshot.as_ref());
             let view = ClusterView::new(0, self.roster.as_ref(), self.roster.as_ref().and(snapshot));

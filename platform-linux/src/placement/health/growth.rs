@@ -70,16 +70,19 @@ impl Grower {
             .take()
             .filter(is_current)
             .or(self.response.take().filter(is_current));
+
         if let Some(mirror) = mirror {
             mirror.requested_extent.store(0, Ordering::Relaxed);
         }
         self.update_witness(now, mount);
+
         if self.response.is_some() {
             return;
         }
         let Some(GrowthCommand { id, step }) = command else {
             return;
         };
+
         let answer = match step {
             GrowthStep::Measure => return self.prepare(id, |_| Ok(())),
             GrowthStep::Check(blocks) => return self.prepare(id, move |storage| storage.check(blocks)),
@@ -114,10 +117,12 @@ impl Grower {
             // Respond only after the witness update, so that the next command sees the new limits.
             Err(end) => return (!self.publishing.is_busy()).then_some(end),
         };
+
         if let Some(mirror) = mirror.filter(|mirror| mirror.shared_extent.load(Ordering::Relaxed) < blocks) {
             mirror.requested_extent.store(blocks, Ordering::Relaxed);
             return None;
         }
+
         let is_repeated = self.begun.replace((id, next)) == Some((id, next));
         (is_repeated || mount.service().store().grow(next).is_err()).then(|| {
             refused(
@@ -133,6 +138,7 @@ impl Grower {
             self.published = published;
             self.publish_at = published.map_or(now + PUBLISH_PAUSE, |_| now);
         }
+
         if self.replica.is_some()
             && now >= self.publish_at
             && let Some((Dimensions { layout, .. }, state)) = serving(mount)

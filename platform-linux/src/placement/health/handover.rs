@@ -38,10 +38,11 @@ impl Successor {
         } else if !bulletin.hosts.is_empty() && leader.application.is_none() {
             return service_host_can_lead(&view, bulletin).then_some(Self::ServiceHost);
         }
+
         let has_failed = |part: Part| -> bool { leader.impaired.contains_key(&part) };
         let is_better = |host: &HostView<'_>| -> bool {
-            has_failed(Part::Store) && !leader.is_application_down
-                || has_failed(Part::Gateway) && host.voter.is_some_and(|voter| voter.gateway.is_some())
+            (has_failed(Part::Store) && !leader.is_application_down)
+                || (has_failed(Part::Gateway) && host.voter.is_some_and(|voter| voter.gateway.is_some()))
         };
         let mut better = view.standbys().filter(is_better);
         let fit: HostView<'_> = better.find(|&host| {
@@ -88,6 +89,7 @@ impl HandoverTimer {
             self.last = None;
         }
         self.last_wanted_at = successor.map(|_| now)?;
+
         let delay = match successor? {
             Successor::ServiceHost => ARRIVAL_TIME,
             Successor::Voter(_) if self.last.is_some_and(|(_, pause)| pause >= PAUSE_FUTILE) => return None,
@@ -96,6 +98,7 @@ impl HandoverTimer {
         if now.since(self.wanted_since?) < delay || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return None;
         }
+
         let pause = self.last.map_or(PAUSE_MIN, |(_, pause)| pause.times(2));
         self.last = Some((now, pause.min(PAUSE_MAX)));
         successor

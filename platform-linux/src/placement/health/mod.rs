@@ -252,6 +252,7 @@ impl HealthMonitor {
             .write_fault
             .as_ref()
             .map(|why| format!("{why}. {DISK_REMEDY}"));
+
         let store = mount.service().store();
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.space.update(now, fill, store.refusals());
@@ -262,11 +263,13 @@ impl HealthMonitor {
         } else {
             store.is_retrying().then_some(STORE_UNREADABLE)
         };
+
         let application_fault = self
             .application
             .poll(now, mount, &mut self.own, self.roster.as_ref());
         let clone_record = self.cloned_disk.poll(now, mount);
         self.own.has_copied_disk = clone_record == Some(CloneRecord::Proven);
+
         let gateway = self.gateway.report();
         if self.own.access.as_ref() != gateway.as_ref().map(|report| &report.access) {
             self.own.access = gateway.as_ref().map(|report| report.access.clone());
@@ -276,6 +279,7 @@ impl HealthMonitor {
             .fault()
             .or_else(|| gateway.as_ref()?.fault.as_deref());
         self.own.has_invalid_certificate = gateway_fault.is_some() && self.gateway.fault().is_none();
+
         let more = [
             (
                 Part::Disk,
@@ -288,12 +292,14 @@ impl HealthMonitor {
             (Part::Port, self.port_fault.clone()),
         ];
         found.extend(more.into_iter().filter_map(|(part, why)| Some((part, why?))));
+
         let mirror = self
             .mirror
             .as_ref()
             .map(|mirror| mirror.health())
             .unwrap_or_default();
         found.extend(mirror.impaired);
+
         let changed = Part::WATCHED
             .into_iter()
             .filter(|part| found.get(part) != self.own.impaired.get(part));
@@ -375,6 +381,7 @@ impl HealthMonitor {
                 .is_some();
             return self.handback.is_due(now, has_follower) && !member.is_some_and(Member::must_stay);
         }
+
         let target = self.roster.as_ref().and_then(|roster| match member {
             Some(member) => member.snapshot.as_ref()?.bulletin.target,
             None => roster.target,
@@ -394,6 +401,7 @@ impl HealthMonitor {
             None if self.has_response => {}
             None => return None,
         }
+
         let mut found = self.setup_risks.clone();
         found.extend(self.fence_devices.risks());
         found.extend(
@@ -449,6 +457,7 @@ impl HealthMonitor {
             self.self_check.forget();
             return None;
         };
+
         let reasons = self.self_check.poll(now, leader, is_standby);
         if let Some(fault) = self.self_check.write_fault() {
             self.write_fault = fault.map(|reason| truncate_reason(&reason.text));
@@ -457,6 +466,7 @@ impl HealthMonitor {
             self.own.self_check_pending = self.self_check.write_fault().is_none();
             return None;
         }
+
         let lacks_report = self.mirror.is_some() && self.own.copies.is_none();
         self.own.self_check_pending = reasons.is_none()
             || lacks_report
@@ -491,6 +501,7 @@ impl HealthMonitor {
             Some(roster) if leads => Successor::find(quorum, roster, board.bulletin()),
             _ => None,
         };
+
         if let Successor::Voter(id) = self.handover.poll(now, successor)? {
             self.switchover = Some(Message::HandOver(id));
             return None;
@@ -505,6 +516,7 @@ impl HealthMonitor {
         let Some(roster) = self.roster.as_ref().filter(|roster| roster.voters.len() > 1) else {
             return;
         };
+
         if network.lost.contains_key(&Part::Route) {
             self.is_route_ignored = roster
                 .voters
@@ -551,6 +563,7 @@ impl HealthMonitor {
                 .is_cut_off
                 .store(!self.has_network(&network), Ordering::Relaxed);
         }
+
         let leads = mount.writes_until(now).is_some();
         self.poll_ports(now, mount, leads, self.has_network(&network));
         let hands_back = self.must_hand_back(now, mount, member.as_deref());
@@ -558,6 +571,7 @@ impl HealthMonitor {
             now,
             !hands_back && self.is_reachable(&network, leads, member.as_deref()),
         );
+
         let leader = mount.connected_to().map(|(server, _)| server.rid.value());
         let leader = leader.filter(|&leader| leader != mount.rid().value());
         let is_eligible = member
@@ -571,6 +585,7 @@ impl HealthMonitor {
             self.own.unfit = Some(truncate_reason(why));
             self.own.cannot_lead |= is_standby;
         }
+
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);
         let roster = self.roster.as_ref();
@@ -578,6 +593,7 @@ impl HealthMonitor {
         self.own.stop_obstacle = self.self_check.poll_stop(now, is_active);
         notices.extend(self.poll_risks(now, is_standby && leader.is_some()));
         self.own.unfit_risk = self.unfit_risk();
+
         // While the store reopens, this voter reconnects and has no roster.
         if let Some(roster) = &self.roster
             && self.own.role != Role::OnlyVotes
@@ -586,6 +602,7 @@ impl HealthMonitor {
                 .turn(now, mount, roster.growth, self.mirror.as_deref());
             self.own.growth.clone_from(&self.grower.response);
         }
+
         match &mut member {
             Some(member) => member.reporter.copy_health(&self.own, is_standby),
             None => notices.extend(self.apply_switchover(now, mount)),
@@ -593,6 +610,7 @@ impl HealthMonitor {
         if member.is_none() && self.has_response {
             notices.extend(self.hand_over_if_unfit(now, mount, leads));
         }
+
         let has_service = member.is_some()
             || self
                 .roster
@@ -613,6 +631,7 @@ impl HealthMonitor {
                     .poll(self.roster.as_ref(), self.gateway.awaits_import()),
             );
         }
+
         let bulletin = (has_service && member.is_none()).then(|| self.bulletin.send(now, mount));
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
             self.exchange
@@ -623,6 +642,7 @@ impl HealthMonitor {
         {
             self.exchange.post(&request);
         }
+
         let is_asked = mount.connected_to().is_some() && !self.exchange.is_unsupported();
         Steering {
             notices,

@@ -63,6 +63,7 @@ impl ProbeListener {
         if std::mem::replace(&mut self.leader, leader) == leader {
             return;
         }
+
         self.close();
         self.was_reached = Arc::default();
         // After an error, this host reports that it does not listen.
@@ -72,6 +73,7 @@ impl ProbeListener {
     fn listen(&self, addr: SocketAddr, orders: Orders) -> io::Result<Arc<TcpListener>> {
         let socket: Arc<TcpListener> = Arc::new(OwnedFd::from(port::listen(addr, BACKLOG)?).into());
         socket.set_nonblocking(false)?;
+
         let listener = Arc::clone(&socket);
         let was_reached = Arc::clone(&self.was_reached);
         let has_knock = Arc::clone(&self.has_knock);
@@ -151,6 +153,7 @@ impl Probe {
             self.due = now + CONNECT_TIME;
             self.began = now;
         }
+
         let result: Result<(), ErrorKind> = match &self.connecting {
             None => return,
             Some(Err(error)) => Err(error.kind()),
@@ -161,6 +164,7 @@ impl Probe {
                 Ok(None) => Err(ErrorKind::TimedOut),
             },
         };
+
         self.connecting = None;
         self.is_open = port.is_reached(result);
         (self.failures, self.due) = if self.is_open {
@@ -221,6 +225,7 @@ impl PortProbes {
                 ports.extend(voter.ports_to_test(own.1.addr));
             }
             ports.extend(voter.client_port_to_test(own.1));
+
             for port in ports {
                 let mut probe = known.remove(&(id, port)).unwrap_or(Probe {
                     connecting: None,
@@ -241,6 +246,7 @@ impl PortProbes {
                 self.0.insert((id, port), probe);
             }
         }
+
         self.0
             .iter()
             .filter(|((_, port), probe)| !port.is_for_clients && probe.failures >= FAILURES_MAX)

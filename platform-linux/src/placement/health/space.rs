@@ -31,6 +31,7 @@ impl SpaceMonitor {
         let Some(mut fill) = fill else {
             return *self = Self::default();
         };
+
         let before = self.warning_level();
         let hysteresis_bytes = fill.used_bytes_max / 100 * HYSTERESIS_PERCENT;
         if std::mem::replace(&mut self.refusals, refusals) < refusals {
@@ -41,9 +42,11 @@ impl SpaceMonitor {
             .is_some_and(|old| old.used_bytes_max < fill.used_bytes_max);
         self.full_at
             .take_if(|&mut at| has_grown || fill.used_bytes + hysteresis_bytes < at);
+
         let slack = if self.is_low { HYSTERESIS_PERCENT } else { 0 };
         self.is_low = fill.percent() + slack >= Fill::WARNING_PERCENT;
         fill.is_full = self.full_at.is_some();
+
         if now >= self.publish_at || has_grown || self.warning_level() != before {
             self.published = Some(fill);
             self.publish_at = now + PUBLISH_INTERVAL;

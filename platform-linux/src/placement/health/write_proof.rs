@@ -198,6 +198,7 @@ impl WriteProof {
         if let Some(marker) = answer.and_then(Marker::parse) {
             self.heard = Some(marker);
         }
+
         // Until a marker is found, each response starts another search.
         if !self.searching.is_busy()
             && let Some(marker) = self.heard.take()
@@ -240,6 +241,7 @@ impl WriteProof {
                 return Some(now);
             }
         }
+
         let search_deadline = self.delays_election(now, mount).then_some(self.search_deadline);
         earliest(&[stop_at, search_deadline])
     }
