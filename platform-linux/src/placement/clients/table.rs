@@ -99,12 +99,12 @@ pub(super) fn update(
     let (used, known): (BTreeSet<_>, BTreeSet<_>) = entries
         .iter()
         .copied()
-        .filter(|(_, each)| open.contains(each))
+        .filter(|(_, connection)| open.contains(connection))
         .unzip();
     let new = open
         .intersection(earlier)
         .chain(open.difference(earlier))
-        .filter(|each| !known.contains(each));
+        .filter(|connection| !known.contains(connection));
 
     (0..SLOTS)
         .filter(|slot| !used.contains(slot))
