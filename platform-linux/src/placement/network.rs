@@ -97,9 +97,11 @@ impl FloatingLink {
         if !self.was_ever_up {
             return Some(Loss::Dead);
         }
+
         let is_lost = self.debouncer.sample(now, self.has_carrier, grace) == LinkHealth::Lost;
         self.down_since = (!self.has_carrier).then(|| self.down_since.unwrap_or(now));
         self.lost_since = is_lost.then(|| self.lost_since.unwrap_or(now));
+
         Some(match (self.lost_since?, self.down_since) {
             (_, Some(down)) if now.since(down) >= grace => Loss::Dead,
             (lost, Some(_)) if now.since(lost) >= REPORT_TIME => Loss::Flapping,
@@ -152,6 +154,7 @@ impl Network {
         if needs.own.is_loopback() && needs.must_reach.is_empty() && needs.floating.is_empty() {
             return Ok(Self(Arc::default()));
         }
+
         let route = |&ip| {
             Echo::open(ip).map(|echo| Route {
                 echo,
@@ -180,6 +183,7 @@ impl Network {
             time: RunTime { now, read_at: now },
             ping_at: now,
         };
+
         let state = Arc::new(Mutex::new(watch.sample()));
         let shared = Arc::downgrade(&state);
         let thread = thread::Builder::new();
@@ -203,10 +207,12 @@ impl Sampler {
         }
         while let Some(shared) = shared.upgrade() {
             self.wait();
+
             let state = self.sample();
             let mut known = shared.lock().unwrap_or_else(PoisonError::into_inner);
             let has_changed = std::mem::replace(&mut *known, state) != *known;
             drop(known);
+
             if has_changed {
                 orders.wake_up();
             }
@@ -228,20 +234,24 @@ impl Sampler {
         let mut state = NetworkState::default();
         // If the kernel does not answer, the last state stays until the next sample.
         self.has_changed = self.has_changed && self.read_interfaces().is_err();
+
         let link = self.link.sample(now, self.has_carrier, self.grace);
         if let (LinkHealth::Lost, Some((_, name))) = (link, &self.interface) {
             state.lost.insert(Part::Link, lost_link(name, own));
         }
+
         let address = self.address.sample(now, self.has_address, self.grace);
         if address == LinkHealth::Lost {
             let why = format!("this host has lost its address {own}. Check the link and the network manager");
             state.lost.insert(Part::Address, why);
         }
         state.is_unstable = [link, address] != [LinkHealth::Stable; 2];
+
         for (ip, link) in &mut self.floating {
             let loss = link.sample(now, core_duration(ip.carrier_delay));
             state.floating = state.floating.max(loss.map(|loss| (loss, ip.nic.clone())));
         }
+
         self.ping(now, &mut state);
         state
     }
@@ -252,6 +262,7 @@ impl Sampler {
             if route.echo.has_reply() {
                 route.unanswered_pings = 0;
             }
+
             let health =
                 route
                     .debouncer
@@ -264,6 +275,7 @@ impl Sampler {
                 );
                 state.lost.entry(Part::Route).or_insert(why);
             }
+
             if is_due {
                 route.echo.send();
                 route.unanswered_pings = route.unanswered_pings.saturating_add(1);
@@ -278,9 +290,11 @@ impl Sampler {
         for (ip, floating) in &mut self.floating {
             floating.has_carrier = links.iter().any(|link| link.name == ip.nic && link.has_carrier);
         }
+
         if self.own.is_loopback() {
             return Ok(());
         }
+
         addresses.retain(|address| address.ip == self.own);
         self.has_address = !addresses.is_empty();
         let last = self.interface.as_ref().map(|&(index, _)| index);
@@ -291,6 +305,7 @@ impl Sampler {
                 Some(link.index) == last
             }
         });
+
         let link = links.into_iter().max_by_key(|link| link.has_carrier);
         self.has_carrier = link.as_ref().is_none_or(|link| link.has_carrier);
         if let Some(link) = link {

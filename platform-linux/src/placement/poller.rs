@@ -143,8 +143,9 @@ impl Poller {
                     .leading()
                     .is_some_and(|leader| leader.role == Role::Service)
             };
-            self.outbox.is_some() || !is_complete && reply.roster.as_ref().is_none_or(awaits_bulletin)
+            self.outbox.is_some() || (!is_complete && reply.roster.as_ref().is_none_or(awaits_bulletin))
         });
+
         self.awaiting_since = is_awaited.then(|| self.awaiting_since.unwrap_or(now));
         self.awaiting_since
             .map_or(self.until, |since| self.until.max(since + self.reply_time))
@@ -155,6 +156,7 @@ impl Poller {
         let text = self.roster.receive_text(now, mount);
         let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
         let snapshot = self.bulletin.receive(now, mount);
+
         if let Some((server, Some(addr))) = mount.connected_to() {
             self.reply.take_if(|reply| reply.server != server);
             let quorum = mount.super_view()?.state.quorum_count.into();
@@ -168,15 +170,18 @@ impl Poller {
                 lacks_admin: mount.leader_lacks_admin(),
             });
         }
+
         let reply = self.reply.as_mut()?;
         self.has_update |= roster.is_some() || snapshot.is_some();
         reply.roster = roster.or(reply.roster.take());
         if self.subject == Subject::Undetermined && reply.roster.as_ref().is_some_and(Roster::lacks_service) {
             self.subject = Subject::Voters;
         }
+
         // Ignore a new leader's bulletin until it contains the leader's own report.
         let snapshot = snapshot.filter(|snapshot| snapshot.bulletin.leading().is_some());
         reply.snapshot = snapshot.or(reply.snapshot.take());
+
         let is_free = self.roster.is_free() && self.bulletin.is_free();
         let message = if is_free { self.outbox.take() } else { None };
         match message {
@@ -190,6 +195,7 @@ impl Poller {
             }
             None => {}
         }
+
         Some(match self.subject {
             Subject::Voters => {
                 reply.roster.as_ref()?.leading()?.role != Role::Service || reply.snapshot.is_some()
@@ -211,6 +217,7 @@ impl Poller {
         if self.until == Instant::NEVER {
             return Steering::default();
         }
+
         let is_complete = self.receive(now, mount) == Some(true);
         let is_due = is_complete && self.has_update && self.outbox.is_none();
         if let Some(reply) = &self.reply
@@ -227,6 +234,7 @@ impl Poller {
                 }
             }
         }
+
         let role = self
             .reply
             .as_ref()
@@ -234,10 +242,12 @@ impl Poller {
         if self.subject != Subject::Voters && self.timeout.is_some() && role == Some(Role::Server) {
             self.until = self.until.min(now + HANDOVER_TIME);
         }
+
         let deadline = self.deadline(now, is_complete);
         // Once a command is in progress, such a leader may be a brief stage of its switchover.
-        let is_unsupported = mount.leader_lacks_admin() && self.timeout.is_some()
-            || self.subject == Subject::Voters && self.roster.is_unsupported();
+        let is_unsupported = (mount.leader_lacks_admin() && self.timeout.is_some())
+            || (self.subject == Subject::Voters && self.roster.is_unsupported());
+
         let next_turn = if now >= deadline || is_unsupported {
             self.until = Instant::NEVER;
             mount.unmount(now);
@@ -251,6 +261,7 @@ impl Poller {
             let roster = self.roster.send(now, mount);
             earliest(&[bulletin.flatten(), roster, Some(deadline)])
         };
+
         Steering {
             next_turn,
             ..Steering::default()

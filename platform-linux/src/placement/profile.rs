@@ -41,6 +41,7 @@ impl ProfileReporter {
         let new = hosts.iter().filter(|(id, _)| !self.named.contains(id));
         notices.extend(new.filter_map(|(&id, host)| Some(Notice::Host(Rid::new(id)?, host.node.clone()))));
         self.named = hosts.keys().copied().collect();
+
         let executed = self.profile.last_executed.as_ref().map(|&(number, _)| number);
         if let Some(&command) = snapshot
             .extras

@@ -260,6 +260,7 @@ impl SelfCheck {
             hangs |=
                 periodic.running.is_busy() && now.since(*periodic.began.get_or_insert(now)) >= HANGS_AFTER;
         }
+
         let found = self
             .risks
             .iter()
@@ -274,6 +275,7 @@ impl SelfCheck {
             .cloned()
             .chain(hangs.then(|| RISKS_UNKNOWN.to_owned().into()));
         let risks: Vec<_> = accepted.into_iter().chain(others).collect();
+
         if risks == self.reported_risks {
             return None;
         }
@@ -313,6 +315,7 @@ impl SelfCheck {
                 periodic.found = None;
             }
         }
+
         let began = self.host.began;
         if self.host.poll(now, leader, &self.check) {
             self.fence.began = None;
@@ -323,6 +326,7 @@ impl SelfCheck {
         if !self.host.running.is_busy() || self.host.began != began {
             self.idle_at = now;
         }
+
         let texts = |found: &[Reason]| {
             let blockers = found
                 .iter()

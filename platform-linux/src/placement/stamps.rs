@@ -145,6 +145,7 @@ impl Stamps {
         if self.directories.is_empty() {
             return None;
         }
+
         let is_expected = |directory: &&String| {
             let mut stamped = self.record.directories.iter();
             !self.is_waived() && stamped.any(|each| Path::new(each) == Path::new(directory))
@@ -161,6 +162,7 @@ impl Stamps {
         if Some(announcement.stamp) <= self.record.newest() {
             return;
         }
+
         let before = self.announcement().map(|known| known.restored);
         if announcement.restored > before.unwrap_or_default() {
             self.accept_restore();

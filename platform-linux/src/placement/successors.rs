@@ -30,8 +30,10 @@ impl SuccessorWatch {
         let (leader, _) = mount.connected_to()?;
         let view = ClusterView::new(mount.super_view()?.state.quorum_count.into(), roster, snapshot);
         view.leader().filter(|host| host.id == leader.rid.value())?;
+
         self.leader.take_if(|(known, _)| *known != leader);
         let is_early = now.since(self.leader.get_or_insert((leader, now)).1) < GATHERING_TIME;
+
         let names = view.successors();
         let is_known = self
             .reported

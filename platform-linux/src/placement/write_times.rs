@@ -144,22 +144,26 @@ impl LoopExtension<NodeService> for WriteTimes {
         let serves = matches!(mount.connected_to(), Some((_, None)));
         // A stopping leader clears its table before its connection to itself ends.
         let knows_voters = serves && mount.service().board().bulletin().leader == mount.rid().value();
+
         let table = mount.service().board().write_times();
         // If this leader dies while it waits for a predecessor's writes, the next one must wait too.
         table.own = match self.longer {
             Some(longer) if awaits_drain => longer,
             _ => self.own,
         };
+
         if let Some(longest) = knows_voters.then(|| table.longest()).or(answer) {
             self.longer = Some(longest).filter(|&time| time > self.own);
         }
         self.save();
+
         let mut steering = Steering::default();
         let own = self.own;
         let longest = self.longer.unwrap_or(self.own);
         if std::mem::replace(&mut self.reported, self.longer) != self.longer {
             steering.notices.push(Notice::WriteTime { own, longest });
         }
+
         if self.asked.is_none() && mount.connected_to().is_some() && !serves {
             if now >= self.next_at {
                 self.asked = mount.submit_admin(

@@ -160,9 +160,10 @@ impl TlsAccess {
             }
         };
         let admits_clients = self.client_cas.is_empty()
-            || !peer.client_cas.is_empty() && peer.client_cas.is_subset(&self.client_cas);
+            || (!peer.client_cas.is_empty() && peer.client_cas.is_subset(&self.client_cas));
         let restriction = (self.restrictions.keys())
             .find(|&option| peer.restrictions.get(option) != self.restrictions.get(option));
+
         (self.missing_name(peer).map(GapCause::Name))
             .or((!has_same_root).then_some(GapCause::Issuer))
             .or((!admits_clients).then_some(GapCause::ClientCa))
@@ -173,6 +174,7 @@ impl TlsAccess {
         let own = (self.uncovered.iter())
             .filter(|(kind, _)| peer.uncovered.get(kind) == Some(&None))
             .find_map(|(_, name)| name.as_deref());
+
         // If each has a name that the other lacks, those are taken for aliases of the hosts.
         let is_ip = |name: &str| -> bool { name.parse::<IpAddr>().is_ok() };
         own.or_else(|| {

@@ -175,6 +175,7 @@ impl<'a> AdminClient<'a> {
         let mut options =
             HostOptions::client(volume, self.orders.clone()).map_err(|error| error.to_string())?;
         options.config.unmount_time_max = Some(LEAVE_TIME);
+
         let mut session = AdminSession {
             device: self.device,
             poller: Poller::new(self.subject, clock::now() + self.wait, timeout),
@@ -184,6 +185,7 @@ impl<'a> AdminClient<'a> {
         };
         session.poller.reply_time = self.reply_time;
         post(&mut session.poller);
+
         let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
         self.no_reply.take();
         let ended = host.run_steered(&mut session, |event| match event {
@@ -197,6 +199,7 @@ impl<'a> AdminClient<'a> {
             _ => {}
         });
         ended.map_err(|error| error.to_string())?;
+
         let mut reply = session.poller.into_reply();
         if let Some(reply) = &mut reply {
             reply.shares_disk = session.shares_disk.flatten();

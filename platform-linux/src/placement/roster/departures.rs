@@ -30,6 +30,7 @@ impl Departures {
         if self.stopping.is_empty() {
             return roster;
         }
+
         let awaited = self.awaited(reported, pollers);
         for (&id, &addr) in &self.stopping {
             // A voter that was already stopping when this leader was elected has never reported to it.
@@ -56,6 +57,7 @@ impl Departures {
             Some(voter) => Some(format!("voter {}", roster.name_of(voter))),
             None => Some(format!("client {}", Rid::new(*id)?)),
         };
+
         let names: Vec<String> = awaited().take(NAMES_MAX).filter_map(name).collect();
         let more = match awaited().count().saturating_sub(NAMES_MAX) {
             _ if names.is_empty() => return "it is stopping, and waits for no other node".to_owned(),

@@ -244,6 +244,7 @@ impl Voter {
             if serde_json::to_vec(&message).is_ok_and(|text| text.len() <= MESSAGE_BYTES_MAX) {
                 return message;
             }
+
             let longest = (voter.impaired.values_mut())
                 .chain(voter.fence_obstacles.values_mut())
                 .chain(&mut voter.risks)
@@ -305,6 +306,7 @@ impl Roster {
         if voter.role == Role::OnlyVotes {
             return None;
         }
+
         let own: &ClientAccess = voter.access.as_ref()?;
         self.voters
             .values()

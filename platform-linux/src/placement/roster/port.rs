@@ -16,7 +16,7 @@ pub(crate) struct Port {
 impl Port {
     /// Evaluates a connection attempt. Without a listener, a refusal is the best possible answer.
     pub(crate) fn is_reached(self, result: Result<(), ErrorKind>) -> bool {
-        result.is_ok() || !self.has_listener && result == Err(ErrorKind::ConnectionRefused)
+        result.is_ok() || (!self.has_listener && result == Err(ErrorKind::ConnectionRefused))
     }
 }
 

@@ -51,6 +51,7 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
         let last = || Some(log().get(&volume.state().server?)?.addr);
         return volume.state().server_addr.or_else(last).into_iter().collect();
     };
+
     let holders = owners.into_iter().filter_map(|owner| match owner {
         SeatOwner::Host(holder) => Some(holder.addr),
         _ => None,
@@ -67,6 +68,7 @@ pub(crate) fn answering_leader(volume: &Volume) -> Option<SocketAddr> {
     let below = |addr: SocketAddr| Some(SocketAddr::new(addr.ip(), addr.port().checked_sub(1)?));
     let mut addrs: BTreeSet<SocketAddr> = replication_addrs.filter_map(below).collect();
     addrs.extend(possible_leaders(volume));
+
     (addrs.into_iter().filter(|addr| !addr.ip().is_unspecified()))
         .find(|&addr| sends_challenge(addr) && !serves_other_volume(volume.state().volume, addr))
 }
@@ -97,12 +99,14 @@ pub(crate) fn search_rival(device: &Path, own: Option<SocketAddr>) -> Option<Opt
     if StateDir::is_trusted(id, seq) {
         return Some(None);
     }
+
     let Some(addr) = possible_leaders(&volume)
         .into_iter()
         .find(|&addr| Some(addr) != own && sends_challenge(addr) && !serves_other_volume(id, addr))
     else {
         return Some(None);
     };
+
     if Some(addr) == named {
         let client = AdminClient::of(device);
         let seen = client.await_roster(time::Duration::ZERO, |_| true).ok()?;
@@ -112,6 +116,7 @@ pub(crate) fn search_rival(device: &Path, own: Option<SocketAddr>) -> Option<Opt
     } else {
         std::thread::sleep(SUPERBLOCK_UPDATE_TIME);
     }
+
     volume.reread().ok()?;
     Some((volume.state().seq == seq && sends_challenge(addr)).then_some(addr))
 }

@@ -109,6 +109,7 @@ impl RosterServer {
             }
             Message::HandOver(to) => self.roster.target = Some(to),
         }
+
         self.publish();
     }
 
@@ -121,10 +122,12 @@ impl RosterServer {
         if self.pollers.insert(from) && !self.departures.stopping.is_empty() {
             self.publish();
         }
+
         for id in self.departures.stopping.keys() {
             self.last_polls.entry(*id).and_modify(|(at, _)| *at = now);
         }
         self.retain_voters(|_, at| now.since(at) < ABSENT_TIME);
+
         self.published.answer(&request)
     }
 
@@ -135,10 +138,12 @@ impl RosterServer {
         if self.departures.stopping.remove(&client).is_some() {
             self.publish();
         }
+
         if self.growth_client == Some(client) {
             self.roster.growth = None;
             self.publish();
         }
+
         self.retain_voters(|id, _| id != client);
     }
 
@@ -163,11 +168,13 @@ impl RosterServer {
                 .host_blocker(host)
                 .is_some_and(|blocker| blocker.blocks_move())
         });
+
         // With a service, switchovers use the service status (`Bulletin`) instead.
         self.roster.target = match target {
             Some(host) if !view.has_service() => Some(host.id),
             _ => None,
         };
+
         roster.target = self.roster.target;
         self.published.set(&roster);
     }

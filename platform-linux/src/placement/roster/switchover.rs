@@ -72,6 +72,7 @@ fn require_reachable(target: &str, port: Port) -> Result<(), MoveError> {
     if port.is_reached(result.map(drop).map_err(|error| error.kind())) {
         return Ok(());
     }
+
     let blocker: Blocker<'_> = Blocker::Unreachable {
         addr: port.addr,
         from: "this host",
@@ -98,6 +99,7 @@ impl AdminClient<'_> {
         if reply.lacks_admin {
             return Err(refused(LeaderReply::LACKS_ADMIN));
         }
+
         match (self.subject, &reply.roster) {
             (Subject::Voters, None) => {
                 Err("the leader does not support switchovers. Restart its voter instead")
@@ -131,11 +133,13 @@ impl AdminClient<'_> {
         {
             view.require_undo_file(leader).map_err(MoveError::Refused)?;
         }
+
         let target_name = view.name_of(target);
         let port = remote_port(&view, target);
         if let Some(port) = port {
             require_reachable(&target_name, port)?;
         }
+
         let serves_store =
             |view: &ClusterView<'_>| -> Option<bool> { Some(view.leader()?.voter?.store.is_some()) };
         let has_store = serves_store(&view) == Some(true);
@@ -158,7 +162,7 @@ impl AdminClient<'_> {
                 Some((_, to, begun)) if leader == Some(to) => {
                     let elected = *elected.get_or_insert(now);
                     is_alone = port.is_some() && view.hosts.len() == 1;
-                    let is_opening = has_store && serves_store(view) == Some(false)
+                    let is_opening = (has_store && serves_store(view) == Some(false))
                         || view
                             .leader()
                             .and_then(|leader| leader.voter)
@@ -180,10 +184,12 @@ impl AdminClient<'_> {
                 Some(_) => Progress::Done(Err(failed("another host has taken over"))),
             }
         };
+
         let (_, result) = self.run_session(None, timeout, step).map_err(MoveError::Failed)?;
         if let (Some(Ok(_)), Some((_, to, _)), true) = (&result, requested, is_alone) {
             self.await_follower((to, &target_name), timeout.min(HANDBACK_TIME))?;
         }
+
         result.unwrap_or_else(|| match requested {
             Some(_) => Err(failed(
                 "the switchover did not finish in time, and may still complete",

@@ -17,6 +17,7 @@ impl<'a> ClusterView<'a> {
             .filter_map(|host| host.voter?.gateway.as_ref())
             .flat_map(Settings::keys)
             .collect();
+
         let mut keys = Disagreements::new();
         for host in self.leader().into_iter().chain(self.standbys()) {
             let mut add = |key: &'a str, value: &'a str| {
@@ -35,6 +36,7 @@ impl<'a> ClusterView<'a> {
                 }
             }
         }
+
         keys.retain(|_, hosts| {
             hosts
                 .iter()
@@ -104,6 +106,7 @@ impl<'a> ClusterView<'a> {
                 "whether each certificate has the names that clients use. List those in advertise-client-urls",
             );
         }
+
         self.hosts
             .iter()
             .filter_map(|host| host.voter)

@@ -119,7 +119,7 @@ impl<'a> HostView<'a> {
     /// Whether the host's self-check under this leader is still running.
     pub(crate) fn is_checking(self) -> bool {
         self.voter.is_some_and(|voter| voter.self_check_pending)
-            || self.stopping().is_none() && self.profile.is_some_and(|profile| profile.self_check_pending)
+            || (self.stopping().is_none() && self.profile.is_some_and(|profile| profile.self_check_pending))
     }
 
     /// The most severe blocker among the host's own reports.
@@ -139,6 +139,7 @@ impl<'a> HostView<'a> {
         let of_service = self
             .profile
             .and_then(|profile| Some((profile.unfit.as_deref()?, profile.cannot_run)));
+
         let reasons = faults.chain([replica, of_voter, of_service]).flatten();
         match (obstacle, reasons.min_by_key(|&(_, blocks_move)| !blocks_move)) {
             (Some(obstacle), _) => Some(Blocker::Ineligible(obstacle)),

@@ -38,6 +38,7 @@ impl<'a> ClusterView<'a> {
         let leader = bulletin
             .map(|bulletin| bulletin.leader)
             .or(roster.map(|roster| roster.leader));
+
         let voters = || roster.into_iter().flat_map(|roster| &roster.voters);
         // After a host restarts, the bulletin lists its previous id for a few more seconds.
         let is_in_roster =
@@ -48,6 +49,7 @@ impl<'a> ClusterView<'a> {
             .map(|(&id, _)| id)
             .chain(reports.map(|(&id, _)| id))
             .collect();
+
         let mut hosts: Vec<_> = ids
             .into_iter()
             .map(|id| HostView {
@@ -65,6 +67,7 @@ impl<'a> ClusterView<'a> {
                 host.addr(),
             )
         });
+
         Self {
             roster,
             snapshot,
@@ -122,8 +125,9 @@ impl<'a> ClusterView<'a> {
             // A voter stops its gateway first.
             let has_stopped = host.stopping().is_some() && !host.has_no_gateway();
             has_stopped
-                || host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true)
+                || (host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true))
         };
+
         self.hosts.iter().any(has_failed)
             && self
                 .hosts
@@ -187,8 +191,8 @@ impl<'a> ClusterView<'a> {
 
     /// What keeps this particular follower from taking over.
     pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
-        let is_unreported = self.snapshot.is_some() && host.report.is_none()
-            || self.roster.is_some() && host.voter.is_none() && !host.leads;
+        let is_unreported = (self.snapshot.is_some() && host.report.is_none())
+            || (self.roster.is_some() && host.voter.is_none() && !host.leads);
         let unreported = is_unreported.then_some(Blocker::Unreported);
         let too_old = host.unsupported_release().filter(|_| !host.leads);
 
@@ -246,6 +250,7 @@ impl<'a> ClusterView<'a> {
             Some(blocker) => format!(": {blocker}"),
             None => ". See its log, and `ostrakon status`".to_owned(),
         };
+
         format!(
             "the previous host still leads, because {name} did not take over, or has handed back \
             leadership{cause}"
@@ -282,6 +287,7 @@ impl<'a> ClusterView<'a> {
         if let Some(blocker) = self.cluster_blocker().filter(Blocker::blocks_move) {
             return Err(blocker.to_string());
         }
+
         let job = if self.has_service() {
             "run the service"
         } else {
@@ -293,6 +299,7 @@ impl<'a> ClusterView<'a> {
             (None, Some(best)) => best,
             (None, None) => return Err(format!("the leader sees no other host that can {job}")),
         };
+
         match self.host_blocker(host).filter(Blocker::blocks_move) {
             Some(blocker) if !host.leads || matches!(blocker, Blocker::Ineligible(_)) => {
                 Err(format!("{} cannot {job}: {blocker}", self.name_of(host)))
@@ -334,6 +341,7 @@ impl<'a> ClusterView<'a> {
         if named.iter().any(|host| host.role() == Role::Service) {
             named.retain(|host| host.role() == Role::Service);
         }
+
         match named[..] {
             [&host] => Ok(host),
             [] => Err(format!(
