@@ -164,7 +164,7 @@ impl Network {
             })
         };
         let now = clock::now();
-        let mut watch = Sampler {
+        let mut sampler = Sampler {
             own: needs.own.to_canonical(),
             grace: core_duration(needs.grace),
             changes: netlink::changes_of_links_and_addresses()?,
@@ -184,12 +184,12 @@ impl Network {
             ping_at: now,
         };
 
-        let state = Arc::new(Mutex::new(watch.sample()));
+        let state = Arc::new(Mutex::new(sampler.sample()));
         let shared = Arc::downgrade(&state);
         let thread = thread::Builder::new();
         thread
             .name("ostrakon-network".to_owned())
-            .spawn(move || watch.run(&shared, &orders))?;
+            .spawn(move || sampler.run(&shared, &orders))?;
         Ok(Self(state))
     }
 
