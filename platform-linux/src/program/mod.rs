@@ -139,6 +139,7 @@ pub(crate) fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
         .to_string_lossy()
         .parse()
         .unwrap_or(StopSignal::Term.into());
+
     let mode = supervisor::Mode::Service {
         lock: &lock,
         block_devices,
@@ -169,6 +170,7 @@ pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
     if program.components().count() > 1 || program.is_absolute() {
         return Some(program.to_owned()).filter(|path| executable(path));
     }
+
     let search_path = std::env::var_os("PATH")?;
     std::env::split_paths(&search_path)
         .map(|dir| dir.join(program))

@@ -122,6 +122,7 @@ impl RunMonitor {
             kernel::unshare(UnshareFlags::NEWPID)?;
         }
         let mut supervisor = command.spawn()?;
+
         // A thread can start other threads only in its own pid namespace, and `Disks::write_out`
         // needs threads.
         let back = if self.options.namespaces {
@@ -137,11 +138,13 @@ impl RunMonitor {
             supervisor.wait()?;
             return Err(error);
         }
+
         notes::agent_runs(&self.lock, self.options.service.launch.is_open_agent());
         self.note_mounted(&BTreeSet::new());
         if self.may_add_addresses() {
             notes::addresses_before(&self.lock, &before);
         }
+
         (self.emit)(RunnerEvent::Started(supervisor.id(), self.ballot));
         send_command(&self.socket, SupervisorCommand::Start);
         Ok((supervisor, before))
@@ -156,6 +159,7 @@ impl RunMonitor {
         if self.is_purged.load(Ordering::SeqCst) {
             return Ok(self.options.disks.refresh()?);
         }
+
         self.options.disks.purge(&self.options.device)?;
         self.is_purged.store(true, Ordering::SeqCst);
         Ok(())
@@ -277,6 +281,7 @@ impl RunMonitor {
             left: not_stopped,
         } = self.forward_reports(&supervisor);
         notes::agent_runs(&self.lock, not_stopped.is_some());
+
         let devices: Vec<_> = mounted
             .iter()
             .filter_map(|&device| devices::name(device))
@@ -284,6 +289,7 @@ impl RunMonitor {
         if !devices.is_empty() {
             (self.emit)(RunnerEvent::Unmounting(devices.clone()));
         }
+
         // When the first process of a namespace has ended, all others have too, and their mounts
         // are gone.
         let code = supervisor.wait()?.code().and_then(|code| u8::try_from(code).ok());
@@ -323,6 +329,7 @@ impl RunMonitor {
             lock: Some(&self.lock),
             ..Footprint::on(&self.options.device, &self.options.disks, write_time_max)
         };
+
         Ok(match leftovers::prove(&footprint, Occasion::ProgramEnded) {
             Err(left) => End::Left(left.to_string()),
             Ok(()) if code == Some(supervisor::IN_TIME) => End::InTime,

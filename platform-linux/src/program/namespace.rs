@@ -39,6 +39,7 @@ pub(crate) fn are_granted() -> io::Result<bool> {
         kernel::unshare(UnshareFlags::NEWPID)?;
         enter_mount_namespace(false)
     };
+
     // The namespaces are removed when the thread ends.
     let tried = std::thread::Builder::new().spawn(try_all)?.join();
     match tried.expect("it does not panic") {
@@ -61,6 +62,7 @@ pub(super) fn enter_mount_namespace(block_devices: bool) -> io::Result<()> {
     // Later mounts of the host appear here too. Mounts made here are not visible on the host.
     let downstream = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", downstream)?;
+
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     rustix::mount::mount("proc", "/proc", "proc", flags, None)?;
     if !block_devices {
@@ -77,12 +79,14 @@ fn hide_block_devices() -> io::Result<()> {
             rustix::mount::mount_bind(&path, &path)?;
         }
     }
+
     // Also applies to devices that appear later.
     rustix::mount::mount_remount(
         "/dev",
         MountFlags::BIND | MountFlags::NODEV | MountFlags::NOSUID,
         "",
     )?;
+
     // A container may have a disk bind-mounted outside `/dev`. This call needs Linux 5.12.
     if kernel::forbid_devices(c"/").is_ok() {
         for name in HARMLESS.iter().chain(&["pts"]) {
@@ -90,6 +94,7 @@ fn hide_block_devices() -> io::Result<()> {
             let _ = kernel::allow_devices(&CString::new(format!("/dev/{name}"))?);
         }
     }
+
     for capability in TO_MOUNT {
         rustix::thread::remove_capability_from_bounding_set(capability)?;
     }
@@ -113,6 +118,7 @@ pub(super) fn release_devices() -> bool {
         |path: &PathBuf| path.starts_with("/dev") && !NO_DISKS.iter().any(|top| is_below(path, top));
     let mut paths: Vec<_> = paths.filter(matters).collect();
     paths.sort();
+
     let mut has_locked = false;
     paths.iter().rev().all(|path| {
         let mut flags = UnmountFlags::NOFOLLOW;

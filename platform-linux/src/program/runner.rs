@@ -178,12 +178,14 @@ impl Runner {
             let _ = send.send(event);
             wake();
         };
+
         // A systemd unit runs outside the namespaces anyway.
         if !options.namespaces && !matches!(options.service.launch, Launch::Unit(_)) {
             emit(RunnerEvent::Limited(Limit::NoNamespaces));
         } else if !options.block_devices {
             emit(RunnerEvent::Limited(Limit::NoBlockDevices));
         }
+
         Self {
             options,
             process: ProcessSettings::default(),
@@ -217,6 +219,7 @@ impl Runner {
         // The checks of a program that stops are meaningless.
         let counts = |event: &RunnerEvent| !is_stopping || !matches!(event, RunnerEvent::Condition(_));
         let event = self.events.try_iter().find(counts)?;
+
         let failure = match &event {
             RunnerEvent::Ended(ending) => self
                 .handle_exit(now)
@@ -255,6 +258,7 @@ impl Runner {
         if run.stop_by.is_some() || now >= run.deadline.warn_at() {
             return false;
         }
+
         run.stop_by = Some(now);
         self.pause_before_restart(now);
         true
@@ -268,6 +272,7 @@ impl Runner {
         {
             self.restart_pause = RESTART_PAUSE_MIN;
         }
+
         self.restart_at = now + self.restart_pause;
         self.restart_pause = self.restart_pause.times(2).min(RESTART_PAUSE_MAX);
     }
@@ -379,6 +384,7 @@ impl Runner {
     fn start(&mut self, now: Instant, ballot: Ballot, deadline: RunDeadline) -> io::Result<()> {
         let (socket, theirs) = UnixStream::pair()?;
         send_command(&socket, SupervisorCommand::Deadline(deadline));
+
         let stop_signal = self.process.stop_signal(&self.options.service);
         let (program, signal) = self.options.service.command(&self.options.command, stop_signal);
         let mut command = Command::new("/proc/self/exe");
@@ -407,6 +413,7 @@ impl Runner {
             .env("OSTRAKON_TERM", ballot.term.0.to_string())
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
             .process_group(0);
+
         let is_over = Arc::new(AtomicBool::new(false));
         let may_wait_after_kill = Arc::new(AtomicBool::new(false));
         let monitor = RunMonitor {
@@ -425,6 +432,7 @@ impl Runner {
         std::thread::Builder::new()
             .name("ostrakon-program".to_owned())
             .spawn(move || monitor.run(command))?;
+
         self.run = Some(Run {
             ballot,
             socket,

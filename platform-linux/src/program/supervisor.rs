@@ -163,11 +163,13 @@ impl Supervisor {
             rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
             None
         };
+
         let kill_at = Arc::new(AtomicU64::new(Instant::NEVER.0));
         if is_pid_one() {
             let kill_at = Arc::clone(&kill_at);
             std::thread::Builder::new().spawn(move || kill_in_time(&kill_at))?;
         }
+
         Ok(Self {
             command,
             is_for_lock,
@@ -195,12 +197,14 @@ impl Supervisor {
         loop {
             self.read_commands();
             self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
+
             // One child in each round, because the program may create orphans faster than this loop
             // reaps them.
             let child = rustix::process::wait(WaitOptions::NOHANG).ok().flatten();
             let ended = child.is_some_and(|(pid, status)| self.handle_exit(pid, status));
             let now = clock::now();
             let late = now >= self.kill_at();
+
             if ended || late {
                 let killed = late && (ended || self.program.is_some());
                 if killed && self.is_for_lock {
@@ -211,6 +215,7 @@ impl Supervisor {
                 }
                 // A kill without a prior stop request means that nested namespaces were never scanned.
                 self.has_unseen_mounts |= killed && !self.stop_requested && self.mounts.is_some();
+
                 self.kill_all()?;
                 return Ok(if self.mounts.is_some() && !await_closed_devices() {
                     STILL_OPEN
@@ -224,6 +229,7 @@ impl Supervisor {
                     IN_TIME
                 });
             }
+
             if now >= self.deadline.warn_at() {
                 self.request_stop();
             }
@@ -256,6 +262,7 @@ impl Supervisor {
             // Discard dirty data: writing it back could outlast the lease.
             mounts.shut_down()?;
         }
+
         // In a namespace no process can escape. Otherwise new children may appear until the last
         // one is dead.
         let options = if is_pid_one() {
@@ -275,6 +282,7 @@ impl Supervisor {
                 Err(errno) => return Err(errno.into()),
             }
         }
+
         self.report_mounts()?;
         // Only this process sees the network filesystems that the program has mounted.
         if let Some(mounts) = &self.mounts {
@@ -305,6 +313,7 @@ impl Supervisor {
         let holds_lock = self.is_for_lock && self.program.is_some();
         let wait_max = if holds_lock { LOCK_WAIT_MAX } else { WAIT_MAX };
         let timeout = timespec(due.since(now).min(wait_max));
+
         let mut fds = vec![
             PollFd::new(&self.signals, PollFlags::IN),
             PollFd::new(&self.socket, PollFlags::IN),
@@ -314,11 +323,13 @@ impl Supervisor {
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),
         }
+
         let has_mounted = fds.get(2).is_some_and(|table| !table.revents().is_empty());
         drop(fds);
         if has_mounted {
             self.report_mounts()?;
         }
+
         // The signals themselves do not matter, because each round checks the children.
         let _ = (&self.signals).read(&mut [0; 64]);
         Ok(())
@@ -338,6 +349,7 @@ impl Supervisor {
                 }
             }
         }
+
         while let Some(line) = self.lines.next_line() {
             match line.parse() {
                 Ok(command) => self.execute(command),
@@ -416,12 +428,14 @@ impl Supervisor {
             (ProcessSettings::inherited().command(program), Stdio::null())
         };
         command.args(arguments).stdin(input);
+
         let prepared = kernel::disable_io_uring().map_err(|error| {
             io::Error::other(format!(
                 "a sandbox prevents ostrakon from blocking io_uring for the program: {error}"
             ))
         });
         let prepared = prepared.and_then(|()| super::reenter_working_dir().map_err(io::Error::other));
+
         // The program must not inherit the protection from the out-of-memory killer. If it leaked
         // memory, the kernel would kill everything else first.
         let protection = fs::read_to_string(OOM_SCORE).unwrap_or_default();

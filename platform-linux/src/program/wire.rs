@@ -146,6 +146,7 @@ impl FromStr for SupervisorCommand {
         let verb = words.next().unwrap_or_default();
         let numbers: Result<Vec<u64>, _> = words.map(str::parse).collect();
         let numbers = numbers.map_err(|_| unknown())?;
+
         match (verb, numbers[..].as_ref()) {
             ("start", &[]) => Ok(Self::Start),
             ("token", &[token]) => Ok(Self::Token(token)),

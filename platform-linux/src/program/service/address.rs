@@ -86,11 +86,13 @@ impl Address {
     fn renew(&self, announced: bool) -> io::Result<()> {
         let link = Link::named(&self.nic)?;
         self.protect_secondaries(&link)?;
+
         // The host must not choose this address for its own connections. IPv4 chooses the first
         // address of a network. IPv6 avoids an address that is not preferred.
         if self.is_before_address_of_host() {
             self.delete()?;
         }
+
         let preferred = if self.ip.is_ipv4() {
             LIFETIME
         } else {
@@ -138,6 +140,7 @@ impl Address {
         let Some(link) = Link::all()?.into_iter().find(|link| link.name == self.nic) else {
             return Ok(());
         };
+
         match self
             .protect_secondaries(&link)
             .and_then(|()| address::delete(&link, self.ip, self.prefix))
@@ -174,6 +177,7 @@ impl FromStr for Address {
                 carrier_delay: Self::CARRIER_DELAY,
             })
         };
+
         parse().ok_or_else(|| {
             "expected an address with its prefix, and an interface: 10.0.0.100/24@eth0. In a service file: \
              ip = \"10.0.0.100/24\" and nic = \"eth0\""
@@ -205,18 +209,21 @@ impl Renewal {
                 if clock::std_duration(now.since(std::mem::replace(&mut before, now))) >= LIFETIME {
                     continue;
                 }
+
                 for address in &addresses {
                     // Fails if the interface is gone. The host then hands the service over.
                     let _ = address.renew(announcements > 0);
                 }
                 announcements = announcements.saturating_sub(1);
             }
+
             // These are the service's, even if somebody has just made them permanent.
             for address in &addresses {
                 // `Address::remove` tries again, and reports a failure.
                 let _ = address.delete();
             }
         };
+
         let thread = thread::Builder::new().name("ostrakon-address".to_owned());
         Ok(Self(Some((keep_running, thread.spawn(renew)?))))
     }

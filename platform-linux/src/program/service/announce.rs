@@ -50,6 +50,7 @@ pub(super) fn send_to_neighbours(packet: &[u8], group: Ipv6Addr, interface: u32)
     let socket = rustix::net::socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
     sockopt::set_ipv6_multicast_hops(&socket, HOPS)?;
     sockopt::set_ipv6_multicast_loop(&socket, false)?;
+
     let to = SocketAddrV6::new(group, 0, 0, interface);
     rustix::net::sendto(&socket, packet, SendFlags::DONTWAIT, &to)?;
     Ok(socket)

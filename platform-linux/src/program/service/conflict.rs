@@ -38,6 +38,7 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
     if addresses.is_empty() {
         return Ok(());
     }
+
     let mut known: Vec<_> = addresses.iter().map(|address| (address.clone(), false)).collect();
     let mut pause = PAUSE_MIN;
     let search = move || loop {
@@ -57,6 +58,7 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
             }
             *before = conflict.is_some();
         }
+
         thread::sleep(pause);
         pause = PAUSE_MAX.min(pause * 2);
     };
@@ -70,9 +72,11 @@ impl Address {
         let Some(mac) = link.mac else { return Ok(None) };
         // Linux answers on each of its interfaces for the addresses of all.
         let own: Vec<_> = Link::all()?.into_iter().filter_map(|link| link.mac).collect();
+
         let socket = send_probe(self.ip, link.index, mac)?;
         let begun = Instant::now();
         set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_TIME))?;
+
         let mut packet = [0; 128];
         while let Ok(length) = rustix::io::retry_on_intr(|| rustix::io::read(&socket, &mut packet)) {
             if let Some(mac) = claimant(self.ip, &packet[..length]).filter(|mac| !own.contains(mac)) {

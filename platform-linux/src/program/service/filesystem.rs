@@ -97,6 +97,7 @@ impl Filesystem {
     fn mount(&self) -> Result<(), String> {
         let before = self.device_at_mount_point();
         let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
+
         let argv = self.mount_command();
         // The steward limits the time of the whole preparation.
         let mount = helper_command(&argv[0]).args(&argv[1..]).output();
@@ -105,6 +106,7 @@ impl Filesystem {
             let stderr = String::from_utf8_lossy(&mount.stderr);
             return Err(failed(stderr.lines().next().unwrap_or(&mount.status.to_string())));
         }
+
         if self.device_at_mount_point() == before {
             Err(failed("`mount` succeeded, but mounted nothing"))
         } else {
@@ -140,6 +142,7 @@ pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
         .iter()
         .filter_map(|each| devices::block_device(&each.device));
     claims::held(&devices.collect()).map_or(Ok(()), Err)?;
+
     for each in filesystems {
         rescue_journal(&each.device)?;
     }
@@ -156,12 +159,14 @@ pub(super) fn watch(
     if filesystems.is_empty() {
         return Ok(());
     }
+
     let cannot = |error| format!("cannot monitor the filesystems: {error}");
     let table = MountWatch::open().map_err(cannot)?;
     let mounted: Vec<_> = filesystems
         .iter()
         .map(|each| (each.clone(), each.device_at_mount_point()))
         .collect();
+
     let body = move || {
         loop {
             // An interrupted wait only causes an extra check.
@@ -196,6 +201,7 @@ impl FromStr for Filesystem {
         if !device.starts_with('/') {
             return Err(expected.to_owned());
         }
+
         let (kinds, options): (Vec<_>, _) = parts
             .map(str::trim)
             .filter(|option| !option.is_empty())
@@ -211,6 +217,7 @@ impl FromStr for Filesystem {
                  stop; expected a partition or a logical volume"
             ));
         }
+
         Ok(Self {
             device,
             directory: format!("/{directory}"),

@@ -63,6 +63,7 @@ impl Foreground {
                     .or(status.code().map(Ending::Code));
                 return Ok(ending.unwrap_or(FAILURE));
             }
+
             for signal in self.signals.wait().filter(|&signal| signal != SIGCHLD) {
                 self.stop_requested |= signal == SIGTERM;
                 let _ = match Signal::from_named_raw(signal) {
@@ -80,6 +81,7 @@ impl Foreground {
         if !is_of_service(main) {
             return None;
         }
+
         let mut earlier_stop = self.stop_requested.then_some(SIGTERM);
         while !wait_for_end(&process, SIGNAL_INTERVAL).ok()? {
             for signal in self

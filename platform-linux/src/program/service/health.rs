@@ -30,21 +30,25 @@ pub(super) fn watch(service: &Service, notify: Option<&NotifySocket>, errors: &F
         )));
     }
     emit(Condition::Healthy);
+
     let mut failures = 0;
     while service.is_checked() || !service.filesystems.is_empty() || notify.is_some() {
         thread::sleep(service.health.interval);
+
         let before = failures;
         let fall = service.health.fall;
         let mut monitored = errors.latest().and_then(|()| monitor(service));
         if notify.is_some_and(|notify| notify.state().has_failed) {
             monitored = Err("the program has sent WATCHDOG=trigger".to_owned());
         }
+
         let (result, count) = match monitored {
             // These failures are not transient, so one is enough.
             Err(why) => (Err(why), fall),
             Ok(()) => (check(service), before + 1),
         };
         failures = if result.is_ok() { 0 } else { count.min(fall) };
+
         match result {
             Ok(()) if before == 0 => {}
             Ok(()) => emit(Condition::Healthy),

@@ -105,6 +105,7 @@ fn read_journal(device: &str, ext4: &Head) -> Option<Head> {
     if ext4.has(EXTERNAL_JOURNAL) {
         return None;
     }
+
     let block_size = 1024_u64.checked_shl(ext4.number(BLOCK_SHIFT, 4).try_into().ok()?)?;
     let read = |block: u64| Head::read(device, block.checked_mul(block_size)?, OFlags::DIRECT).ok();
     match ext4.first_entry(JOURNAL_BLOCKS) {
@@ -139,12 +140,14 @@ fn rescue(device: &str) -> Result<(), String> {
             None => Ok(()),
         };
     }
+
     // The purge before a start cannot drop every page.
     if real.superblock() != Head::read(device, 0, OFlags::empty())?.superblock() {
         return Err(
             "stop the processes that read it, which keep a stale superblock in the kernel's cache".to_owned(),
         );
     }
+
     if may_lose_journal(device, &real) {
         mark_for_recovery(device).map_err(|why| {
             format!(
@@ -162,6 +165,7 @@ fn mark_for_recovery(device: &str) -> Result<(), String> {
         .args(["-wn", "-R", "feature needs_recovery", device])
         .output()
         .map_err(|error| format!("it cannot be run: {error}"))?;
+
     // `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache.
     if Head::read(device, 0, OFlags::DIRECT)?.needs_recovery() {
         Ok(())

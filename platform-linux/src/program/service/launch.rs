@@ -78,6 +78,7 @@ impl Launch {
     pub(super) fn kill_unit(&self) {
         /// systemd gives up a request after 25 s.
         const REQUEST_TIME: Duration = Duration::from_secs(30);
+
         let Self::Unit(unit) = self else { return };
         for verb in [["stop", "--no-block"], ["kill", "--signal=KILL"]] {
             // The --on-deposed hook stops the unit again, and checks for leftovers.

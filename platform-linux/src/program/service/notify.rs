@@ -58,6 +58,7 @@ impl NotifySocket {
         fs::set_permissions(&path, Permissions::from_mode(0o666))?;
         fs::set_permissions(&dir, Permissions::from_mode(0o711))?;
         program.env("NOTIFY_SOCKET", path);
+
         let notify = Arc::new(Self {
             socket,
             uid,
@@ -70,6 +71,7 @@ impl NotifySocket {
                 reader.state();
             }
         })?;
+
         Ok((notify, dir))
     }
 

@@ -84,6 +84,7 @@ impl Ocf {
         output
             .status
             .ok_or(format!("took longer than {META_DATA_TIME:?}"))?;
+
         let level = self.check_level().parse().unwrap_or(0);
         // Some agents end with an error after they have printed everything.
         Timeouts::parse(&String::from_utf8_lossy(&output.stdout), level)
@@ -168,6 +169,7 @@ impl Timeouts {
         // Some agents print a warning or an empty line first.
         let xml = &meta_data[meta_data.find("<resource-agent").unwrap_or(0)..];
         let document = Document::parse(xml)?;
+
         let applies = |action: &Node<'_, '_>| {
             let depth = action.attribute("depth").and_then(|depth| depth.parse().ok());
             action.has_tag_name("action")
@@ -181,6 +183,7 @@ impl Timeouts {
                 .filter_map(|action| parse_time(action.attribute("timeout")?))
                 .max()
         };
+
         Ok(Self {
             start: longest("start"),
             monitor: longest("monitor"),

@@ -25,10 +25,12 @@ impl Service {
         if !self.launch.is_open_agent() || RuntimeDir::default_dir().has_open_note(volume, Note::Agent) {
             return Ok(());
         }
+
         let action = Action::Monitor(Duration::ZERO);
         let time = self.launch.time(action, self.health.check_time);
         let mut probe = ocf::outside_service(&ocf.command(action, time, &volume.to_string()));
         probe.stdout(Stdio::null()).stderr(Stdio::null());
+
         // An agent may fail without the shared disks, so an error proves nothing.
         if run_within(probe, time, || false).is_ok_and(ocf::is_active) {
             return Err(Problem::new(

@@ -58,6 +58,7 @@ pub(super) fn report(report: &Report) {
 fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u8, String> {
     let signals = Signals::new([SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH]);
     let mut signals = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
+
     let prepared = prepare(service);
     // The signal has also reached `mount`, which then fails.
     if signals.pending().any(|signal| signal == SIGTERM) {
@@ -65,6 +66,7 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
         return Ok(0);
     }
     prepared?;
+
     match service.launch {
         Launch::Exec => run_in_foreground(service, program, signals),
         Launch::Ocf(_) | Launch::Unit(_) => run_by_agent(service, signals),
@@ -87,6 +89,7 @@ fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
         [] => "preparing the service".to_owned(),
         devices => format!("mounting {}", devices.join(", ")),
     };
+
     let watch = move || {
         if ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout) {
             fail(format!(
@@ -105,6 +108,7 @@ fn prepare(service: &Service) -> Result<(), String> {
     let _in_progress = limit_preparation(service)?;
     filesystem::mount_all(service.private_filesystems())?;
     crate::program::reenter_working_dir()?;
+
     let launch = service.launch.clone();
     let mut held = Vec::new();
     if let Launch::Unit(_) = launch {
@@ -114,6 +118,7 @@ fn prepare(service: &Service) -> Result<(), String> {
             .map(Filesystem::hold)
             .collect::<Result<_, _>>()?;
     }
+
     stamp_filesystems(service)?;
     filesystem::watch(&service.filesystems, move |why| {
         // An orderly stop would let the program write to the local disk. The supervisor kills every
@@ -122,6 +127,7 @@ fn prepare(service: &Service) -> Result<(), String> {
         drop(held);
         fail(why)
     })?;
+
     for address in &service.addresses {
         address
             .add()
@@ -129,6 +135,7 @@ fn prepare(service: &Service) -> Result<(), String> {
     }
     conflict::watch(&service.addresses)
         .map_err(|error| format!("cannot create the address monitor thread: {error}"))?;
+
     report(&Report::Prepared);
     Ok(())
 }
@@ -157,6 +164,7 @@ fn run_in_foreground(
         signals.forever().find(|&signal| signal == SIGTERM);
         return Ok(0);
     };
+
     let mut command = User::command(service.user.as_ref(), name)?;
     let uid = service
         .user
@@ -167,12 +175,14 @@ fn run_in_foreground(
     let (notify, _socket_dir) = notify
         .map_err(|error| format!("cannot create NOTIFY_SOCKET: {error}"))?
         .unzip();
+
     let child = command
         .args(program)
         .process_group(0)
         .spawn()
         .map_err(|error| error.to_string())?;
     watch_health(service, notify.clone())?;
+
     let stop_signal = ProcessSettings::inherited().stop_signal(service);
     let ending = Foreground::new(signals, stop_signal.signal()).wait(child, notify.as_deref());
     ending.map(Ending::exit_code).map_err(|error| error.to_string())
@@ -192,9 +202,11 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
         report(&Report::Condition(Condition::Launched));
         watch_health(service, None)
     });
+
     if started.is_ok() && !stop_requested {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
+
     let stopped = check_action(service, Action::Stop, run_action(service, Action::Stop, || false));
     report(&match stopped {
         Err(why) => Report::NotStopped(why),
@@ -203,6 +215,7 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
             Report::NotStopped("the program's start action was killed, and may still take effect".to_owned())
         }
     });
+
     if stop_requested {
         Ok(0)
     } else {

@@ -68,6 +68,7 @@ impl User {
             .stdin(Stdio::null())
             .env_remove(super::SERVICE_VARIABLE)
             .env_remove(super::STAMP_VARIABLE);
+
         if let Some(user) = user {
             // A tool such as setpriv would load the program's LD_PRELOAD while it is still root.
             kernel::as_user(
