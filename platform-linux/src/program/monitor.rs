@@ -117,7 +117,7 @@ impl RunMonitor {
     /// the notes are written, so that another node can account for it if this one dies.
     fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
         let before = Addresses::now()?;
-        let own = File::open("/proc/thread-self/ns/pid")?;
+        let own_namespace = File::open("/proc/thread-self/ns/pid")?;
         if self.options.namespaces {
             kernel::unshare(UnshareFlags::NEWPID)?;
         }
@@ -125,15 +125,15 @@ impl RunMonitor {
 
         // A thread can start other threads only in its own pid namespace, and `Disks::write_out`
         // needs threads.
-        let back = if self.options.namespaces {
-            move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::ProcessID))
+        let reentered = if self.options.namespaces {
+            move_into_link_name_space(own_namespace.as_fd(), Some(LinkNameSpaceType::ProcessID))
         } else {
             Ok(())
         };
-        let known = back
+        let registered = reentered
             .map_err(io::Error::from)
             .and_then(|()| self.lock.add_supervisor(supervisor.id()));
-        if let Err(error) = known {
+        if let Err(error) = registered {
             supervisor.kill()?;
             supervisor.wait()?;
             return Err(error);

@@ -42,12 +42,12 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
     let mut known: Vec<_> = addresses.iter().map(|address| (address.clone(), false)).collect();
     let mut pause = PAUSE_MIN;
     let search = move || loop {
-        for (address, before) in &mut known {
+        for (address, had_conflict) in &mut known {
             // Fails while the interface is down.
             let Ok(conflict) = address.conflicting_mac() else {
                 continue;
             };
-            if conflict.is_some() != *before {
+            if conflict.is_some() != *had_conflict {
                 match &conflict {
                     Some(mac) => log_error(format_args!(
                         "another machine ({mac}) is using {address}, so clients may reach the wrong one. Remove \
@@ -56,7 +56,7 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
                     None => log_error(format_args!("the address conflict for {address} is resolved")),
                 }
             }
-            *before = conflict.is_some();
+            *had_conflict = conflict.is_some();
         }
 
         thread::sleep(pause);

@@ -131,9 +131,9 @@ pub(crate) fn rescue_journal(device: &str) -> Result<(), String> {
 }
 
 fn rescue(device: &str) -> Result<(), String> {
-    let real = Head::read(device, 0, OFlags::DIRECT)?;
-    if !real.has(EXT4) {
-        return match CONTAINERS.iter().find(|(_, signature)| real.has(*signature)) {
+    let on_disk = Head::read(device, 0, OFlags::DIRECT)?;
+    if !on_disk.has(EXT4) {
+        return match CONTAINERS.iter().find(|(_, signature)| on_disk.has(*signature)) {
             Some((name, _)) => Err(format!(
                 "found {name}; expected the device inside it that holds the filesystem"
             )),
@@ -142,13 +142,13 @@ fn rescue(device: &str) -> Result<(), String> {
     }
 
     // The purge before a start cannot drop every page.
-    if real.superblock() != Head::read(device, 0, OFlags::empty())?.superblock() {
+    if on_disk.superblock() != Head::read(device, 0, OFlags::empty())?.superblock() {
         return Err(
             "stop the processes that read it, which keep a stale superblock in the kernel's cache".to_owned(),
         );
     }
 
-    if may_lose_journal(device, &real) {
+    if may_lose_journal(device, &on_disk) {
         mark_for_recovery(device).map_err(|why| {
             format!(
                 "files could be lost, because debugfs cannot save the journal: {why}. If this repeats, see \
