@@ -168,6 +168,7 @@ impl Metrics {
     /// Counts an event under `name`, updates the gauges, and wakes the writer thread.
     pub(crate) fn count(&mut self, event: &HostEvent, name: &'static str) {
         *self.events.entry(name).or_default() += 1;
+
         match event {
             HostEvent::Mount(event) => match event {
                 Event::Connected { server, .. } => {
@@ -208,12 +209,14 @@ impl Metrics {
                 _ => {}
             },
         }
+
         if let Some(service) = &mut self.service {
             service.update(event);
         }
         if let Some(voter) = &mut self.voter {
             voter.update(event);
         }
+
         self.publish();
     }
 
@@ -250,6 +253,7 @@ impl Metrics {
         if labels.is_empty() {
             return text;
         }
+
         if let Some(name) = &self.name {
             text +=
                 "# HELP ostrakon_service_info The name of the service.\n# TYPE ostrakon_service_info gauge\n";
@@ -258,6 +262,7 @@ impl Metrics {
                 format_args!("ostrakon_service_info{{{labels},service=\"{name}\"}} 1"),
             );
         }
+
         let gauges = [
             (
                 "connected",
@@ -294,8 +299,10 @@ impl Metrics {
             );
             line(&mut text, format_args!("ostrakon_{name}{{{labels}}} {value}"));
         }
+
         text.extend(self.voter.iter().map(|voter| voter.impairments(labels)));
         text.extend(self.voter.iter().map(|voter| voter.counters(labels)));
+
         line(
             &mut text,
             format_args!(
@@ -308,6 +315,7 @@ impl Metrics {
                 format_args!("ostrakon_events_total{{{labels},event=\"{event}\"}} {count}"),
             );
         }
+
         line(
             &mut text,
             format_args!(
@@ -320,6 +328,7 @@ impl Metrics {
                 format_args!("ostrakon_errors_total{{{labels},kind=\"{kind}\"}} {count}"),
             );
         }
+
         line(
             &mut text,
             format_args!(
@@ -333,6 +342,7 @@ impl Metrics {
                 format_args!("ostrakon_fences_total{{{labels},result=\"{result}\"}} {count}"),
             );
         }
+
         text
     }
 }
@@ -347,6 +357,7 @@ impl Drop for Metrics {
         if let Some(service) = &mut self.service {
             service.end();
         }
+
         self.publish();
         self.changed = None;
         let _ = self.done.recv_timeout(LAST_WRITE);
@@ -369,11 +380,13 @@ fn write(path: &Path, text: &str) -> std::io::Result<File> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = PathBuf::from(name);
+
     // Always create a new file, or a planted symlink could make root write anywhere.
     match std::fs::remove_file(&new) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let mut file = File::create_new(&new)?;
     // The collector runs as another user, and the umask of a service may be strict.
     file.set_permissions(Permissions::from_mode(0o644))?;

@@ -44,9 +44,11 @@ impl Notify {
     /// Reports an event. `is_ending` says that the process will not mount again.
     pub(crate) fn event(&self, event: &HostEvent, description: &Description, is_ending: bool) {
         use HostEvent::{Mount, Notice as Host};
+
         if self.0.is_none() {
             return;
         }
+
         let text = match event {
             // Every user can read the status, and a fence agent may print a password.
             Host(
@@ -60,6 +62,7 @@ impl Notify {
             _ => &description.text,
         };
         let status = format!("STATUS={} {text}", description.event.replace('_', " "));
+
         let (text, tries) = match event {
             Host(Notice::Silencing(_) | Notice::SetUp(_) | Notice::Host(..) | Notice::Successors(_)) => {
                 return;
@@ -71,6 +74,7 @@ impl Notify {
             Mount(Event::Unmounting) if is_ending => (format!("STOPPING=1\n{status}"), 0),
             _ => (status, 0),
         };
+
         let mut tries = 0..tries;
         while !self.send(&text) && tries.next().is_some() {
             std::thread::sleep(RETRY_PAUSE);

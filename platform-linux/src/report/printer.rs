@@ -53,6 +53,7 @@ impl Printer {
     fn to(mut out: impl Write + Send + 'static) -> std::io::Result<Self> {
         let (lines, waiting) = mpsc::sync_channel::<(String, u64)>(LINES_MAX);
         let (finished, done) = mpsc::channel();
+
         std::thread::Builder::new()
             .name("ostrakon-print".to_owned())
             .spawn(move || {
@@ -71,6 +72,7 @@ impl Printer {
                 }
                 let _ = finished.send(());
             })?;
+
         Ok(Self {
             lines: Some(lines),
             done,

@@ -26,6 +26,7 @@ impl RepeatLimiter {
         if self.0.len() >= TEXTS_MAX {
             self.0.clear();
         }
+
         let window = self.0.entry(text.clone()).or_insert(Window {
             ends_at: now + WINDOW,
             lines: 0,

@@ -73,6 +73,7 @@ impl Reporter {
             Some(narrator) => narrator.restart(rid, volume, server_addr),
             None => self.narrator = Some(Narrator::new(rid, volume, server_addr)),
         }
+
         if let Some(metrics) = &mut self.metrics {
             metrics.begin(rid, volume);
             if server_addr.is_some() {
@@ -97,11 +98,13 @@ impl Reporter {
             }
             return;
         }
+
         let narrator = self
             .narrator
             .as_mut()
             .expect("events come from a mount that has begun");
         let mut description = narrator.describe(event);
+
         let is_ending = self.orders.standing() != Order::Stay;
         self.notify.event(event, &description, is_ending);
         if let (HostEvent::Mount(Event::Unmounting), true, Some(time)) = (event, is_ending, self.stop_time) {
@@ -109,15 +112,18 @@ impl Reporter {
             self.notify
                 .send(&format!("EXTEND_TIMEOUT_USEC={}", (time + STOP_MARGIN).0));
         }
+
         if let Some(metrics) = &mut self.metrics {
             metrics.count(event, description.event);
         }
+
         if let HostEvent::Notice(Notice::Copies(copies)) = event {
             let coarse = Some(copies.coarse());
             if std::mem::replace(&mut self.logged_replicas, coarse.clone()) == coarse {
                 return;
             }
         }
+
         // A change of state is always logged, or the last line could show an outdated one.
         let may_repeat = matches!(
             event,
@@ -126,6 +132,7 @@ impl Reporter {
         if may_repeat && !self.json && !self.repeats.admit(clock::now(), &mut description.text) {
             return;
         }
+
         let at_ms = clock::unix_ms();
         let line = if self.json {
             narrator.json_line(&description, at_ms)

@@ -58,6 +58,7 @@ impl VoterGauges {
                 self.fill.is_some_and(|fill| leads && fill.is_full).into(),
             ),
         ];
+
         if let Some(fill) = self.fill
             && leads
         {
@@ -74,6 +75,7 @@ impl VoterGauges {
                 ),
             ]);
         }
+
         if let Some(copies) = &self.replicas {
             // The alert rules take 0 for no resync.
             let resynced = copies

@@ -16,6 +16,7 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
     if let Some(why) = why {
         return new_description("impaired", json!({ "part": part.name(), "message": why }), why);
     }
+
     let text = match part {
         Part::Link => "the link is up again",
         Part::Address => "the address is assigned again",
@@ -96,6 +97,7 @@ pub(super) fn copies(copies: &Copies) -> Description {
             copies.healed_blocks
         )
     });
+
     let text = format!(
         "{copies}{}{}{}{}",
         (copies.resync_risk.iter())

@@ -105,6 +105,7 @@ impl Narrator {
     pub(crate) fn dated_line(&self, description: &Description, at_ms: u64) -> String {
         /// The end of the year 9999.
         const LAST_MS: u64 = 253_402_300_799_999;
+
         let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(at_ms.min(LAST_MS));
         format!(
             "{} {:<16} {}",
@@ -262,6 +263,7 @@ impl Narrator {
             "victim_term": victim.term.0,
         });
         let mut text = format!("leader {victim}{}", self.names.on_host(victim.rid));
+
         if let Some(attempt) = attempt {
             value["attempt"] = json!(attempt);
             text += &format!(", attempt {attempt}");
@@ -270,6 +272,7 @@ impl Narrator {
             value["how"] = json!(how);
             text += &format!(": {}", how.replace('_', " "));
         }
+
         new_description(event, value, text)
     }
 
@@ -561,6 +564,7 @@ fn describe_report(report: &FenceReport, names: &Names) -> Description {
         Some(how) => format!("leader {victim}: {how}; earlier failures: {failures}"),
         None => format!("leader {victim} is not fenced: {failures}"),
     };
+
     new_description(
         "fence_report",
         json!({

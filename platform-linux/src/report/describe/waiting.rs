@@ -92,10 +92,12 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
                 .to_owned(),
         ),
     };
+
     if waiting.leaving {
         text += ". A second signal forces an immediate exit; the next leader then removes this node from the \
             client table";
     }
+
     let mut description = new_description("waiting", json!({ "for": kind }), text);
     let fields = &mut description.fields;
     fields.insert("seconds".to_owned(), json!(waiting.time.as_millis_ceil() / 1000));
