@@ -68,6 +68,7 @@ impl RuntimeDir {
         if locks.len() <= RECORDS_MAX || check_trusted(&self.volume_dir(volume)).is_err() {
             return;
         }
+
         locks.retain(|lock| is_client(lock));
         locks.sort_by_cached_key(|lock| inspect::metadata(lock).and_then(|file| file.modified()).ok());
         for lock in &locks[..locks.len().saturating_sub(RECORDS_MAX)] {

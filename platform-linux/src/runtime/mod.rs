@@ -110,6 +110,7 @@ impl RuntimeDir {
             let dir = std::env::var_os(variable).filter(|dir| !dir.is_empty());
             dir.map(|dir| Self(dir.into()))
         };
+
         let mut dirs: Vec<_> = named("OSTRAKON_RUNTIME_DIR").into_iter().collect();
         let user = rustix::process::geteuid();
         if user.is_root() {
@@ -146,6 +147,7 @@ impl RuntimeDir {
     pub(crate) fn lock(&self, volume: VolumeId, rid: Rid) -> io::Result<MountLock> {
         let path = self.make_dir(volume)?.join(format!("{rid}.lock"));
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -154,6 +156,7 @@ impl RuntimeDir {
             .map_err(named)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             .map_err(|errno| named(errno.into()))?;
+
         let pid = std::process::id() as i32;
         let started = start_ticks(pid).ok_or_else(|| {
             named(io::Error::other(
@@ -162,6 +165,7 @@ impl RuntimeDir {
         })?;
         let text = format!("{pid}\n{}\n{started}\n{}\n", pid_namespace(), machine::boot_id());
         file.write_all(text.as_bytes()).map_err(named)?;
+
         let own_bytes = text.len() as u64;
         Ok(MountLock {
             path,
@@ -416,6 +420,7 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
         started: started.parse().ok()?,
         is_supervisor: false,
     };
+
     // The kernel does not reuse a pid while a process group with that id exists.
     let is_another = start_ticks(process.pid).is_some_and(|started| started != process.started);
     (!is_another && is_group_alive(process.pid)).then_some(process.pid)
@@ -427,6 +432,7 @@ fn create_private_dir(dir: PathBuf) -> io::Result<PathBuf> {
         let remedy = "set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to";
         io::Error::new(io::ErrorKind::PermissionDenied, format!("{why}; {remedy}"))
     };
+
     // Checks before, so that nothing is made behind another user's link. Checks again after,
     // when nobody can put a link there any more.
     check_trusted(&dir).map_err(refused)?;
@@ -446,6 +452,7 @@ fn check_trusted(path: &Path) -> Result<(), String> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             found => found.map_err(|error| format!("{}: {error}", part.display()))?,
         };
+
         // In a sticky directory such as /tmp, others cannot move or remove our files.
         let shared = meta.mode() & 0o1000 != 0 && part != path;
         let why = if !meta.is_dir() {
@@ -469,6 +476,7 @@ fn probe_lock(path: &Path) -> Found {
     let Ok(mut file) = inspect::open(path) else {
         return Found::Unknown;
     };
+
     // A shared lock, so that two concurrent probes do not mistake each other for the node.
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => match read_holders(&mut file) {
@@ -526,6 +534,7 @@ pub(crate) fn hold_as_supervisor(path: &Path) -> io::Result<()> {
     let file = file.map_err(named)?;
     rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
         .map_err(|errno| named(errno.into()))?;
+
     // Never closed, so that the lock ends with the process.
     std::mem::forget(file);
     Ok(())
@@ -538,10 +547,12 @@ fn read_holders(file: &mut File) -> Option<(Holder, Option<Holder>)> {
     let mut lines = text
         .split_inclusive('\n')
         .filter_map(|line| line.strip_suffix('\n'));
+
     let pid = lines.next()?.parse().ok().filter(|&pid| pid > 0)?;
     let same_namespace = lines.next()? == pid_namespace();
     let started = lines.next()?.parse().ok()?;
     let this_boot = machine::is_this_boot(lines.next()?, file);
+
     let holder = |pid, started, is_supervisor| Holder {
         pid,
         same_namespace,
@@ -561,6 +572,7 @@ fn is_running(process: &Holder) -> bool {
     let Some(pid) = Pid::from_raw(process.pid) else {
         return false;
     };
+
     let ended = match rustix::process::pidfd_open(pid, PidfdFlags::empty()) {
         // Readable when the last thread has ended.
         Ok(pidfd) => {

@@ -97,6 +97,7 @@ pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
     if fs::read_to_string(path).is_ok_and(|earlier| earlier == text) {
         return Ok(());
     }
+
     let mut new = tempfile::NamedTempFile::new_in(path.with_file_name(""))?;
     new.write_all(text.as_bytes())?;
     Ok(new.persist(path).map(drop)?)

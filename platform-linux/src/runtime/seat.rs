@@ -47,6 +47,7 @@ impl RuntimeDir {
             .mode(0o600)
             .open(&path);
         let file = file.map_err(named)?;
+
         let dir = self.clone();
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(SeatLock { file, dir, volume })),
@@ -61,6 +62,7 @@ impl SeatLock {
         let mut bytes = [0; 128];
         let length = self.file.read_at(&mut bytes, 0).unwrap_or(0);
         let text = String::from_utf8_lossy(&bytes[..length]);
+
         let number = |hex| u64::from_str_radix(hex, 16).ok();
         let lives = |rid| matches!(self.dir.look(self.volume, rid), Found::Alive(_));
         match text.split(' ').collect::<Vec<_>>()[..] {
