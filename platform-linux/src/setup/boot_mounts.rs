@@ -29,6 +29,7 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
     if disks.is_empty() || !options.has_workload() {
         return;
     }
+
     let mut about = findings.about(Topic::BootMount);
     for mount in boot_mounts::all(root)
         .into_iter()
@@ -44,6 +45,7 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
                 format!("Run `{}`", shell_line(&["systemctl", "disable", "--now", unit])),
             ),
         };
+
         let is_taken = options
             .filesystems()
             .iter()
@@ -64,6 +66,7 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
             );
         }
     }
+
     about.otherwise("neither /etc/fstab nor a mount unit mounts a data disk");
 }
 
@@ -74,10 +77,12 @@ pub(super) fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
         tag.as_ref()
             .map_or(source.to_owned(), |(tag, value)| device_tag::link(tag, value)),
     );
+
     // Do not access the path: the source of a bind mount may be on a hung network share.
     if !node.starts_with("/dev") {
         return node == disk;
     }
+
     match (root.disk(&node), root.disk(disk), tag) {
         (Some(upper), Some(lower), _) => upper.is_stacked_on(&lower),
         // Without udev there are no symlinks for tags such as UUID=, so read the tag from the disk.

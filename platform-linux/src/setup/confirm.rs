@@ -75,6 +75,7 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
             "The service's user has the same UID on every host.",
         ),
     ];
+
     statements
         .into_iter()
         .filter_map(|(applies, text)| applies.then_some(text))

@@ -60,6 +60,7 @@ impl Options {
         {
             return Ok(Some((volume, Stack::default())));
         }
+
         let (send, opened) = mpsc::channel();
         let path = self.device.clone();
         let test_device = self.test_device.clone();
@@ -73,6 +74,7 @@ impl Options {
                 "Raise the task limit",
             ))
         })?;
+
         let limit = clock::std_duration(self.io_timeout) * OPEN_TIMEOUTS;
         let begun = Instant::now();
         loop {
@@ -112,6 +114,7 @@ impl Setup {
             advice::write_caches(options, stack, &mut findings);
             advice::scheduler(options, volume, &mut findings);
         }
+
         findings.judge(options);
         findings
     }
@@ -166,9 +169,11 @@ fn open_now(
         let why = how_to_format.map_or_else(|| Problem::from(&error), |how| error.advising(how));
         Cause::of(&error).because(why)
     };
+
     let mut device = DeviceFile::open(path, access).map_err(|error| failed(error.into()))?;
     device.set_delay(test_device.io_delay);
     device.set_stall(test_device.io_stall_file);
+
     // A replica is locked exclusively by its voter, so failing to lock one is no error.
     let is_replica = || crate::offline::mirror::identify(&device).is_some();
     let held = device
@@ -188,6 +193,7 @@ fn open_now(
             "Wait until it has finished",
         )));
     }
+
     let stack = match test_device.sysfs {
         Some(directory) => Stack::read(&directory),
         None => device.stack().unwrap_or_default(),
@@ -257,6 +263,7 @@ fn sysfs(options: &Options, findings: &mut Findings) {
             Disks::All => has_disks(),
         }
     };
+
     if is_needed && options.root.entries("/sys/dev/block").is_empty() {
         findings.about(Topic::Sysfs).refuse(
             Cause::Unusable,
@@ -295,28 +302,32 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     let mut about = findings.about(Topic::WriteTime);
     let limit = options.io_timeout;
     let Some(disk) = stack.slower_than(limit) else {
-        if stack.disks.is_empty() || options.is_lease_alone() && stack.unknown_driver().is_some() {
+        if stack.disks.is_empty() || (options.is_lease_alone() && stack.unknown_driver().is_some()) {
             return;
         }
         return about.good("the kernel reports no timeout above --io-timeout-ms for the volume");
     };
+
     let text = format!(
         "{}: {}, but other hosts wait for only --io-timeout-ms ({})",
         disk.name,
         disk.patience(),
         limit.as_millis_ceil()
     );
+
     if options.lacks_fence {
         // With seats, no host waits for another's writes, and this one waits until the kernel finishes
         // its own.
         return;
     }
+
     // A hung write can outlive the lease, unless a watchdog resets the host. A fence agent does not help,
     // because the next leader falls back on the lease if the agent fails.
     if options.is_lease_alone() {
         let text = format!("--fence lease is unsafe on {text}");
         return about.refuse(Cause::Host, text, shorter_writes(stack, disk, limit));
     }
+
     about.warn(
         text,
         "No action is needed if you accept that a hung write gets this host fenced or reset: see \
@@ -391,6 +402,7 @@ fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
             --watchdog, or use a fence agent without a lease"
             .to_owned();
     }
+
     let (settings, needed) = stack.advice(limit);
     let mut text = "Either set:\n".to_owned();
     for setting in settings {

@@ -34,6 +34,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             findings,
         );
     }
+
     if let Some(addr) = options.server_addr {
         let mut about = findings.about(Topic::Port);
         match hold_port(addr) {
@@ -50,6 +51,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             ),
         }
     }
+
     if let Some(path) = &options.watchdog
         && options.test_device.watchdog_timeout.is_none()
     {
@@ -72,6 +74,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             ),
         }
     }
+
     if let Some(path) = options.metrics_file.as_ref().filter(has_directory) {
         check_writable("--metrics-file", path, directory_of(path), findings);
     }
@@ -81,6 +84,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
 pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
     let options = &setup.options;
     let runtime = setup.options.runtime();
+
     // Do not touch a witness, which may be missing or hung.
     let written = match &options.replica {
         Some(replica) => replica.exists().then(|| (replica, may_write(replica))),
@@ -92,6 +96,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             .about(Topic::Volume)
             .refuse(Cause::Host, text, "Run ostrakon as root");
     }
+
     if let Some(program) = &setup.program
         && !runs_here
         && let Err(why) = program.service.probe(volume)
@@ -101,6 +106,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             .on("ocf")
             .refuse_error(Cause::Host, why, "See docs/services.md");
     }
+
     let nearest = runtime.path().ancestors().find(|directory| directory.exists());
     let unwritable = || {
         let directory = nearest?;
@@ -117,6 +123,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             "Set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to",
         );
     }
+
     if !runs_here {
         if options.is_scsi() {
             registration(options, volume, findings);
@@ -134,6 +141,7 @@ fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
             .on("fence")
             .refuse_error(cause, why.after("--fence scsi: "), "Reboot this host")
     };
+
     // Disks that cannot be reserved have their own finding.
     let covered = Covered::find(&options.device, &options.disks()).ok();
     if let Some(covered) = &covered
@@ -141,6 +149,7 @@ fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
     {
         refuse(Cause::Host, why);
     }
+
     let open = runtime
         .open_device(volume)
         .map(|note| Leftover::OpenDevice(OpenDevice::Noted(note)));
@@ -164,6 +173,7 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
         let Some(disk) = options.named_disks.iter().flatten().find(is_mounted) else {
             continue;
         };
+
         let text = format!(
             "--disk {}: this host has mounted it at {}",
             disk.display(),
@@ -184,6 +194,7 @@ fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Find
     let mut about = findings.about(Topic::Files);
     about.on(option);
     let option = format!("{option} {}", path.display());
+
     if path.is_dir() {
         about.refuse(
             Cause::Host,
@@ -192,6 +203,7 @@ fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Find
         );
         return;
     }
+
     match may_write(written) {
         Ok(()) => about.good(format!("{option} is writable")),
         Err(error) => {

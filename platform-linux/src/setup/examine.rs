@@ -39,21 +39,25 @@ impl Setup {
         let mut findings = Findings::default();
         options.lacks_fence = seat::runs_without_fence(&options);
         options.io_timeout = io_timeout::choose(&options);
+
         rules::apply(&options, &mut findings);
         let service = options.service.as_ref();
         let mut program = service.map(|service| service::examine(&options, service, &mut findings));
+
         fence::examine_agents(&options, &mut findings);
         device::examine_data_disks(&options, &mut findings);
         let map = fence::open_map(&options, &mut findings);
         let has_derived_fence_timeout = options.fence_timeout.is_none();
         options.fence_timeout = Some(fence::examine_chain(&options, map.as_ref(), &mut findings));
         fence::examine_reservations(&options, &mut findings);
+
         if let Some(program) = &mut program {
             program.namespaces = service::has_namespaces(&options, &program.service, &mut findings);
         }
         boot_mounts::examine(&options, &mut findings);
         store_cache::examine(&options, &mut findings);
         network::may_ping(&options, &mut findings);
+
         findings.judge(&options);
         let setup = Self {
             hooks: options.hooks(),
@@ -100,6 +104,7 @@ impl Setup {
     pub(crate) fn examine_all(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
         let options = &setup.options;
+
         let format = super::recovery::format_command(options);
         let opened = options.open_advising(
             Access::Read,
@@ -109,6 +114,7 @@ impl Setup {
         let volume = opened.as_ref().ok().and_then(Option::as_ref);
         let id = volume.map_or(ANY_VOLUME, |(volume, _)| volume.state().volume);
         let runs_here = dry_run::runs_here(options, volume.map(|_| id));
+
         dry_run::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
             let remedy = format!(
@@ -129,6 +135,7 @@ impl Setup {
             findings.append(setup.examine_device(volume, stack));
             dry_run::after_volume(&setup, id, runs_here, &mut findings);
         }
+
         network::examine(options, &mut findings);
         match volume {
             Some((volume, _)) if volume.mirror().is_some() => {
@@ -137,10 +144,12 @@ impl Setup {
             Some((volume, _)) => network::examine_shared_disk(options, volume, &mut findings),
             None => {}
         }
+
         let leader = volume.and_then(|(volume, _)| device::leader(volume));
         if volume.is_some() && leader.is_none() {
             advice::address_conflicts(options, &mut findings);
         }
+
         // If the fence map failed to load, agents would contact their default devices.
         let has_map = options.fence_map.is_some() == setup.map.is_some();
         if let Some(config) = setup.fence_config(id, entropy::rid())
@@ -151,6 +160,7 @@ impl Setup {
                 power::is_in_map(options, &config, &leader, &mut findings);
             }
         }
+
         advice::from_settings(options, &mut findings);
         advice::from_probes(&setup, &mut findings);
         findings.judge(options);
@@ -168,6 +178,7 @@ impl Setup {
         device::examine_data_disks(options, &mut findings);
         dry_run::mounted_disks(options, &mut findings);
         advice::tools(options, &mut findings);
+
         let mut disks = options.data_disks();
         disks.retain(|disk| options.root.disk(disk).is_some());
         for disk in &disks {
@@ -182,10 +193,12 @@ impl Setup {
                 );
             }
         }
+
         // The mirror probes its replica and witness itself.
         if options.replica.is_none() {
             self.trial_write.examine(options, &mut findings);
         }
+
         let has_failed_query = leader
             .zip(self.fence_config(ANY_VOLUME, entropy::rid()))
             .is_some_and(|(leader, config)| power::query_leader(options, &config, leader, &mut findings));

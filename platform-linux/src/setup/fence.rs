@@ -71,6 +71,7 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
             "Correct the fence configuration on every host: see docs/fences.md",
         );
     }
+
     let needed = || Duration::from_secs(chain.time_needed().as_secs());
     let time = options.fence_timeout.unwrap_or_else(needed);
     for warning in chain.warnings(clock::std_duration(time)) {
@@ -122,6 +123,7 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
     if !options.is_scsi() {
         return;
     }
+
     // A SCSI command to a hung disk cannot be abandoned, so `check` tries a read first.
     if let Some(limit) = bounded::device_timeout()
         && let Err(error) = (options.data_disks().iter().chain([&options.device]))
@@ -129,6 +131,7 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
     {
         return report_reservations(Err(Problem::from(&error)), findings);
     }
+
     let limit = clock::std_duration(options.io_timeout);
     let volatile = Covered::find(&options.device, &options.disks()).and_then(|covered| {
         covered.check_stalls(limit)?;

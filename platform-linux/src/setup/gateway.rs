@@ -48,6 +48,7 @@ fn access_gap(
     if !may_lead {
         return None;
     }
+
     let addr = options.server_addr?;
     let roster = AdminClient::of(&options.device).query().ok()??.roster?;
     let gap = |is_auth_off: bool| {
@@ -67,6 +68,7 @@ fn examine_access(report: &GatewayFiles, gap: Option<Problem>, about: &mut Topic
         Some(why) => about.no_failover_error(why.clone(), "Correct that file"),
         None => about.good("the gateway is installed, and its configured files are valid"),
     }
+
     for why in report.risk.iter().chain(&report.warnings) {
         about.warn_error(why.clone(), "Correct that file");
     }
@@ -80,6 +82,7 @@ impl GatewaySetup {
             .ok()
             .flatten()
             .map(|(volume, _)| volume);
+
         if volume
             .as_ref()
             .is_some_and(|volume| StoreHead::read(volume).is_none())
@@ -115,6 +118,7 @@ impl GatewaySetup {
                 ),
             }
         }
+
         let layout = volume
             .as_ref()
             .and_then(|volume| StoreHead::read(volume)?.layout());
@@ -126,6 +130,7 @@ impl GatewaySetup {
         for note in &self.notes {
             about.warn_error(note.clone(), "Remove this option");
         }
+
         let runs_here = dry_run::runs_here(options, volume.map(|volume| volume.state().volume));
         for (option, addr) in &self.listeners {
             about.on(option);

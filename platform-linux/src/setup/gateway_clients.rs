@@ -56,6 +56,7 @@ impl GatewayClients {
                 Self::NETWORK_REMEDY,
             );
         }
+
         if self.restricted.is_empty() {
             return;
         }

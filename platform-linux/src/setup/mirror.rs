@@ -41,7 +41,7 @@ const SETTLING_TIME: ostrakon_core::Duration = ostrakon_core::Duration::from_sec
 impl Options {
     /// Whether the device is known to be a witness, without touching it.
     pub(super) fn has_witness(&self) -> bool {
-        self.replica.is_some() || !self.is_voter() && self.runtime().replicas_of(&self.device).is_some()
+        self.replica.is_some() || (!self.is_voter() && self.runtime().replicas_of(&self.device).is_some())
     }
 
     /// Calls `inspect` with the device's path. `None` if that hangs, and is a witness or has a timeout.
@@ -101,6 +101,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     let Some((identity, _)) = volume.mirror() else {
         return false;
     };
+
     match (&options.replica, options.seat) {
         (Some(replica), Some(seat)) => {
             if let Some(directory) = &options.undo_dir {
@@ -117,11 +118,13 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 .and_then(|status_record| status_record.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest)
                 && !volume.shows_split_brain();
+
             let geometry = volume.state().geometry;
             let layout = StoreHead::quick_layout(volume);
             let blocks = geometry
                 .total_blocks()
                 .max(layout.map_or(0, |layout| geometry.reserved.0 + layout.blocks()));
+
             examine_replica(
                 options,
                 replica,
@@ -161,6 +164,7 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
             path.display()
         ));
     }
+
     let undo_dir = options.undo_dir.clone();
     let examine = move |path: &Path| Ok(replica::examine(path, undo_dir.as_deref(), expected)?);
     match disk_probe::with_timeout(path.to_owned(), clock::std_duration(options.io_timeout), examine) {
@@ -180,6 +184,7 @@ fn seat_conflict(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> 
     if last == own {
         return None;
     }
+
     let addr = last?;
     let stream = TcpStream::connect_timeout(&addr, CONNECT_TIME).ok()?;
     // After a disk swap, the last holder of this seat runs with the other one.
@@ -212,6 +217,7 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
         };
         return about.no_failover_error(why, "Restore access to it");
     }
+
     if let Some(Err(error)) = options.inspect_device(may_write) {
         about.no_failover(
             format!("this user cannot write to the witness {path}: {error}"),
@@ -219,6 +225,7 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
         );
     }
     examine_witness_medium(options, &mut about);
+
     match seat_conflict(volume, seat, options.replica_addr()) {
         Some(addr) if seat_conflict(volume, other(seat), options.replica_addr()).is_some() => {
             about.on("seat").refuse(
@@ -274,6 +281,7 @@ pub(super) fn examine_for_check(
     if let (Some(replica), Some(addr)) = (&options.replica, options.replica_addr()) {
         examine_port_and_paths(options, volume, (replica, addr), runs_here, findings);
     }
+
     let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
     let seen = AdminClient::of(volume.device().path()).await_roster(SETTLING_TIME, has_settled);
     match seen.ok().flatten().and_then(|seen| seen.roster) {
@@ -326,6 +334,7 @@ fn examine_port_and_paths(
             .about(Topic::Port)
             .good(format!("this host can listen for the replication link at {addr}")),
     }
+
     if volume.is_witness() {
         examine_separation(options, replica, findings);
     }
@@ -350,6 +359,7 @@ pub(super) fn examine_separation(options: &Options, replica: &Path, findings: &m
 /// Reports the replicas' state from the roster, the leader's list of voters and their health.
 fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) {
     super::network::examine_own_report(roster, own, findings);
+
     let mut about = findings.about(Topic::Copy);
     match roster.leading().and_then(|leader| leader.copies.as_ref()) {
         Some(copies) if copies.count == 2 => about.good(copies),
@@ -362,12 +372,14 @@ fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findi
             "Check again",
         ),
     }
+
     if let Some(risk) = roster
         .leading()
         .and_then(|leader| leader.copies.as_ref()?.resync_risk.as_ref())
     {
         about.warn(risk, "Take a backup");
     }
+
     for voter in roster.voters.values() {
         let host = if Some(voter.addr) == own {
             "this host".to_owned()

@@ -84,6 +84,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         ),
         None => {}
     }
+
     for echo in options.must_reach.iter().filter_map(|&ip| Echo::open(ip).ok()) {
         let ip = echo.to;
         let option = format!("--must-reach {ip}");
@@ -103,18 +104,21 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
 pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: &mut Findings) {
     let mut about = findings.about(Topic::SharedDisk);
     let device = options.device.display();
+
     if let Some(addr) = rival(&options.device, options.server_addr) {
         let why = CloneRecord::Unidentified(addr)
             .problem()
             .after(format_args!("{device}: "));
         return about.refuse_error(Cause::Unusable, why, "");
     }
+
     let state = (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
     if let Some(record) = state.and_then(|state| state.clone_record())
         && !volume.state().server_addr.is_some_and(sends_challenge)
     {
         return about.no_failover_error(record.problem(), "");
     }
+
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
         // Without a leader on another host there is no proof: a host sees its own writes on a clone too.
@@ -139,6 +143,7 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
             );
         };
     };
+
     let client = AdminClient::of(&options.device);
     let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a clone");
     let reply = client.query();
@@ -171,6 +176,7 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
         ),
         Err(why) => about.warn(format!("the leader cannot be queried: {why}"), "Check again"),
     }
+
     if let Some(roster) = reply.ok().flatten().and_then(|reply| reply.roster) {
         examine_own_report(&roster, options.server_addr, findings);
         super::fence::compare_running_timeout(options, &roster, findings);

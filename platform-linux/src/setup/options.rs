@@ -257,6 +257,7 @@ impl Options {
             elected = Some(format!("{} && {start}", own(elected)));
             deposed = Some(format!("{stop} && {}", own(deposed)));
         }
+
         HookCommands {
             elected,
             deposed,
@@ -279,6 +280,7 @@ impl Options {
             fence_time_max: self.fence_time().max(local_wait),
             ..VoterConfig::fencing(addr, self.fence_param.unwrap_or_default())
         });
+
         Config {
             host: machine::host_id(),
             boot: machine::boot_id(),

@@ -30,10 +30,12 @@ pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut 
     if config.agents.iter().all(|agent| agent.check().is_err()) {
         return;
     }
+
     let chain = config.chain();
     let mut about = findings.about(Topic::FenceStatus);
     // With a lease, another host takes over without an agent.
     let needs_agent = options.lease().is_none();
+
     let own = chain.check_host(config.volume, &config.own, config.time_max);
     if let Some(line) = own.missing_line {
         let text = "--fence-map has no entry for this host, so other hosts cannot fence it";
@@ -45,6 +47,7 @@ pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut 
         );
     }
     evaluate(&mut about, &own.statuses, Known::ThisHost, needs_agent);
+
     // A map that cannot be read was refused when it was opened.
     let all = chain
         .status_of_all(config.volume, config.time_max)
@@ -56,6 +59,7 @@ pub(super) fn query_all(options: &Options, config: &FenceConfig, findings: &mut 
     for status in all.into_iter().filter(|status| !own_names.contains(&status.host)) {
         others.entry(status.host.clone()).or_default().push(status);
     }
+
     // A plug that another host publishes is known only when that host leads.
     let map_has_plugs = options.fence_param.is_none();
     if others.is_empty() && config.map.is_some() && map_has_plugs {
@@ -119,6 +123,7 @@ pub(super) fn is_in_map(
     if config.agents.is_empty() || options.lease().is_some() || leader.addr.ip() == config.own.addr.ip() {
         return false;
     }
+
     let report = |why| {
         let text = format!("this host cannot fence the leader at {}: {why}", leader.addr);
         findings.about(Topic::FenceStatus).no_failover(text, CORRECT_MAP);
@@ -188,6 +193,7 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
                 about.identify_as(format_args!("{agent} fails for {host}"));
             }
         }
+
         if let Some(Slowness::Certain(text) | Slowness::Possible(text)) = slowness {
             add_problem(about, needs_agent && all_fail, text, RAISE_TIMEOUT);
             about.identify_as(format_args!("{agent} is slow for {host}"));

@@ -61,6 +61,7 @@ pub(crate) fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Vol
         )
     };
     let (identity, seat) = identity_and_seat(volume);
+
     (paths.iter().flatten())
         .filter_map(|path| witness::open(path, witness::TIMEOUT).ok())
         .filter(|replica| {
@@ -92,6 +93,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
     let volumes = || std::iter::once(volume).chain(&others);
     let local: Vec<LocalReplica<'_>> = volumes().filter_map(LocalReplica::of).collect();
     let view = volume.witness_view().unwrap_or_default();
+
     if view.shows_split_brain() || local.iter().any(|replica| replica.is_split(&view)) {
         return Some(split_brain::advice(volume.device().path(), &view, &local));
     } else if let Some(why) = volumes().find_map(Volume::inconsistency) {
@@ -99,6 +101,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
             "Start the voter of the other host. Warning: {why}"
         )));
     }
+
     let is_current = |replica: &&LocalReplica<'_>| {
         view.is_current(
             replica.label.seat.unwrap_or(SeatNumber::One),
@@ -113,6 +116,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
     let can_confirm = |id: Option<WitnessId>, own: &CopyLabel| {
         id.is_some_and(|id| view.can_confirm(id, own.seat.unwrap_or(SeatNumber::One), &own.head))
     };
+
     Some(match (label, own) {
         (Label::Copy(label), _) => match volume.unreadable_witness() {
             Some(path) => printable(format!(

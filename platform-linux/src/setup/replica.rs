@@ -43,15 +43,17 @@ pub(super) fn examine(
         is_only_current,
     } = expected;
     let content = Content::of(replica, Some(identity.volume)).map_err(|error| error.to_string())?;
+
     let mut findings = Findings::default();
     let location = Location::of(replica);
     let mut about = findings.about(Topic::Copy);
     let path = replica.display();
     let directory = location.directory();
+
     let is_missing = content == Content::Missing;
     let is_new = content.is_vacant();
     if is_missing
-        && (!directory.is_dir() || directory.starts_with("/dev") && !directory.starts_with("/dev/shm"))
+        && (!directory.is_dir() || (directory.starts_with("/dev") && !directory.starts_with("/dev/shm")))
     {
         about.on("copy").refuse(
             Cause::Host,
@@ -92,6 +94,7 @@ pub(super) fn examine(
             "Make its directory writable for this user",
         );
     }
+
     examine_storage(replica, undo_dir, expected, &mut about);
     if let Some(why) = Volume::open(replica, Access::Read)
         .ok()
@@ -99,6 +102,7 @@ pub(super) fn examine(
     {
         about.no_failover_error(why, "Let the resync finish");
     }
+
     about.otherwise(if is_new {
         format!("{path} is {}, and a resync will fill it", content.description())
     } else {
@@ -123,6 +127,7 @@ pub(super) fn examine_storage(
     let location = Location::of(replica);
     let path: Display<'_> = replica.display();
     let directory = location.directory();
+
     if directory.is_dir() && location.require_configured_mount().is_err() {
         about.no_failover(
             format!("the replica {path} is below a mount point that is not mounted, so the next mount will hide it"),
@@ -147,6 +152,7 @@ pub(super) fn examine_storage(
              and the other host has the only copy until then",
         );
     }
+
     if directory.is_dir() {
         let storage = UndoStorage::of(replica, identity, seat, undo_dir);
         examine_undo_storage(&storage, undo_dir, blocks * BLOCK_BYTES as u64, about);

@@ -43,6 +43,7 @@ impl ReplicatedVolume {
             initial_blocks: self.blocks,
             is_only_current: false,
         };
+
         replica::examine_storage(
             path,
             options.undo_dir.as_deref(),
@@ -79,6 +80,7 @@ impl Setup {
             &mut findings,
         );
         boot_mounts::examine_without_reads(options, &mut findings);
+
         if let Some(volume) = replicated {
             volume.examine(options, &mut findings);
         } else {
@@ -90,8 +92,10 @@ impl Setup {
             advice::write_caches(options, &stack, &mut findings);
             device::unbounded_writes(options, &stack, &mut findings);
         }
+
         advice::risks(options, &mut findings);
         service::late_devices(options, &mut findings);
+
         let time_max = options
             .fence_timeout
             .map_or(std::time::Duration::MAX, crate::clock::std_duration);

@@ -25,6 +25,7 @@ pub(super) fn apply(options: &Options, findings: &mut Findings) {
         findings,
         all_hold: true,
     };
+
     rules.seats();
     if let Some(service) = &options.service {
         rules.launch(service);
@@ -34,6 +35,7 @@ pub(super) fn apply(options: &Options, findings: &mut Findings) {
     rules.hooks();
     rules.voter();
     rules.lease();
+
     if rules.all_hold {
         findings.about(Topic::Options).good("the options are consistent");
     }
@@ -104,6 +106,7 @@ impl Rules<'_> {
              can lead",
             "With a service file, set server-addr in NAME.host.toml", );
         }
+
         self.refuse_if(
             "fence",
             options.is_scsi() && service.launch != Launch::Exec,
@@ -152,6 +155,7 @@ impl Rules<'_> {
             "--fence, --fence-param and --disk do not apply to a volume with seats, which uses no fencing",
             "Use either these options or --seat",
         );
+
         let is_usable = |addr: SocketAddr| {
             addr.port() > 0 && !addr.ip().is_unspecified() && Some(addr) != options.server_addr
         };
@@ -177,6 +181,7 @@ impl Rules<'_> {
         if !options.is_scsi() {
             return;
         }
+
         self.refuse_if(
             "fence",
             options.fences.len() > 1,
@@ -240,6 +245,7 @@ impl Rules<'_> {
              --fence lease for hosts without either. `ostrakon mount --help` explains what each covers. A \
              volume from `format --no-fence` needs --seat instead. For a plain client, omit --server-addr",
         );
+
         if let Some(addr) = options.server_addr {
             self.refuse_if(
                 "server-addr",

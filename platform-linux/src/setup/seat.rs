@@ -16,12 +16,12 @@ pub(super) fn runs_without_fence(options: &Options) -> bool {
     let has_seats = |(volume, _): (Volume, _)| volume.state().geometry.has_seats();
     let may_only_vote = options.is_voter() && options.fences.is_empty();
     options.seat.is_some()
-        || may_only_vote
+        || (may_only_vote
             && options
                 .open(Access::Read, || true)
                 .ok()
                 .flatten()
-                .is_some_and(has_seats)
+                .is_some_and(has_seats))
 }
 
 /// Refuses a voter whose options are for the other kind of volume, and a seat of another host.
@@ -49,6 +49,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         }
         _ => {}
     }
+
     let Some((seat, holder)) = options.seat() else {
         const ONLY_VOTES: &str = "this voter has no seat, so it can vote but cannot become leader";
         match Seats::owners(volume) {
@@ -69,6 +70,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         }
         return;
     };
+
     let owners = Seats::owners(volume);
     let recorded = owners
         .as_ref()
@@ -127,6 +129,7 @@ fn refusal(
         "power off the old host, and run `{}` here",
         seat_command(options, seat, holder)
     );
+
     match (owners[index], owners[1 - index]) {
         (owner, _) if owner.name_of(holder).is_some() => None,
         (_, owner) if owner.name_of(holder).is_some() => Some((

@@ -19,12 +19,14 @@ pub(super) fn examine(
     filesystems(options, has_leftovers, findings);
     late_devices(options, findings);
     addresses(&service.parts, findings);
+
     let user = service.user.as_deref().and_then(|name| user(name, findings));
     let user = match &service.group {
         Some(name) => group(user, name, findings),
         None => user,
     };
     program(options, service, has_leftovers, findings);
+
     ProgramOptions {
         command: service.command.clone(),
         on_exit: service.on_exit,
@@ -68,6 +70,7 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
                 }
             }
         }
+
         let mut about = findings.about(Topic::MountPoint);
         let directory = &filesystem.directory;
         match filesystem.check_directory(&all[..index]) {
@@ -210,6 +213,7 @@ pub(super) fn has_namespaces(options: &Options, service: &Service, findings: &mu
 pub(crate) fn report_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
     const LACK: &str = "this user is not permitted to create namespaces";
     const AS_ROOT: &str = "Run ostrakon as root, and PROGRAM with --user";
+
     let mut about = findings.about(Topic::Namespaces);
     match granted {
         Ok(true) => about.good("the program gets its own namespaces"),

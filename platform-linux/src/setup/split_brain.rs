@@ -54,6 +54,7 @@ fn describe_contents(replica: &Volume) -> String {
     if is_corrupt && replica.inconsistency().is_none() {
         return "which is corrupt (`kv verify` lists what it lacks)".to_owned();
     }
+
     let position = (replica.histories().own).map_or_else(|| replica.log_position(), |own| own.position);
     format!("at revision {}", position.revision)
 }
@@ -68,6 +69,7 @@ pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<
             (None, Some(history)) => format!("at revision {}", history.position.revision),
             (None, None) => "whose last revision is shown by `status` on its host".to_owned(),
         };
+
         let ip = view
             .status_record(seat)
             .map(|status_record| status_record.addr.ip())
@@ -86,10 +88,12 @@ pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<
             (None, Some(ip)) => (String::new(), format!("the host {ip}")),
             (None, None) => (String::new(), format!("the host of seat {seat}")),
         };
+
         printable(format!(
             "To keep replica {seat}, {revision}, run on {host}: `ostrakon mirror promote {paths}--accept-loss`"
         ))
     };
+
     let [one, two] = SeatNumber::ALL.map(choice);
     format!("\n  {one}\n  {two}")
 }

@@ -39,6 +39,7 @@ impl TrialWrite {
         if !options.device.exists() {
             return about.no_failover(format!("{path} no longer exists"), FIND_DISK);
         }
+
         let trial = self.clone();
         let own = options.clone();
         let limit = clock::std_duration(options.io_timeout);
@@ -63,11 +64,13 @@ impl TrialWrite {
                 Volume::on(device)?
             }
         };
+
         if is_free_block(&volume.state().geometry, BLOCK) {
             let mut block = AlignedBuffer::blocks(1);
             volume.device().read_at(BLOCK, block.bytes_mut())?;
             volume.device().write_at(BLOCK, block.bytes(), false)?;
         }
+
         *open = Some(volume);
         Ok(())
     }

@@ -42,6 +42,7 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
         }
         Err(why) => return refuse(&why, "On a host without systemd, specify PROGRAM instead"),
     };
+
     let is_enabled = shown.value("UnitFileState").starts_with("enabled");
     let quoted = shell_line(&[unit]);
     if is_enabled {
@@ -57,6 +58,7 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
             &format!("Unless ostrakon has started it, run `systemctl stop {quoted}`"),
         );
     }
+
     let all_starters = units(&shown, &STARTERS);
     for starter in all_starters.split_whitespace().collect::<BTreeSet<_>>() {
         if !is_enabled && may_run(&options.root, starter) {
@@ -70,6 +72,7 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
             );
         }
     }
+
     about.otherwise(format!(
         "{unit} is disabled, and stopping it ends all its processes"
     ));
@@ -99,6 +102,7 @@ fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {
             "Specify the service unit that writes to the shared disk",
         );
     }
+
     let parts = units(shown, &["ConsistsOf", "PropagatesStopTo"]);
     if !parts.is_empty() {
         refuse(
@@ -167,6 +171,7 @@ pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
         .map(rescue)
         .chain(filesystems.iter().map(mount))
         .map(|command| format!("{limit} {command}"));
+
     let unmounts = filesystems.iter().rev().map(|filesystem| {
         let directory = shell_line(&[&filesystem.directory]);
         // Killing the users of the filesystem does less harm than the fence that would follow.
@@ -175,6 +180,7 @@ pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
         let is_gone = format!("{{ findmnt -M {directory} >/dev/null; [ $? = 1 ]; }}");
         format!("{{ umount {directory} 2>/dev/null || {is_gone} || {by_force}; }}")
     });
+
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
     // Stop the unit first: if it was started by hand, it has files open underneath the mount points.
     let elected = all(shell_line(&["systemctl", "stop", "--", unit]), mounts.collect());

@@ -26,7 +26,7 @@ fn is_retried(mount: &BootMount) -> bool {
             .parse()
             .is_ok_and(|minutes: u64| minutes >= RETRY_SECONDS_MIN / 60)
     });
-    mount.is_automount || mount.is_automatic && NFS.contains(&&*mount.kind) && waits && retries
+    mount.is_automount || (mount.is_automatic && NFS.contains(&&*mount.kind) && waits && retries)
 }
 
 /// Checks the network filesystem that holds the witness or the image file.
@@ -38,6 +38,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
     let is_above = |directory: &Path| {
         directory.parent().is_some() && (path.starts_with(directory) || options.device.starts_with(directory))
     };
+
     let mut configured = boot_mounts::with_manual_shares(root);
     configured.retain(|mount| is_above(&mount.directory));
     for mount in configured.iter().filter(|mount| is_share(&mount.kind)) {
@@ -51,6 +52,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
             ));
             continue;
         }
+
         let change = match &mount.origin {
             Origin::Line(line) if !mount.is_automatic => {
                 format!("Remove noauto from line {line} of /etc/fstab")
@@ -69,10 +71,12 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
             format!("{change}: see docs/storage.md#nfs"),
         );
     }
+
     // A container gets its mounts from outside.
     if !root.has("/run/systemd/system") || root.has("/run/systemd/container") {
         return;
     }
+
     let mounted = root.mounts();
     let mut above = mounted.iter().filter(|mount| is_above(&mount.path));
     if !above.clone().any(|mount| mount.kind == "autofs")
@@ -97,6 +101,7 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
         let node = shell_line(&["iscsiadm", "--mode", "node", "--targetname", target]);
         format!("Run `{node} --op update --name {name} --value {value}`")
     };
+
     let mut startups = records
         .values("node.startup")
         .chain(records.values("node.conn[0].startup"));
@@ -106,6 +111,7 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
             update("node.startup", "automatic"),
         );
     }
+
     let least = |key: &'static str| records.values(key).flat_map(str::parse::<u64>).min();
     let attempt = least("node.conn[0].timeo.login_timeout").unwrap_or(LOGIN_SECONDS_DEFAULT);
     match least(LOGIN_RETRIES).map(|retries| retries.saturating_mul(attempt)) {

@@ -28,6 +28,7 @@ pub(in crate::setup) fn examine(options: &Options, findings: &mut Findings) {
         };
         let node = disk.to_string_lossy();
         let signature = Signature::of(&head);
+
         let mut about = findings.about(Topic::Activation);
         if device
             .text("dm/uuid")
@@ -41,6 +42,7 @@ pub(in crate::setup) fn examine(options: &Options, findings: &mut Findings) {
             _ if device.has("md") => raid(root, &node, &mut about),
             _ => {}
         }
+
         let mut about = findings.about(Topic::Content);
         if let Signature::Ext4(features) = &signature {
             ext4(options, &node, features, &mut about);
@@ -87,6 +89,7 @@ pub(in crate::setup) fn mountable(
             ),
         );
     }
+
     let Some(found) = signature.types().first() else {
         return;
     };
@@ -116,6 +119,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
     } else {
         "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
     };
+
     let is_set = |key, value: &str| {
         options
             .root
@@ -135,6 +139,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
             remedy,
         );
     }
+
     for (is_on, feature) in [(features.fast_commit, "fast_commit"), (features.mmp, "mmp")] {
         if is_on {
             about.risk(
@@ -146,6 +151,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
             );
         }
     }
+
     let is_rescued =
         options.filesystems().iter().any(|each| each.device == node) || calls(options, "rescue-journal");
     if calls(options, "mount") && !is_rescued {
@@ -158,6 +164,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
             ),
         );
     }
+
     if let Some(tool) = ["e2fsck", "fsck.ext4", "fsck"]
         .into_iter()
         .find(|tool| calls(options, tool))
@@ -168,6 +175,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
             "Remove that command, and let the kernel replay the journal",
         );
     }
+
     if options.root.program("debugfs").is_none() {
         about.risk(
             format!("debugfs is missing, so the journal of {node} cannot be rescued"),
@@ -202,6 +210,7 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings
         node,
     ];
     let answer = root.query("lvm", &arguments).unwrap_or_default();
+
     let remedy = |group| {
         let command = shell_line(&["vgchange", "--setautoactivation", "n", group]);
         format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")

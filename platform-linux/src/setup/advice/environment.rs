@@ -13,6 +13,7 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::FenceAgent);
     let outlives =
         options.unit().is_some() || service.is_some_and(|service| service.parts.launch.is_open_agent());
+
     for agent in options.agents() {
         if agent.is_kill() && !options.is_on_image() {
             // No other host can have a loop device.
@@ -28,6 +29,7 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
             );
         }
     }
+
     if let Some(client) = service.and_then(|service| rules::daemon_client(&service.command)) {
         findings.about(Topic::Program).hazard(
             Hazard::DaemonClient,
@@ -47,6 +49,7 @@ pub(super) fn privileges(setup: &Setup, findings: &mut Findings) {
             "Run ostrakon as root, and PROGRAM with --user",
         );
     }
+
     if let Some(why) = options.disks().blind_spot()
         && options.has_workload()
     {
@@ -59,6 +62,7 @@ pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
     if options.filesystems().is_empty() {
         return;
     }
+
     let lacks = |tool| options.root.program(tool).is_none();
     let mut about = findings.about(Topic::Program);
     if lacks("mount") {
@@ -67,6 +71,7 @@ pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
             "Install the package mount",
         );
     }
+
     for (tool, package) in [("findmnt", "util-linux"), ("fuser", "psmisc")] {
         if options.unit().is_some() && lacks(tool) {
             about.risk(
@@ -86,6 +91,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
         ("--on-deposed", &options.on_deposed),
         ("--on-connected", &options.on_connected),
     ];
+
     for (option, line) in hooks
         .into_iter()
         .chain(service.map(|service| ("--check", &service.parts.health.check)))
@@ -103,6 +109,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
             .filesystems()
             .iter()
             .any(|shared| first.starts_with(&shared.directory));
+
         if is_path && !is_shared && crate::program::find_program(first.as_ref()).is_none() {
             // A hook or a unit may mount it from a data disk.
             let may_appear = options.named_disks.iter().flatten().next().is_some();
@@ -130,6 +137,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
             "Specify a command, or remove the option",
         );
     }
+
     let Launch::Ocf(ocf) = &service.parts.launch else {
         return;
     };
@@ -143,6 +151,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
             );
         }
     };
+
     for (option, given, advised) in [
         ("--ready-timeout-ms", ocf.timeouts.start, advised.start),
         ("--check-timeout-ms", ocf.timeouts.monitor, advised.monitor),
@@ -179,6 +188,7 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
     if !options.has_workload() {
         return;
     }
+
     let table = options.root.mounts();
     let mut about = findings.about(Topic::Shares);
     let mut shares = mounted::shares_in(&table);
@@ -188,6 +198,7 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
             .iter()
             .any(|hidden| share.starts_with(hidden))
     });
+
     for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
         let path = share.path.display();
         let hide = format!(
@@ -216,6 +227,7 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
             );
         }
     }
+
     about.otherwise("stopping the service does not depend on a network filesystem");
 }
 

@@ -46,6 +46,7 @@ pub(super) fn network(options: &Options, findings: &mut Findings) {
     if addr.ip().is_loopback() && options.is_on_image() {
         return;
     }
+
     if addr.ip().is_loopback() {
         about.on("server-addr").warn(
             format!("--server-addr {addr}: no other host can reach this address"),
@@ -70,6 +71,7 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
             "Run `systemd-machine-id-setup`",
         );
     }
+
     if let Some(sandbox) = root.boot_id_faker() {
         about.hazard(
             Hazard::FakeBootId,
@@ -116,6 +118,7 @@ pub(super) fn hypervisor(root: &Root) -> Option<String> {
             .ok()
             .map(|answer| answer.0);
     }
+
     let has_flag = root
         .text("/proc/cpuinfo")
         .split_whitespace()
@@ -128,6 +131,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     let Some(kind) = hypervisor(&options.root) else {
         return about.good("this host shows no sign of a hypervisor");
     };
+
     let examples = match &*kind {
         "kvm" | "qemu" => ", such as fence_virsh or fence_pve",
         "vmware" => ", such as fence_vmware_rest",
@@ -138,6 +142,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     };
     let this = format!("this host is a virtual machine ({kind})");
     let agent = format!("the hypervisor's fence agent{examples}");
+
     if options.lease().is_some() {
         about.on_value("fence", "lease").hazard(
             Hazard::VirtualMachine,
@@ -145,6 +150,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
             format!("Replace the lease with {agent}"),
         );
     }
+
     let is_on_fabric = |disk: &BlockDevice| !longest_stall(disk).is_zero();
     if options.is_scsi() && super::bottom_disks(options).iter().any(is_on_fabric) {
         about.on("fence").hazard(
@@ -163,6 +169,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
             format!("Log in with iSCSI from inside the guest, or use {agent}"),
         );
     }
+
     let is_for_hardware = |each: &&FenceAgent| {
         IPMI_AGENTS
             .iter()
@@ -178,6 +185,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
             format!("Unless the BMC is virtual too, use {agent}"),
         );
     }
+
     about.otherwise(if options.lacks_fence {
         format!("{this}, and seats do not rely on its clock")
     } else {
@@ -231,6 +239,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
         name if name.is_empty() || name == "watchdog" => "watchdog0".to_owned(),
         name => name,
     };
+
     let shown = root
         .query(
             "systemctl",
@@ -254,6 +263,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
              `systemctl daemon-reexec`",
         );
     }
+
     if name(path) == "watchdog" && root.has("/sys/module/ipmi_watchdog") {
         // Every other driver registers a numbered device too.
         about.hazard_if(
@@ -266,6 +276,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
             "Use another watchdog, such as /dev/watchdog0",
         );
     }
+
     if root.text(format!("/sys/class/watchdog/{}/identity", device(path))) == "Software Watchdog" {
         about.hazard(
             Hazard::WeakWatchdog,
@@ -283,6 +294,7 @@ pub(super) fn name_service(setup: &Setup, findings: &mut Findings) {
         .lines()
         .flat_map(|line| line.split('#').take(1))
         .flat_map(str::split_whitespace);
+
     for device in Chain::new(&agents, setup.map.as_ref()).devices() {
         let is_address = device.contains(':') || device.parse::<Ipv4Addr>().is_ok();
         if !is_address && !known.clone().any(|name| name.eq_ignore_ascii_case(&device)) {
@@ -299,6 +311,7 @@ pub(super) fn passwords(options: &Options, findings: &mut Findings) {
     let Some(agent) = agents.iter().find(|agent| IPMI_AGENTS.contains(&agent.name())) else {
         return;
     };
+
     let hiding = ["1", "2", "noaccess", "invisible", "ptraceable"].map(|how| format!("hidepid={how}"));
     if !options
         .root

@@ -108,12 +108,14 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
                 "Repair the path before you move or stop the service",
             );
         }
+
         if options.has_workload() && disk.attribute_is("queue/iostats", "0") {
             about.risk(
                 format!("I/O statistics are disabled for {name}, so ostrakon cannot detect in-flight writes"),
                 format!("Run `echo 1 >/sys/block/{name}/queue/iostats`"),
             );
         }
+
         // With reservations, `setup::fence` already reports this as fatal.
         if !options.is_scsi()
             && let Err(why) = check_stall(disk, clock::std_duration(options.io_timeout))
@@ -127,10 +129,12 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
                 why.remedy.as_deref().unwrap_or("See docs/storage.md"),
             );
         }
+
         if let Some(session) = disk.iscsi_session() {
             iscsi(options, disk, &session, &mut about);
         }
     }
+
     if !disks.is_empty() {
         about.otherwise("no storage path is down, and none reports a timeout that allows delayed writes");
     }
@@ -141,6 +145,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     let name = disk.name();
     let limit = timeout_secs(options);
     let drop_time = io_timeout::drop_time(disk);
+
     if options.io_timeout < io_timeout::least(disk) {
         about.on("io-timeout-ms").hazard_if(
             !options.lacks_fence,
@@ -152,6 +157,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
             format!("Set `io-timeout = \"{}s\"` or more on all hosts", drop_time + 1),
         );
     }
+
     if (disk.text("device/vendor")).is_some_and(|vendor| vendor.starts_with("SCST")) {
         about.hazard_if(
             options.replica.is_none(),
@@ -160,9 +166,11 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
             "Use another target: see docs/storage.md#lost-paths",
         );
     }
+
     if disk.multipath_above().is_none() {
         return;
     }
+
     // With a watchdog, io-timeout must also outlast a path failover.
     let least = if options.watchdog.is_some() {
         drop_time + 1
@@ -182,6 +190,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
             ),
         );
     }
+
     if let Some(time) = recovery.filter(|&time| options.watchdog.is_some() && time >= limit) {
         about.warn(
             format!("a path failover takes more than {time} s, so the loss of {name} can reset this host"),
@@ -189,6 +198,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
              docs/storage.md#lost-paths",
         );
     }
+
     let retries = root
         .entries(disk.sysfs_dir().join("device/scsi_disk"))
         .into_iter()
@@ -213,6 +223,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
     let sessions = bottom_disks(options)
         .into_iter()
         .filter_map(|disk| disk.iscsi_session());
+
     for target in sessions
         .map(|session| root.text(session.join("targetname")))
         .collect::<BTreeSet<_>>()
@@ -220,6 +231,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
         let node = ["--mode", "node", "--targetname", &target];
         let records = root.query("iscsiadm", &node).unwrap_or_default();
         super::boot_order::login(&target, &records, &mut about);
+
         let remedy = format!(
             "Run `iscsiadm {} --op update --name {TIME_TO_WAIT} --value {limit}`, and log in again",
             shell_line(&node)

@@ -60,6 +60,7 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
         .any(|vendor| text("device/vendor").starts_with(vendor))
         || text("device/model").starts_with("QEMU")
         || ["vd", "xvd"].iter().any(|start| name.starts_with(start));
+
     if is_virtual {
         AT_THE_HYPERVISOR.to_owned()
     } else if name.starts_with("loop") {
@@ -82,6 +83,7 @@ pub(in crate::setup) fn scheduler(options: &Options, volume: &Volume, findings: 
     if StoreHead::read(volume).is_none() {
         return;
     }
+
     let mut about = findings.about(Topic::Scheduler);
     let mut disks = below(options, [options.device.clone()]);
     disks.extend(options.root.disk(&options.device).map(|disk| disk.whole_disk()));

@@ -26,6 +26,7 @@ impl Credentials {
             properties.list(setting).map(find).collect()
         };
         let capability = |name: String| CapabilitySet::from_name(name.to_uppercase().strip_prefix("CAP_")?);
+
         Ok(Self {
             group: groups("Group")?.pop().unwrap_or(Gid::ROOT),
             supplementary_groups: groups("SupplementaryGroups")?,
@@ -57,6 +58,7 @@ impl Credentials {
             thread::set_thread_groups(&self.supplementary_groups)?;
         }
         thread::set_thread_res_gid(self.group, self.group, self.group)?;
+
         let mut sets = thread::capabilities(None)?;
         sets.effective &= self.capabilities;
         sets.permitted &= self.capabilities;

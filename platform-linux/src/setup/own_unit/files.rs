@@ -107,6 +107,7 @@ impl NeededFile {
             let is_denied = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
             (resolve_blocking(target).path, is_denied)
         };
+
         witness::call(
             &std::path::absolute(&self.path).unwrap_or_default(),
             PROBE_TIMEOUT,
@@ -144,6 +145,7 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
     };
     let runtime = variable("OSTRAKON_RUNTIME_DIR").unwrap_or("/run".as_ref());
     let state = variable("OSTRAKON_STATE_DIR").unwrap_or("/var/lib".as_ref());
+
     let mut needs = vec![NeededFile::new(
         "the lock directory",
         &runtime.join("ostrakon"),
@@ -159,6 +161,7 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
                 .optional("this host's saved cluster state is lost at reboot"),
         );
     }
+
     // The undo file of a block device is in the state directory.
     if let Some(replica) = options.replica.as_ref().and_then(|path| resolve(path))
         && (!replica.path.starts_with("/dev") || replica.path.starts_with("/dev/shm"))
@@ -184,5 +187,6 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
             NeededFile::new("--undo-dir", &directory.join("undo"), FileUsage::Create).optional(NO_UNDO_FILE),
         );
     }
+
     needs
 }

@@ -120,6 +120,7 @@ impl OwnUnit {
         for obstacle in &self.problems {
             obstacle.report(Cause::Options, &mut about);
         }
+
         let unchecked = format!("the file permissions of {name} were not checked");
         if let Some(setting) = UNPREDICTABLE
             .iter()
@@ -140,6 +141,7 @@ impl OwnUnit {
                 );
             }
         };
+
         let mounts = Mounts::of(&self.properties);
         for (setting, path) in &mounts.missing {
             about.refuse(
@@ -155,10 +157,12 @@ impl OwnUnit {
                 },
             );
         }
+
         needs.extend(files::named_by(options));
         if self.is_installed {
             needs.extend(files::created_by(options, variables));
         }
+
         let is_root = rustix::process::geteuid().is_root()
             && ["", "root", "0"].contains(&self.properties.value("User"));
         let mut reassigned = self.managed_directories();
@@ -188,6 +192,7 @@ impl OwnUnit {
             }
             obstacles
         };
+
         let Some(obstacles) = is_root.then(|| credentials.run(find_problems)).flatten() else {
             return about.warn(
                 unchecked,
@@ -222,6 +227,7 @@ impl OwnUnit {
                 is_fatal: is_fatal && need.loss.is_none(),
             })
         };
+
         let Some((real, is_denied)) = need.probe() else {
             return problem(
                 Problem::new(
@@ -231,6 +237,7 @@ impl OwnUnit {
                 false,
             );
         };
+
         if mounts.visibility(&real) == Visibility::Replaced {
             return problem(
                 Problem::new(
@@ -256,6 +263,7 @@ impl OwnUnit {
             );
             return problem(why, true);
         }
+
         // Files beside an uninstalled configuration belong to a manual test, which has no sandbox.
         if !self.is_installed
             && self
@@ -274,6 +282,7 @@ impl OwnUnit {
                 false,
             );
         }
+
         problem(self.path_problem(need, &real, mounts)?, self.is_installed)
     }
 
@@ -285,6 +294,7 @@ impl OwnUnit {
                 "Specify an absolute path",
             ));
         }
+
         // A symbolic link must be visible too.
         let visibility = match mounts.visibility(&need.path) {
             hidden @ (Visibility::Private(_) | Visibility::Empty(_) | Visibility::Inaccessible(_)) => hidden,
@@ -325,6 +335,7 @@ fn dry_run_start(options: &Options) -> Result<(), Failure> {
             "Allow CAP_NET_BIND_SERVICE with `systemctl edit`",
         )));
     }
+
     let (setup, mut findings) = Setup::examine(options.clone());
     if options.replica.is_none()
         && let Some((volume, stack)) = options.open(crate::disk::Access::Read, || true)?

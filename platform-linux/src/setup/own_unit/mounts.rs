@@ -62,6 +62,7 @@ impl Mounts {
             missing: Vec::new(),
         };
         mounts.add_protections(properties);
+
         let managed = managed_directories(properties);
         for entry in properties.list("TemporaryFileSystem") {
             let (path, options) = entry.split_once(':').unwrap_or((&entry, ""));
@@ -73,6 +74,7 @@ impl Mounts {
             mounts.add(&[path], kind("TemporaryFileSystem="));
         }
         mounts.add(&managed, Visibility::Writable);
+
         // The bind mounts come first: only they can bring a path back into an empty directory.
         for (setting, visibility) in [
             ("BindPaths", Visibility::Writable),
@@ -109,12 +111,14 @@ impl Mounts {
             "yes" => self.add(&["/usr", "/boot", "/efi"], Visibility::Protected),
             _ => {}
         }
+
         match properties.value("ProtectHome") {
             "read-only" => self.add(&HOMES, Visibility::Protected),
             "tmpfs" => self.add(&HOMES, Visibility::Empty("ProtectHome=")),
             "yes" => self.add(&HOMES, Visibility::Inaccessible("ProtectHome=")),
             _ => {}
         }
+
         if properties.is_on("PrivateTmp") {
             self.add(&["/tmp", "/var/tmp"], Visibility::Private("PrivateTmp="));
         }
@@ -137,6 +141,7 @@ impl Mounts {
             }
             _ => (Path::new(paths), Path::new(paths)),
         };
+
         let is_missing = resolve(source).is_some_and(|found: Resolved| !found.exists)
             && !managed.iter().any(|directory| directory.starts_with(source));
         let is_hidden = matches!(
@@ -146,6 +151,7 @@ impl Mounts {
         if is_hidden && !setting.starts_with("Bind") {
             return;
         }
+
         if !is_missing {
             self.add(
                 &[target],
