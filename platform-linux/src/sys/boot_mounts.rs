@@ -67,6 +67,7 @@ pub(crate) fn all(root: &Root) -> Vec<BootMount> {
 pub(crate) fn with_manual_shares(root: &Root) -> Vec<BootMount> {
     let table = root.text("/etc/fstab");
     let lines = table.lines().zip(1..).filter_map(from_fstab_line);
+
     let is_list = |directory: &PathBuf| {
         directory
             .extension()
@@ -74,6 +75,7 @@ pub(crate) fn with_manual_shares(root: &Root) -> Vec<BootMount> {
     };
     let lists = root.entries("/etc/systemd/system").into_iter().filter(is_list);
     let units = lists.flat_map(|list| root.entries(list));
+
     lines
         .chain(units.filter_map(|link| from_unit(root, link)))
         .collect()
@@ -84,6 +86,7 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
     let source = fields.next().filter(|first| !first.starts_with('#'))?;
     let directory = fields.next()?;
     let [kind, list] = [(); 2].map(|()| fields.next().unwrap_or_default());
+
     let mut options = list.split(',');
     // With these options, systemd ignores `noauto`.
     let pulls = [
@@ -95,6 +98,7 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
         .clone()
         .any(|option| pulls.iter().any(|name| option.starts_with(name)));
     let is_auto = options.rfind(|option| ["auto", "noauto"].contains(option)) != Some("noauto");
+
     (is_auto || is_pulled || is_share(kind)).then(|| BootMount {
         is_automatic: is_auto || is_pulled,
         source: unescape(source.as_bytes()).to_string_lossy().into_owned(),

@@ -25,11 +25,13 @@ pub(crate) fn resolve(name: &str) -> Result<String, String> {
     let Some((tag, value)) = split(name) else {
         return Ok(name.to_owned());
     };
+
     let link = link(tag, &value);
     // Only udev knows which of several paths to one disk is the right one.
     if Path::new(UDEV).exists() || Path::new(&link).exists() {
         return Ok(link);
     }
+
     let mut blkid = Command::new("blkid");
     blkid.args([
         "-c",
@@ -43,6 +45,7 @@ pub(crate) fn resolve(name: &str) -> Result<String, String> {
         .ok()
         .filter(child::Output::is_success);
     let found = found.map(|output| output.stdout).unwrap_or_default();
+
     match String::from_utf8_lossy(&found).lines().collect::<Vec<_>>()[..] {
         [] => Ok(link),
         [device] => Ok(device.to_owned()),

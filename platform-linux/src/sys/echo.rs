@@ -42,6 +42,7 @@ impl Echo {
             Ok(socket) => (socket, false),
             Err(_) => (open(SocketType::RAW)?, true),
         };
+
         Ok(Self {
             to,
             socket,
@@ -64,6 +65,7 @@ impl Echo {
         // For IPv6, the kernel overwrites this checksum.
         let sum = checksum(&packet);
         packet[2..4].copy_from_slice(&sum.to_be_bytes());
+
         let _ = rustix::net::sendto(
             &self.socket,
             &packet,
@@ -80,6 +82,7 @@ impl Echo {
             let Ok((length, _)) = rustix::net::recv(&self.socket, &mut packet, RecvFlags::empty()) else {
                 break;
             };
+
             let start = if self.has_ip_header {
                 4 * usize::from(packet[0] & 0xf)
             } else {

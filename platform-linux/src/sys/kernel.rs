@@ -144,6 +144,7 @@ pub(crate) fn disable_io_uring() -> io::Result<()> {
         jf,
         k,
     };
+
     // The x32 ABI sets this bit in system call numbers.
     const X32: u32 = 0x4000_0000;
     let mut steps = [
@@ -168,6 +169,7 @@ pub(crate) fn disable_io_uring() -> io::Result<()> {
         len: steps.len() as u16,
         filter: steps.as_mut_ptr(),
     };
+
     // Service sandboxes often allow prctl(2), but not seccomp(2).
     // SAFETY: the kernel copies the filter, whose instructions outlive the call.
     let set =
@@ -184,6 +186,7 @@ pub(crate) fn disable_io_uring() -> io::Result<()> {
         // Skip the probe below, for which a sandbox may kill the process.
         return refused;
     }
+
     // The missing filter is harmless if io_uring is unavailable anyway.
     // SAFETY: with a null parameter pointer, the kernel reads and writes nothing.
     let asked = unsafe { libc::syscall(libc::SYS_io_uring_setup, 0, std::ptr::null::<u8>()) };
@@ -306,6 +309,7 @@ fn arp_socket(interface: u32) -> io::Result<(OwnedFd, SocketAddrAny)> {
         SocketFlags::CLOEXEC,
         None,
     )?;
+
     let to = libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
         sll_protocol: (libc::ETH_P_ARP as u16).to_be(),
@@ -333,6 +337,7 @@ pub(crate) struct Sender {
 pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io::Result<(usize, Sender)> {
     #[repr(C)]
     struct Control(libc::cmsghdr, libc::ucred);
+
     let mut part = libc::iovec {
         iov_base: bytes.as_mut_ptr().cast(),
         iov_len: bytes.len(),
@@ -343,9 +348,11 @@ pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io
     message.msg_iovlen = 1;
     message.msg_control = (&raw mut control).cast();
     message.msg_controllen = size_of::<Control>() as _;
+
     // SAFETY: the call writes only to the two buffers, which have these lengths and outlive it.
     let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
     let length = usize::try_from(length).map_err(|_| io::Error::last_os_error())?;
+
     let pid = if control.0.cmsg_type == libc::SCM_CREDENTIALS {
         Pid::from_raw(control.1.pid)
     } else {
@@ -436,6 +443,7 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
         .map(|field| field.parse().unwrap_or(0))
         .collect();
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
+
     // SAFETY: brk(0) changes nothing, and returns the current break.
     let heap_end = unsafe { libc::syscall(libc::SYS_brk, 0_usize) } as usize as u64;
     let layout = MemoryLayout {
@@ -449,6 +457,7 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
         auxiliary_size: 0,
         executable: -1,
     };
+
     let size = size_of::<MemoryLayout>();
     // SAFETY: the call reads the struct, which lives until it returns. It only changes what the
     // kernel reports to others, because the heap end is the current one.

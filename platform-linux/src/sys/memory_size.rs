@@ -9,6 +9,7 @@ pub(crate) fn usable_bytes(root: &Root) -> Option<u64> {
     let info = root.text("/proc/meminfo");
     let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let total_kib: u64 = total.split_whitespace().next()?.parse().ok()?;
+
     let mut bytes = total_kib << 10;
     for line in root.text("/proc/self/cgroup").lines() {
         let (mount, files, group) = match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
@@ -17,6 +18,7 @@ pub(crate) fn usable_bytes(root: &Root) -> Option<u64> {
             Some(("memory", group)) => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..], group),
             _ => continue,
         };
+
         for group in Path::new(group).ancestors() {
             for file in files {
                 let limit = root.text(Path::new(mount).join(group).join(file));

@@ -90,6 +90,7 @@ pub(crate) fn mounted_anywhere() -> BTreeSet<Device> {
     let mut devices = BTreeSet::new();
     let mut first_mounts = BTreeSet::new();
     let user = inspect::read_link("/proc/self/ns/user").ok();
+
     for process in entries("/proc".as_ref()) {
         let namespace = |kind| inspect::read_link(process.join("ns").join(kind)).ok();
         // The link is unreadable in a sandbox, after the process has exited, or if the entry is no process.

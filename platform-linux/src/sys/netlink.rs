@@ -96,6 +96,7 @@ impl Link {
             .next()?;
         let settings = IPV4_SETTINGS.into_iter().try_fold(attributes, find_attribute);
         let promotes = settings.and_then(|all| u32_at(all, 4 * usize::from(PROMOTE_SECONDARIES - 1)));
+
         Some(Self {
             index: u32_at(message, 4)?,
             name: String::from_utf8_lossy(name).into_owned(),
@@ -111,6 +112,7 @@ impl Link {
         if self.promotes_secondaries {
             return Ok(());
         }
+
         let on = attribute(PROMOTE_SECONDARIES, &1_u32.to_ne_bytes());
         let nested = IPV4_SETTINGS
             .iter()
@@ -177,6 +179,7 @@ pub(crate) fn change(kind: u16, flags: u16, body: &[u8]) -> Result<(), Errno> {
 fn exchange(protocol: Option<Protocol>, kind: u16, flags: u16, body: &[u8]) -> Result<Replies, Errno> {
     let socket = open(protocol)?;
     rustix::net::send(&socket, &message(kind, flags, body), SendFlags::empty())?;
+
     let mut bytes = vec![0; 64 * 1024];
     let mut replies = Vec::new();
     loop {
@@ -207,6 +210,7 @@ fn parse_replies(mut rest: &[u8], replies: &mut Replies) -> Result<bool, Errno> 
         if u16_at(rest, 6).is_some_and(|flags| flags & INTERRUPTED != 0) {
             return Err(Errno::INTR);
         }
+
         // A dump that fails half-way has its error in the last message.
         match (u16_at(rest, 4), u32_at(body, 0).map(u32::cast_signed)) {
             (Some(DONE | ERROR), Some(error @ ..0)) => return Err(Errno::from_raw_os_error(-error)),

@@ -59,6 +59,7 @@ fn enlarge_if_full(output: BorrowedFd<'_>) {
     if is_writable(output) {
         return;
     }
+
     if let Ok(bytes @ ..BUFFER_BYTES_MAX) = pipe::fcntl_getpipe_size(output) {
         let _ = pipe::fcntl_setpipe_size(output, 2 * bytes);
     } else if let Ok(bytes @ ..BUFFER_BYTES_MAX) = sockopt::socket_send_buffer_size(output) {

@@ -118,6 +118,7 @@ impl Root {
         if let Some(number) = devices::block_device(&node) {
             return Some(Sysfs::at(self.path("/sys")).device(number));
         }
+
         // Only root can create device nodes, so tests use a regular file with the kernel's device name.
         match node.file_name() {
             Some(name) if self.0.parent().is_some() => self.disk_named(name),
@@ -152,6 +153,7 @@ impl Root {
         command.args(arguments).env("LC_ALL", "C");
         let output = child::run(command, "", COMMAND_TIMEOUT)
             .map_err(|error| format!("{name} cannot be run: {error}"))?;
+
         match output.status {
             Some(status) if status.success() => Ok(CommandOutput(
                 String::from_utf8_lossy(&output.stdout).trim().to_owned(),

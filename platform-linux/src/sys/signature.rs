@@ -47,6 +47,7 @@ impl Signature {
                 .first_chunk()
                 .map_or(0, |&bytes| u64::from(u32::from_le_bytes(bytes)))
         };
+
         if has(0, &RAID_MAGIC) || has(RAID_1_2, &RAID_MAGIC) {
             Self::Raid
         } else if has(512, b"LABELONE") {

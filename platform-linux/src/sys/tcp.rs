@@ -95,6 +95,7 @@ impl Connection {
                 u16::from_be_bytes(*message.get(port..)?.first_chunk()?),
             ))
         };
+
         Some(Self {
             local: end(4, 8)?,
             peer: end(6, 24)?,
@@ -114,6 +115,7 @@ impl Connection {
             Some(ipproto::TCP),
         )?;
         rustix::net::bind(&socket, &SocketAddr::new(from, 0))?;
+
         let ports = [self.local.port(), self.peer.port()].map(u16::to_be_bytes);
         let segment = |sum: u16| {
             [
@@ -126,6 +128,7 @@ impl Connection {
             .concat()
         };
         let segment = segment(checksum(from, to, &segment(0)));
+
         rustix::net::sendto(&socket, &segment, SendFlags::DONTWAIT, &SocketAddr::new(to, 0))?;
         Ok(())
     }

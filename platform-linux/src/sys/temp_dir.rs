@@ -12,6 +12,7 @@ pub(crate) fn select() {
     if std::env::var_os("TMPDIR").is_some_and(|named| !named.is_empty()) {
         return;
     }
+
     let state = machine::state_dir().join("ostrakon");
     let candidates: [&Path; 4] = ["/tmp".as_ref(), "/var/tmp".as_ref(), &state, "/dev/shm".as_ref()];
     let is_writable = |path: &&Path| rustix::fs::access(*path, Access::WRITE_OK | Access::EXEC_OK).is_ok();
