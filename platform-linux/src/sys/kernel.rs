@@ -177,21 +177,21 @@ pub(crate) fn disable_io_uring() -> io::Result<()> {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         };
-    let refused = set().or_else(|_| {
+    let installed = set().or_else(|_| {
         // Without CAP_SYS_ADMIN, the kernel accepts a filter only with `no_new_privs`.
         rustix::thread::set_no_new_privs(true)?;
         set()
     });
-    if refused.is_ok() {
+    if installed.is_ok() {
         // Skip the probe below, for which a sandbox may kill the process.
-        return refused;
+        return installed;
     }
 
     // The missing filter is harmless if io_uring is unavailable anyway.
     // SAFETY: with a null parameter pointer, the kernel reads and writes nothing.
-    let asked = unsafe { libc::syscall(libc::SYS_io_uring_setup, 0, std::ptr::null::<u8>()) };
-    let is_there = asked >= 0 || io::Error::last_os_error().raw_os_error() != Some(libc::ENOSYS);
-    if is_there { refused } else { Ok(()) }
+    let probe = unsafe { libc::syscall(libc::SYS_io_uring_setup, 0, std::ptr::null::<u8>()) };
+    let is_there = probe >= 0 || io::Error::last_os_error().raw_os_error() != Some(libc::ENOSYS);
+    if is_there { installed } else { Ok(()) }
 }
 
 /// Moves this thread to new namespaces. A new pid namespace holds the processes that the thread
