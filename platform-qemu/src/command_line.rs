@@ -118,15 +118,18 @@ impl Settings {
             if key.contains('.') {
                 continue;
             }
+
             let parsed = match key {
                 "lease-ms" => ms(value).map(|ms| lease = ms),
                 _ => settings.set(key, value),
             };
             parsed.map_err(|expected| BadArgument { word, expected })?;
         }
+
         if let FenceMode::Lease(time) = &mut settings.fence {
             *time = lease;
         }
+
         // The watchdog needs lease mode, and a timeout no longer than the lease. A successor waits for
         // both: see `apply_settings` in `main.rs`.
         let is_watchdog_valid = matches!(settings.fence, FenceMode::Lease(time) if settings.watchdog.is_none_or(|timeout| timeout <= time));

@@ -52,6 +52,7 @@ pub(crate) fn run(
             }
             None => {}
         }
+
         // `poll_disk` fills the buffer before we know which driver to use, hence the scratch copy.
         if let Some((side, request)) = test.poll_disk(clock.now(), scratch) {
             let disk = &mut sides[usize::from(side == Side::There)];
@@ -62,9 +63,11 @@ pub(crate) fn run(
             disk.submit(clock.now(), request);
             requests += 1;
         }
+
         for disk in &mut sides {
             disk.complete(&clock, |id, outcome| test.handle_disk(clock.now(), id, outcome));
         }
+
         let due = sides.iter().filter_map(Disk::next_deadline).min();
         if due.is_some() {
             interrupts::sleep_until(&clock, due);

@@ -77,6 +77,7 @@ impl Control {
         FIFO.write8(0x07);
         MODEM.write8(0x0b);
         INTERRUPTS.write8(RX_INTERRUPT);
+
         Self {
             incoming: String::new(),
             overlong: false,
@@ -93,6 +94,7 @@ impl Control {
             self.dropped += 1;
             return;
         }
+
         for byte in line.bytes().chain([b'\n']) {
             let queued = self.outgoing.push_back(byte);
             assert!(queued.is_ok(), "there was room for the whole line");
@@ -110,6 +112,7 @@ impl Control {
                 PORT.write8(byte);
             }
         }
+
         let tx_interrupt = if self.outgoing.is_empty() { 0 } else { TX_INTERRUPT };
         INTERRUPTS.write8(RX_INTERRUPT | tx_interrupt);
     }
@@ -128,12 +131,14 @@ impl Control {
     pub(crate) fn next_command(&mut self) -> Option<Command> {
         // Reading this address (IIR) rearms the port's interrupt.
         FIFO.read8();
+
         while STATUS.read8() & RECEIVED != 0 {
             let byte = PORT.read8();
             if byte != b'\n' {
                 self.overlong |= self.incoming.push(char::from(byte)).is_err();
                 continue;
             }
+
             let line = core::mem::take(&mut self.incoming);
             if core::mem::replace(&mut self.overlong, false) {
                 warning!("control: line longer than {} bytes", LINE_BYTES);

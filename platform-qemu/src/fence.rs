@@ -54,6 +54,7 @@ impl Fencer {
             info!("fence: {} was an earlier boot of this machine", victim.ballot);
             return Some(FenceOutcome::Drained);
         }
+
         self.pending.retain(|pending| pending.victim != victim.ballot);
         let pending = Pending {
             victim: victim.ballot,
@@ -62,6 +63,7 @@ impl Fencer {
         if self.pending.push(pending).is_err() {
             return Some(FenceOutcome::Failed);
         }
+
         control.write_line(format_args!(
             "fence {} {} {} {}",
             victim.ballot.term, victim.ballot.rid, victim.addr, request.attempt

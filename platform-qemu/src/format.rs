@@ -23,8 +23,10 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
     let disk = slot.and_then(|slot| VirtIOBlk::<IdentityMapped, _>::new(slot).ok());
     let mut disk = disk.ok_or_else(|| missing_device("disk"))?;
     disk.disable_interrupts();
+
     let geometry = Geometry::plan(disk.capacity() / SECTORS_PER_BLOCK, host::CLIENTS as u32);
     let geometry = geometry.map_err(|_| missing_device("disk large enough for a volume"))?;
+
     // Require zeros in the blocks before the quorum region, to detect an existing volume. Its leader
     // would keep running alongside the new one.
     let mut block = [0; BLOCK_BYTES];
@@ -38,9 +40,11 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
             return Err(Exit::NoDevice);
         }
     }
+
     let id = VolumeId(crate::random_bytes(entropy)?);
     let key = VolumeKey(crate::random_bytes(entropy)?);
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
+
     // Every write is durable when it completes, because the kit's `Plain` transport disables write caching.
     let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS_PER_BLOCK) as usize, block);
     let written = match store::plan(geometry.reserved_blocks) {
@@ -59,6 +63,7 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
         error!("cannot write the new volume: {}", why);
         return Err(Exit::DiskLost);
     }
+
     info!("formatted a volume with a quorum of {}", quorum_count);
     Ok(Exit::Left)
 }

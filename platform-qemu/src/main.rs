@@ -68,6 +68,7 @@ extern "C" fn kernel_main(start_info: *const u8) -> ! {
     interrupts::start();
     let clock = Clock::calibrate();
     crate::log::set_clock(clock);
+
     // SAFETY: the boot code passes on the loader's pointer. So far, only the image and its stack
     // were written to.
     let line = unsafe { start_info::command_line(start_info) };
@@ -90,10 +91,12 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
         store::BYTES / 1024,
         boot::STACK_BYTES / 1024
     );
+
     // SAFETY: these are the board's virtio slots. They stay mapped, and are scanned only here, once.
     let mut devices = unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) };
     let entropy = devices.rng.take().and_then(Entropy::start);
     let mut entropy = entropy.ok_or_else(|| missing_device("source of entropy"))?;
+
     if let Some(first) = settings.conformance {
         let seed = u64::from_le_bytes(random_bytes(&mut entropy)?);
         return conformance::run(clock, devices, first, seed, settings.write_time_max);
@@ -101,6 +104,7 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
     if let Some(quorum_count) = settings.format {
         return format::run(devices.disk, quorum_count, &mut entropy);
     }
+
     let boot = BootId(random_bytes(&mut entropy)?);
     let machine = assemble(clock, &settings, boot, devices, entropy)?;
     host::run(machine, &settings, |config| {
@@ -124,6 +128,7 @@ fn assemble(
     )
     .map_err(report)?;
     info!("disk of {} blocks", disk.blocks());
+
     let nic = devices
         .net
         .and_then(Nic::start)
@@ -134,6 +139,7 @@ fn assemble(
         .net
         .network(nic, clock.now(), seed, sockets)
         .map_err(report)?;
+
     // From here on, the watchdog resets the machine if the main loop hangs.
     let watchdog = settings
         .watchdog
@@ -176,6 +182,7 @@ fn apply_settings(config: &mut Config, settings: &Settings, boot: BootId) {
     config.recovery_time = settings.recovery_time;
     // The store needs the faster checksum, and this machine has enough memory for its table.
     config.checksum = checksum::portable;
+
     if let Some(voter) = &mut config.voter {
         (voter.can_fence, voter.lease) = match settings.fence {
             FenceMode::Line => (true, None),

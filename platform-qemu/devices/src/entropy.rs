@@ -24,6 +24,7 @@ impl Entropy {
                 _ => return false,
             }
         }
+
         // No other code acknowledges this device's interrupts.
         self.0.ack_interrupt();
         true

@@ -45,6 +45,7 @@ impl Nic {
     pub fn start((transport, link): (Slot, LinkStatus)) -> Option<Self> {
         let mut raw = Raw::new(transport).ok()?;
         raw.enable_interrupts();
+
         let mut nic = Self {
             raw,
             link,
@@ -53,6 +54,7 @@ impl Nic {
             outgoing: OUTGOING.fill_each(|| Frame([0; FRAME_BYTES])),
             tx_in_flight: [None; FRAMES],
         };
+
         for index in 0..FRAMES {
             nic.post_rx_buffer(index);
         }
@@ -84,6 +86,7 @@ impl Nic {
             let token = self.raw.poll_receive()?;
             let index = self.rx_in_flight.iter().position(|&lent| lent == Some(token))?;
             self.rx_in_flight[index] = None;
+
             // SAFETY: the frame that this token was given for.
             match unsafe { self.raw.receive_complete(token, &mut self.incoming[index].0) } {
                 Ok((header, length)) if header + length <= FRAME_BYTES => {
@@ -102,6 +105,7 @@ impl Nic {
             let Some((_, index, length)) = found.find(|&(of, ..)| of == token) else {
                 return;
             };
+
             self.tx_in_flight[index] = None;
             // SAFETY: these are the bytes that were submitted with this token.
             if let Err(error) = unsafe {
@@ -117,11 +121,13 @@ impl Nic {
         let Some(index) = self.tx_in_flight.iter().position(Option::is_none) else {
             return;
         };
+
         let frame = &mut self.outgoing[index].0;
         let Ok(header) = self.raw.fill_buffer_header(frame) else {
             return;
         };
         fill(&mut frame[header..header + length]);
+
         // SAFETY: the buffer is static, and is not accessed until `reclaim_sent` reclaims it.
         match unsafe { self.raw.transmit_begin(&frame[..header + length]) } {
             Ok(token) => self.tx_in_flight[index] = Some((token, header + length)),
@@ -138,9 +144,11 @@ impl Device for Nic {
         // Acknowledge first, so that a later frame raises a new interrupt.
         self.raw.ack_interrupt();
         self.reclaim_sent();
+
         // A received frame may need an immediate reply, so receive only if a transmit buffer is free.
         self.tx_in_flight.iter().position(Option::is_none)?;
         let (index, content) = self.next_received()?;
+
         // Copy the frame, because the transmit token borrows the NIC mutably while it is in use.
         let mut received = Received {
             bytes: [0; FRAME_BYTES],

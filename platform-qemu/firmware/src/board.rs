@@ -72,11 +72,13 @@ pub fn uptime() -> Duration {
 pub fn sleep(time_max: Duration) {
     let counts = time_max.0.saturating_mul(u64::from(COUNTER_HZ / 1_000_000));
     let counts = riscv::register::time::read64().saturating_add(counts);
+
     // Set the high half to its maximum first, so that no intermediate value fires the timer early.
     write(TIMER + 4, u32::MAX);
     write(TIMER, counts as u32);
     write(TIMER + 4, (counts >> 32) as u32);
     riscv::asm::wfi();
+
     // Reading claims a source, and writing completes it. All sources are claimed before any is
     // completed. A device that still needs service is then pending again, and ends the next sleep.
     let claimed = SOURCES.map(|_| read::<u32>(INTERRUPT_CLAIM));
@@ -103,6 +105,7 @@ pub unsafe fn command_line(at: usize) -> Result<&'static str, Exit> {
 /// Initializes the control line, enables wake-up interrupts and discovers the devices. Call it once.
 pub fn start() -> Devices {
     CONTROL.start();
+
     for source in SOURCES {
         write(INTERRUPTS + 4 * source, 1_u32);
         let word = INTERRUPTS_ENABLED + source / 32 * 4;
@@ -113,6 +116,7 @@ pub fn start() -> Devices {
         riscv::register::mie::set_mtimer();
         riscv::register::mie::set_mext();
     }
+
     // SAFETY: these are the board's virtio slots, and no other code accesses them.
     unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) }
 }

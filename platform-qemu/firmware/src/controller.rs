@@ -96,6 +96,7 @@ impl Board for Controller {
             // a reset.
             return Some(FenceOutcome::Drained);
         }
+
         let asked = self.line.request_fence(now, request);
         (!asked).then_some(FenceOutcome::Failed)
     }
@@ -131,6 +132,7 @@ impl Board for Controller {
         if core::mem::replace(&mut self.follows, leader) == leader {
             return;
         }
+
         match leader {
             Some(Ballot { term, rid }) => write_line(format_args!("event following {term} {rid}")),
             None => write_line(format_args!("event no_heartbeat")),

@@ -73,6 +73,7 @@ impl ControlLine {
             return false;
         };
         *slot = Some((victim, now + self.fence_time_max));
+
         let term = victim.term;
         let rid = victim.rid;
         let attempt = request.attempt;
@@ -106,6 +107,7 @@ impl ControlLine {
                 self.length = (self.length + 1).min(LINE_BYTES + 1);
                 continue;
             }
+
             let bytes = self.bytes;
             let length = core::mem::take(&mut self.length);
             let line = bytes
@@ -115,6 +117,7 @@ impl ControlLine {
                 return Some(command);
             }
         }
+
         let late = self
             .fences
             .iter_mut()
@@ -151,9 +154,11 @@ impl ControlLine {
                 return None;
             }
         };
+
         let term = Term(words.next()?.parse().ok()?);
         let rid = Rid::new(u64::from_str_radix(words.next()?, 16).ok()?)?;
         let victim = Ballot { term, rid };
+
         // Ignore a result unless its fence is pending.
         let pending = self
             .fences

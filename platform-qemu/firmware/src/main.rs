@@ -43,6 +43,7 @@ fn start(settings: Settings) -> Result<Unmounted, Exit> {
         .take()
         .and_then(Entropy::start)
         .ok_or(Exit::NoDevice)?;
+
     if let Some(nic) = devices.net.take().and_then(Nic::start) {
         let seed = entropy.draw().ok_or(Exit::NoDevice)?;
         let network = settings.net.network(nic, Instant(0), seed, SOCKETS.take());
@@ -64,12 +65,14 @@ fn run(
     let boot = BootId(entropy.draw().ok_or(Exit::NoDevice)?);
     let identity = Identity::Address(settings.server);
     let mut kit = Controller::kit(devices, entropy, identity, settings.fence_time_max, network)?;
+
     let mount = kit.start_mount(MOUNT.uninit(), settings.server, |config| {
         config.boot = boot;
         settings.adjust(config);
         NoService
     });
     let mount = mount.map_err(board::report)?;
+
     line::write_line(format_args!("hello {} {}", mount.rid(), settings.name));
     kit.run_mount(mount).map_err(board::report)
 }

@@ -30,6 +30,7 @@ pub(super) fn report_event(event: &Event, control: &mut Control) {
             info!($sentence $(, $field)*);
         }};
     }
+
     match event {
         Event::Started => tell!(started(), "joins the cluster"),
         Event::Connected { server, addr } => {

@@ -95,10 +95,12 @@ pub(crate) fn run(
         store::new_service(store::take_areas(), config.rid)
     });
     let mount = mount.map_err(report)?;
+
     let control = &mut kit.board().control;
     let rid = mount.rid();
     control.write_line(format_args!("hello {rid} {}", settings.name));
     info!("node {}", rid);
+
     loop {
         let outcome = kit.turn_mount(mount);
         let host = kit.board();
@@ -107,6 +109,7 @@ pub(crate) fn run(
         if let Some(outcome) = outcome {
             return Ok(host.end(outcome.map_err(report)));
         }
+
         let deadline = is_due.then(|| kit.now()).or_else(|| mount.next_deadline());
         kit.wait(mount, deadline);
     }
@@ -120,6 +123,7 @@ impl Host {
             self.control.drain(DRAIN_ATTEMPTS);
             reset();
         };
+
         let stack = stack_used();
         self.control
             .write_line(format_args!("event exit {exit:?} {stack}"));
@@ -156,6 +160,7 @@ impl Board for Host {
 
     fn sleep(&mut self, time_max: Duration) {
         self.control.transmit();
+
         let feed_at = self.watchdog.as_ref().map(Watchdog::next_deadline);
         let due = [
             Some(self.clock.now() + time_max),
@@ -163,6 +168,7 @@ impl Board for Host {
             feed_at,
         ];
         interrupts::sleep_until(&self.clock, earliest(&due));
+
         // No decision is pending between loop iterations, so feeding the watchdog is safe even without a
         // valid lease. An iteration that hangs never gets here.
         if let Some(watchdog) = &mut self.watchdog {
@@ -172,6 +178,7 @@ impl Board for Host {
 
     fn next_order(&mut self, now: Instant) -> Option<KitOrder> {
         self.control.transmit();
+
         while let Some(command) = self.control.next_command() {
             debug!("control: {}", Debug(&command));
             let (victim, outcome) = match command {
@@ -199,6 +206,7 @@ impl Board for Host {
                 return Some(KitOrder::Fenced(victim, outcome));
             }
         }
+
         let late = self.fencer.next_timed_out(now)?;
         Some(KitOrder::Fenced(late, FenceOutcome::Failed))
     }

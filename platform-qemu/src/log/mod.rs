@@ -86,6 +86,7 @@ impl ::log::Log for DriverLogger {
         if !self.enabled(record.metadata()) {
             return;
         }
+
         match record.level() {
             ::log::Level::Error => error!("{}", record.args()),
             ::log::Level::Warn => warning!("{}", record.args()),

@@ -56,6 +56,7 @@ impl Clock {
             }
         };
         interrupts::timer_start(0);
+
         Self {
             start,
             us_per_tick: (1_000_000 << 32) / hz.max(1_000_000),
@@ -98,6 +99,7 @@ fn measure() -> Option<u64> {
         if end.apic == 0 {
             return None;
         }
+
         let ticks = u64::from(begin.apic.saturating_sub(end.apic));
         let counters = end.counter.saturating_sub(begin.counter);
         if ticks >= WINDOW_TICKS && begin.took + end.took <= counters / WINDOW_RATIO_MIN {

@@ -171,6 +171,7 @@ fn gates() -> [Gate; 256] {
         plain: 0 1 2 3 4 5 6 7 9 15 16 18 19 20 22 23 24 25 26 27 28 31;
         coded: 8 10 11 12 13 14 17 21 29 30;
     }
+
     gates[usize::from(TIMER_VECTOR)] = Gate::to(interrupt);
     gates[usize::from(DEVICE_VECTOR)] = Gate::to(interrupt);
     gates[usize::from(SPURIOUS_VECTOR)] = Gate::to(spurious);
@@ -185,6 +186,7 @@ fn apic(register: usize) -> Register {
 /// Installs the handlers, masks the legacy PICs, and configures the local and I/O APICs.
 pub(crate) fn start() {
     load_tss();
+
     let gates = GATES.fill(gates);
     let pointer = TablePointer {
         limit: (size_of_val(gates) - 1) as u16,
@@ -196,11 +198,13 @@ pub(crate) fn start() {
     // Mask all lines of both 8259 PICs.
     Port(0x21).write8(0xff);
     Port(0xa1).write8(0xff);
+
     apic(APIC_TASK_PRIORITY).write(0);
     apic(APIC_SPURIOUS).write(APIC_ENABLED | u32::from(SPURIOUS_VECTOR));
     apic(APIC_TIMER_DIVISOR).write(DIVISOR_ONE);
     // One-shot mode.
     apic(APIC_TIMER).write(u32::from(TIMER_VECTOR));
+
     for line in LINES {
         let entry = 0x10 + 2 * u32::from(line);
         io_apic(entry + 1, 0);
@@ -227,6 +231,7 @@ fn load_tss() {
         reserved_3: [0; 5],
         io_map: size_of::<TaskState>() as u16,
     });
+
     let base = &raw mut *task as u64;
     let limit = size_of::<TaskState>() as u64 - 1;
     let low = limit | (base & 0xff_ffff) << 16 | 0x89 << 40 | (base >> 24 & 0xff) << 56;
@@ -255,6 +260,7 @@ pub(crate) fn sleep_until(clock: &Clock, deadline: Option<Instant>) {
     if wait == Some(Duration::ZERO) {
         return;
     }
+
     // At least one tick, because 0 turns the timer off.
     timer_start(wait.map_or(0, |wait| clock.timer_ticks(wait).max(1)));
     // SAFETY: the handlers only acknowledge. `sti` takes effect after the next instruction, so no

@@ -28,6 +28,7 @@ pub(crate) unsafe fn command_line(start_info: *const u8) -> &'static str {
     if magic != MAGIC || at == 0 {
         return "";
     }
+
     // SAFETY: the protocol says that it is a C string; it lies below the image and is never
     // written.
     let text = unsafe { CStr::from_ptr(at as *const c_char) };

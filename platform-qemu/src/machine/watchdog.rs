@@ -54,11 +54,13 @@ impl Watchdog {
             timeout,
             fed_at: now,
         };
+
         function.configuration(CONFIGURATION).write16(MODE_RESET_ONLY);
         for timer in TIMERS {
             watchdog.unlock();
             watchdog.register(timer).write(stage_ticks(timeout));
         }
+
         watchdog.feed(now);
         function.configuration(ENABLE_REGISTER).write8(ENABLE);
         Some(watchdog)

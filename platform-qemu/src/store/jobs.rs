@@ -92,6 +92,7 @@ impl Job {
             };
             request.encode(buffer)
         };
+
         match self.step {
             Step::Put(ref value) => Request::of(&[Op::put(key, value)]).encode(buffer),
             Step::Get => Request::of(&[Op::get(key)]).encode(buffer),
@@ -168,6 +169,7 @@ pub(super) fn begin_due(client: &mut Client<Jobs, LANES>) -> bool {
             running.job.step = step;
             let encoded = running.job.encode(*lease, &mut running.request);
             running.length = encoded.expect("the request of every job fits");
+
             // Cancel first: the watch on a held lock never ends on its own.
             client.cancel(lane);
             client.begin(lane);
@@ -189,6 +191,7 @@ impl Application for Jobs {
         let Some(Running { job, next, .. }) = &mut self.lanes[usize::from(lane.0)] else {
             return;
         };
+
         let key = &job.key;
         let reports = &mut self.reports;
         match (&mut job.step, piece) {
@@ -217,6 +220,7 @@ impl Application for Jobs {
         let Some(Running { job, next, .. }) = slot else {
             return;
         };
+
         match (&job.step, result) {
             // The deletion may have been compacted away, so try the lock again.
             (Step::AwaitLock(_), Err(Failure::Compacted(_))) => *next = Some(Step::Lock),
@@ -226,6 +230,7 @@ impl Application for Jobs {
             }
             (_, Ok(())) => {}
         }
+
         if next.is_none() {
             *slot = None;
         }

@@ -98,10 +98,12 @@ pub(crate) fn poll(
             problem => warning!("store: {}", Debug(&problem)),
         }
     }
+
     for job in new_jobs {
         service.caller.application.add(job);
     }
     let has_begun = jobs::begin_due(&mut service.caller);
+
     while let Some(report) = service.caller.application.next_report() {
         control.write_line(format_args!("event store {report}"));
     }

@@ -25,6 +25,7 @@ fn main(_hart: usize, device_tree: usize) -> ! {
 
 fn run(args: &str) -> Result<Unmounted, Exit> {
     let mut devices = board::start();
+
     let mut name = "";
     let mut silence = None;
     let mut write_time = None;
@@ -41,9 +42,11 @@ fn run(args: &str) -> Result<Unmounted, Exit> {
             _ => return Err(Exit::CommandLine),
         }
     }
+
     let mut plug = FenceParam::default();
     let prefix = plug.0.get_mut(..name.len()).ok_or(Exit::CommandLine)?;
     prefix.copy_from_slice(name.as_bytes());
+
     let entropy = devices
         .rng
         .take()
@@ -55,6 +58,7 @@ fn run(args: &str) -> Result<Unmounted, Exit> {
         config.write_time_max = write_time.unwrap_or(config.write_time_max);
     });
     let elector = elector.map_err(board::report)?;
+
     line::write_line(format_args!("hello {} {name}", elector.rid()));
     kit.run_elector(elector).map_err(board::report)
 }

@@ -38,6 +38,7 @@ impl i2c::I2c for Bus {
                 board::sleep(Duration::from_secs(1));
             }
         }
+
         let mut offset: u32 = 0;
         let result = operations.iter_mut().try_for_each(|operation| match operation {
             i2c::Operation::Read(bytes) => self.0.read(offset, bytes),

@@ -32,12 +32,14 @@ fn start(name: &str) -> Result<Unmounted, Exit> {
     };
     let index = letter - b'A';
     let slot = [Slot::First, Slot::Second][usize::from(index)];
+
     let entropy = board::start().rng.and_then(Entropy::start);
     let (Some(mut entropy), Some(bus), Some(own), Some(peer)) =
         (entropy, Bus::open(), lines(index), lines(1 - index))
     else {
         return Err(Exit::NoDevice);
     };
+
     let control = RefCell::new(ControlLine::new(FENCE_TIME_MAX));
     let reset = || -> bool { ask_for_reset(&mut control.borrow_mut()) };
     let fram = I2cFram::new(bus, 0x50, || true); // A file needs no bus clear.
@@ -46,6 +48,7 @@ fn start(name: &str) -> Result<Unmounted, Exit> {
         .drained()
         .with_sleep(board::sleep)
         .with_log(report_event, |error| log(error.into()));
+
     crate::run(fram, board, &control).map_err(|error| {
         log(error);
         Exit::NotClean
@@ -61,6 +64,7 @@ fn ask_for_reset(control: &mut ControlLine) -> bool {
     // An earlier confirmation must not count for this reset.
     control.read_command(&mut []);
     write_line(format_args!("type y when you have reset the peer"));
+
     let deadline = now() + FENCE_TIME_MAX;
     while now() < deadline {
         if control.read_command(&mut [0]) == Some(b"y") {

@@ -36,16 +36,19 @@ fn run(
         config.silence_max = SILENCE_MAX;
         config.write_time_max = WRITE_TIME_MAX;
     })?;
+
     let mut console = hardware::Console::NEW;
     let mut buffer: [u8; 80] = [0; _];
     loop {
         if console.is_refresh_due(kit.now()) {
             console.show(kit.load(elector, &mut buffer)); // On either board.
         }
+
         let input = hardware::input(&mut control.borrow_mut(), &mut buffer);
         if let Some(settings) = input {
             kit.save(elector, settings).unwrap_or_else(hardware::log); // Only on the active board.
         }
+
         match kit.poll_elector(elector) {
             ControlFlow::Continue(time) => kit.board().sleep(time),
             ControlFlow::Break(outcome) => return Ok(outcome?),

@@ -32,6 +32,7 @@ fn start(name: &str) -> Result<Unmounted, Exit> {
         _ => return Err(Exit::CommandLine),
     };
     plug.0[0] = name.as_bytes()[0];
+
     let entropy = devices
         .rng
         .take()
@@ -40,6 +41,7 @@ fn start(name: &str) -> Result<Unmounted, Exit> {
     let port = board::second_serial_port().ok_or(Exit::NoDevice)?;
     let link = Link::new(port, uart::BITS_PER_SECOND, LINK.take()).map_err(board::report)?;
     let kit = Controller::kit(devices, entropy, Identity::Plug(plug), FENCE_TIME_MAX, link)?;
+
     match crate::run(kit, slot) {
         Err(Error::Stopped(how)) => Ok(how),
         Err(Error::Kit(error)) => Err(board::report(error)),

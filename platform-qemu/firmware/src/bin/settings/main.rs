@@ -20,6 +20,7 @@ static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20)> = ConstStatic
 fn run(kit: BoardKit<impl Clock>, slot: Slot) -> Result<Infallible, kv::Error> {
     let mut store = Node::new(kit, MEMORY.take(), Options::serial(slot).with_maintenance())?;
     let mut buffer = [0; 80];
+
     // Both controllers add to one counter.
     loop {
         let old = store.get(b"boots", &mut buffer)?;
@@ -29,6 +30,7 @@ fn run(kit: BoardKit<impl Clock>, slot: Slot) -> Result<Infallible, kv::Error> {
             break hardware::show_boots(boots);
         }
     }
+
     let watch = store.watch(b"cfg/")?;
     let mut staged = Settings::default();
     loop {
@@ -40,6 +42,7 @@ fn run(kit: BoardKit<impl Clock>, slot: Slot) -> Result<Infallible, kv::Error> {
             Ok(_) => {}
             Err(error) => hardware::log(error),
         }
+
         let result = match hardware::input(store.board(), &mut buffer) {
             Some(Input::Set(key, value)) => store.put(key, value),
             Some(Input::FactoryReset) => store.factory_reset(),
