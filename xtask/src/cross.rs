@@ -68,6 +68,7 @@ pub(crate) fn check(mut command: Command) -> Result<Vec<String>> {
             Some(reason) => skipped.push(reason),
         }
     }
+
     if skipped.len() < targets.len() {
         succeed(command.args(["--locked", "-p", "ostrakon-linux", "--no-default-features"]))?;
     }
@@ -84,6 +85,7 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
     if let Some(wrong) = named.iter().find(|part| !all.contains(part)) {
         return Err(Failure::usage(format!("there is no part {wrong}\n\n{HELP}")));
     }
+
     for part in if named.is_empty() { all } else { named } {
         match TARGETS.iter().find(|target| target.part == part) {
             Some(target) => target.keeps_a_key(&target.build(!arguments.contains(&WITHOUT_GATEWAY))?)?,
@@ -129,6 +131,7 @@ impl Target {
         for tool in [self.compiler, self.launcher[0]] {
             ensure(is_installed(tool), || format!("{tool} is missing\n\n{HELP}"))?;
         }
+
         let linker = format!(
             "CARGO_TARGET_{}_LINKER",
             self.name.to_uppercase().replace('-', "_")
@@ -153,6 +156,7 @@ impl Target {
             (command.current_dir(folder)).env("OSTRAKON_RUNTIME_DIR", folder.join(host));
             command
         };
+
         let start = |seat: &str| -> Result<Voter> {
             let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
             let addr = free.during("finding a port")?;
@@ -169,13 +173,16 @@ impl Target {
 
         // The offsets of this volume do not fit into 32 bits.
         client("format volume.img --size 5G --quorum-count 1 --store --no-fence")?;
+
         let first = start("1")?;
         first.wait_for("serving")?;
         let second = start("2")?;
         second.wait_for("connected")?;
+
         client("kv put volume.img town Delphi")?;
         drop(first);
         second.wait_for("serving")?;
+
         let found = client("kv get volume.img town")?;
         ensure(found == "Delphi", || format!("found {found:?}, expected Delphi"))
     }

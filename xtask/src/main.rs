@@ -107,6 +107,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "package" => script("platform-linux/packaging/build-deb.sh"),
         _ => return Err(Failure::usage(format!("unknown command {name}\n\n{HELP}"))),
     };
+
     command.args(arguments);
     Ok(command)
 }

@@ -34,6 +34,7 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
             )));
         }
     };
+
     let missing = missing_tools()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
     run(seed)
@@ -67,6 +68,7 @@ fn project_cargo(arguments: &str) -> Command {
     command
         .current_dir(workspace().join(PROJECT))
         .env("CARGO_TARGET_DIR", build_directory());
+
     // These would override the project's own configuration.
     for name in [
         "RUSTFLAGS",
@@ -91,6 +93,7 @@ fn run(seed: &str) -> Result<()> {
         "--no-fund",
     ];
     succeed(Command::new("npm").args(install).current_dir(&rig))?;
+
     succeed(&mut project_cargo("build --release --locked"))?;
     let image = build_directory().join(TARGET).join("release/ostrakon-pico");
     succeed(Command::new("node").arg(rig.join("main.js")).arg(image).arg(seed))

@@ -112,6 +112,7 @@ pub(super) fn check(name: &str, text: &str) -> Vec<String> {
     if name == EXEMPT_FILE {
         return Vec::new();
     }
+
     HIERARCHIES
         .iter()
         .filter_map(|hierarchy| hierarchy.check(name, text))
@@ -134,6 +135,7 @@ impl Hierarchy {
                 file!()
             )]);
         };
+
         let code: String = text
             .split_inclusive('\n')
             .filter(|line| !line.trim_start().starts_with("//"))
@@ -145,6 +147,7 @@ impl Hierarchy {
         let too_high = imported.filter(|&&other| {
             other != own && self.layer_of(other).is_some_and(|other| other >= layer.max(1))
         });
+
         Some(
             too_high
                 .map(|other| format!("{name}: {own} imports {other}, expected only lower layers"))
@@ -157,6 +160,7 @@ impl Hierarchy {
 fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<Vec<&'a str>> {
     let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
     let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
+
     let mut paths = Vec::new();
     for (at, _) in starts.filter(|&(at, _)| !code[..at].ends_with("::")) {
         let rest = code[at..].trim_start_matches(|letter| is_word(letter) || letter == ':');
@@ -168,6 +172,7 @@ fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<Vec<&'a str>> {
                 word => path.push(word),
             }
         }
+
         let list = rest
             .strip_prefix('{')
             .and_then(|list| list.split(';').next())

@@ -32,6 +32,7 @@ pub(super) fn check() -> Result<Vec<String>> {
     read(&workspace(), "", &mut tree)?;
     // The tests below name pages that do not exist.
     tree.insert(file!().to_owned(), String::new());
+
     let violations = violations(&tree);
     ensure(violations.is_empty(), || violations.join("\n")).map(|()| Vec::new())
 }
@@ -44,6 +45,7 @@ fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> Result<()> {
         if hidden || name == "target" || path.join("CACHEDIR.TAG").exists() {
             continue;
         }
+
         if path.is_dir() {
             read(&path, &format!("{prefix}{name}/"), tree)?;
         }
@@ -63,6 +65,7 @@ fn violations(tree: &Tree) -> Vec<String> {
         for link in links.iter().filter(|link| !exists(tree, file, link)) {
             complain(format!("the link {link} leads to no file or heading"));
         }
+
         for name in page_names(text).filter(|name| !links.contains(name)) {
             let from_top = name
                 .rsplit(INSTALLED)
@@ -73,6 +76,7 @@ fn violations(tree: &Tree) -> Vec<String> {
                 complain(format!("{name} is no page or heading of the manual"));
             }
         }
+
         if !is_page(file) {
             continue;
         }
@@ -93,6 +97,7 @@ fn words_and_limit(file: &str, text: &str) -> Option<(usize, usize)> {
         let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
         return Some((count, README_WORDS_MAX));
     }
+
     let is_guide = !REFERENCES.iter().any(|prefix| file.starts_with(prefix));
     is_guide.then(|| (text.split_whitespace().count(), GUIDE_WORDS_MAX))
 }

@@ -186,6 +186,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         keeps_going: arguments.contains(&KEEP_GOING),
         is_strict: arguments.contains(&STRICT),
     };
+
     let names = arguments
         .iter()
         .filter(|word| ![KEEP_GOING, STRICT].contains(word));
@@ -193,6 +194,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     if chosen.is_empty() {
         chosen.extend(STEPS);
     }
+
     run_steps(&chosen, options)
 }
 
@@ -231,11 +233,13 @@ fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
             .take_while(|_| options.keeps_going || !failed.load(Ordering::Relaxed));
         wanted.map(|step| run_step(step, options, &failed)).collect()
     };
+
     let first = run(Lane::First);
     let (main, (lints, builds)) = with_background(
         || run(Lane::Main),
         || with_background(|| run(Lane::Lints), || run(Lane::Builds)),
     );
+
     eprint!("== steps\n{first}{lints}{builds}{main}");
     ensure(!failed.into_inner(), || {
         "a step has FAILED: see the list above".to_owned()
@@ -246,6 +250,7 @@ fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
 fn run_step(step: &Step, options: Options, failed: &AtomicBool) -> String {
     eprintln!("== {}: {}", step.name, step.about);
     let started = Instant::now();
+
     let judge = |reasons: Vec<String>| {
         if options.is_strict {
             skips::check(&reasons).map(|()| reasons)
@@ -257,6 +262,7 @@ fn run_step(step: &Step, options: Options, failed: &AtomicBool) -> String {
         .and_then(judge)
         .inspect_err(|failure| eprintln!("error: {}: {failure}", step.name));
     failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
+
     let seconds = started.elapsed().as_secs_f32();
     let word = if outcome.is_ok() { "ok" } else { "FAILED" };
     let mut lines = format!("  {:10} {word:6}  {seconds:6.1} s\n", step.name);
@@ -303,6 +309,7 @@ fn demos() -> Result<Vec<String>> {
 fn tests_and_searches() -> Result<Vec<String>> {
     // Reuse the test build: nothing else is compiled, and assertions are enabled.
     succeed(&mut cargo("test --workspace --no-run --quiet"))?;
+
     let programs = target_dir().join("debug");
     let searches = [
         (programs.join("sim"), &SIM_ARGUMENTS[..]),
@@ -312,6 +319,7 @@ fn tests_and_searches() -> Result<Vec<String>> {
     let search = |(program, arguments): &(PathBuf, &[&str])| succeed(Command::new(program).args(*arguments));
     let (tested, searched) =
         with_background(|| test::run(Extent::All), || searches.iter().try_for_each(search));
+
     let report = tested?;
     println!("\n{}", report.totals);
     report.outcome.and(searched)?;
@@ -322,6 +330,7 @@ fn clippy() -> Result<Vec<String>> {
     succeed(&mut cargo_for_checks(
         "clippy --workspace --all-targets -- -D warnings",
     ))?;
+
     if let Some(reason) = without_protoc() {
         return Ok(vec![reason.to_owned()]);
     }
@@ -343,16 +352,19 @@ fn deny() -> Result<Vec<String>> {
     if !is_installed("cargo-deny") {
         return Ok(vec!["everything (cargo install --locked cargo-deny)".to_owned()]);
     }
+
     let deny = |folder: &str, verb: &str| {
         cargo(&format!(
             "deny --config deny.toml --manifest-path {folder}/Cargo.toml {verb}"
         ))
     };
+
     // A stale advisory database would miss the newest vulnerabilities.
     let fetched = output(&mut deny(".", "fetch db")).inspect_err(|failure| eprintln!("{failure}"));
     for folder in [".", "platform-qemu", "platform-qemu/firmware", ETCD_CLIENT] {
         succeed(deny(folder, "check licenses bans sources").args(fetched.is_ok().then_some("advisories")))?;
     }
+
     let reason = "known vulnerabilities: github.com/RustSec/advisory-db cannot be fetched here";
     Ok(fetched.is_err().then(|| reason.to_owned()).into_iter().collect())
 }
@@ -365,6 +377,7 @@ fn bare_targets() -> Result<Vec<String>> {
             "clippy -p ostrakon-core {arguments} -- -D warnings"
         )))
     };
+
     let mut installed = Vec::new();
     let mut skipped = Vec::new();
     // 32 bits without atomic operations, and 64 bits.
@@ -374,6 +387,7 @@ fn bare_targets() -> Result<Vec<String>> {
             Some(reason) => skipped.push(reason),
         }
     }
+
     lint("--no-default-features")?;
     lint("--no-default-features --features client")?;
     if let Some(first) = installed.first() {
@@ -403,6 +417,7 @@ fn big_endian() -> Result<Vec<String>> {
     if let Some(reason) = without_target(target)? {
         return Ok(vec![reason]);
     }
+
     let runner = format!("{emulator} -L /usr/s390x-linux-gnu");
     // Optimizing would take longer than these tests run.
     let test = "test -p ostrakon-core --config profile.dev.package.ostrakon-core.opt-level=0";

@@ -44,6 +44,7 @@ pub(super) fn check() -> Result<Vec<String>> {
         for file in sources(&root.join(package))? {
             let text = std::fs::read_to_string(&file).during(format!("reading {}", file.display()))?;
             let name = file.strip_prefix(&root).unwrap_or(&file).display().to_string();
+
             violations.extend(too_long(&name, &text));
             violations.extend(super::layers::check(&name, &text));
             violations.extend(open_task(&name, &text));
@@ -55,6 +56,7 @@ pub(super) fn check() -> Result<Vec<String>> {
             }
         }
     }
+
     if violations.is_empty() {
         Ok(Vec::new())
     } else {
@@ -105,6 +107,7 @@ fn sources(folder: &Path) -> Result<Vec<PathBuf>> {
             }
         }
     }
+
     found.sort();
     Ok(found)
 }

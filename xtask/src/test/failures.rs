@@ -12,6 +12,7 @@ pub(super) fn describe(suite: &str, selector: &str, output: &str) -> String {
         let last = indented(&lines[lines.len().saturating_sub(LINES_MAX)..]);
         return format!("\nFAILED {suite} ended without a result\n{last}  repeat: {command}\n");
     }
+
     let paragraph = |name: &str| {
         let lines = output_of(name, output);
         let seed = lines.iter().find(|line| line.starts_with("OSTRAKON_SEED="));
@@ -20,11 +21,13 @@ pub(super) fn describe(suite: &str, selector: &str, output: &str) -> String {
         let filter = name
             .split_once(' ')
             .map_or_else(|| format!("--exact {name}"), |(file, _)| file.to_owned());
+
         let panic = lines.iter().position(|line| line.contains(" panicked at "));
         let shown = &lines[panic.unwrap_or(0)..];
         let shown = indented(&shown[..shown.len().min(LINES_MAX)]);
         format!("\nFAILED {suite}: {name}\n{shown}  repeat: {seed}{command} -- {filter}\n")
     };
+
     names.into_iter().map(paragraph).collect()
 }
 

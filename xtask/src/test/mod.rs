@@ -62,6 +62,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
     let started = Instant::now();
     let (binary, suites) = suite::build()?;
     let build_time = started.elapsed();
+
     let totals = Mutex::new(Totals::default());
     let failed = Mutex::new(Vec::new());
     let lane = |class: Class| {
@@ -74,6 +75,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
             }
         }
     };
+
     // All at the same priority: on a busy machine, a lower one would get next to no CPU time.
     thread::scope(|scope| {
         for class in [Class::Root, Class::Light, Class::Plain] {
@@ -87,6 +89,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
         }
     });
     lane(Class::Timed);
+
     let totals = totals.into_inner().expect("no lane panics");
     let test_time = started.elapsed() - build_time;
     println!(
@@ -94,6 +97,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
         build_time.as_secs(),
         test_time.as_secs()
     );
+
     let failed = failed.into_inner().expect("no lane panics");
     let outcome = ensure(failed.is_empty(), || failed.join("\n"));
     Ok(Report { totals, outcome })
@@ -107,9 +111,11 @@ fn run_suite(suite: &Suite, extent: Extent, binary: &Path, totals: &Mutex<Totals
     let Some(suite) = selected else {
         return Ok(());
     };
+
     let started = Instant::now();
     let reasons = new_reasons()?;
     let (status, text) = suite.run(extent, binary, reasons.path())?;
+
     let mut own = Totals::default();
     for line in text.lines() {
         own.add(line);
@@ -119,6 +125,7 @@ fn run_suite(suite: &Suite, extent: Extent, binary: &Path, totals: &Mutex<Totals
         let failures = failures::describe(&suite.name, &suite.selector, &text);
         own.add_failures(&format!("{failures}  log: {}\n", suite.log().display()));
     }
+
     let verdict = if status.success() { "ok" } else { "FAILED" };
     let seconds = started.elapsed().as_secs();
     println!("{verdict:6} {seconds:4} s  {:40} {}", suite.name, own.counts());
@@ -140,6 +147,7 @@ fn through_cargo(arguments: &[&str]) -> Result<Report> {
             .args((!arguments.contains(&"--")).then_some("--"))
             .arg(INCLUDE_IGNORED);
     }
+
     let mut totals = Totals::default();
     let outcome = follow(&mut command, |line| totals.add(line));
     totals.add_skips(&read(reasons.path())?);

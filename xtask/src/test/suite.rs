@@ -110,6 +110,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
         let (Some(program), Some(manifest)) = (path("executable"), path("manifest_path")) else {
             continue;
         };
+
         let target = message["target"]["name"].as_str().unwrap_or_default();
         if message["profile"]["test"] == true {
             let selector = match message["target"]["kind"][0].as_str() {
@@ -117,6 +118,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
                 _ => "--lib".to_owned(),
             };
             let suite = Suite::new(&manifest, target, &selector, Some(program));
+
             let whole = suite.count()?;
             let mut in_parts: usize = 0;
             for part in suite.split() {
@@ -132,6 +134,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
             })?;
         }
     }
+
     suites.sort_by(|one, other| one.name.cmp(&other.name));
     suites.push(Suite::new(
         &workspace().join("Cargo.toml"),
@@ -203,6 +206,7 @@ impl Suite {
             .filter(|line| (self.class.needs_all() || line.contains(SLOW_MODULE)) && !ignored.contains(line))
             .filter_map(|line| line.strip_suffix(": test"))
             .collect();
+
         ensure(unmarked.is_empty(), || {
             format!(
                 "these tests of {} need #[ignore = \"reason\"]: {}",
@@ -252,18 +256,21 @@ impl Suite {
         command
             .env(BINARY_VARIABLE, binary)
             .env(skipped::FILE_VARIABLE, reasons);
+
         // A new mount namespace of another suite would copy these tests' mounts, and keep their
         // disks in use.
         if self.class == Class::Root && run("unshare", &["--mount", "true"]).is_ok() {
             let inner = std::mem::replace(&mut command, Command::new("unshare"));
             command.arg("--mount").wrap(&inner).current_dir(&self.folder);
         }
+
         // Not a pipe: a process that a failed test leaves behind would keep it open.
         let path = self.log();
         let log = fs::create_dir_all(path.with_file_name("")).and_then(|()| File::create(&path));
         let log = log.during(format!("making {}", path.display()))?;
         let end = || log.try_clone().during("sharing a file");
         command.stdin(Stdio::null()).stdout(end()?).stderr(end()?);
+
         let status = command.status().during(format!("running {command:?}"))?;
         let bytes = fs::read(&path).during("reading the output")?;
         Ok((status, String::from_utf8_lossy(&bytes).into_owned()))

@@ -27,6 +27,7 @@ impl Totals {
         {
             self.reasons.insert(test.replace(" ... ", ": "));
         }
+
         let Some(result) = line.strip_prefix("test result: ") else {
             return;
         };
