@@ -1,16 +1,20 @@
-//! Detects that a removable disk was swapped under a mounted volume (V9), for both disk adapters.
+//! Keeps a write from landing on another disk, after a removable one was swapped under a mounted volume (V9).
+//! Both disk adapters use this.
 //!
-//! A swap either fails a request or needs an idle disk. After either, a write waits until a *probe* has
-//! read the volume's ID again. Each block's header has that ID, so most writes need no probe.
+//! Each block's header has the volume's ID, so an ordinary read *confirms* the volume. A swap either fails a
+//! request or needs an idle disk, so both end the confirmation. A write then waits until a *probe* has read
+//! the ID again, from one of the [`ANCHORS`]. There are two kinds of probe:
 //!
-//! An *early* probe runs before core authorizes the write, so the write keeps all of W. Safety rests on
-//! [`SwapGuard::probe_before`]: a write that was not announced, or that has waited since, gets a *late* probe
-//! first. That probe overwrites the start of the write's data, which the adapter must save. So it reads only one
-//! sector, unless the node verifies data.
+//! - An *early* probe runs when core announces a write. The write's deadline (`write_time_max`) starts only
+//!   afterwards, so the probe takes none of that time.
+//! - A *late* probe precedes a write that was not announced, or whose confirmation has expired since. Safety
+//!   rests on this kind alone. It runs within the write's deadline, and overwrites the start of its data,
+//!   which the adapter must save. So it reads only one sector, unless the node verifies data.
 //!
-//! On a store node, early probes also hold core back during a glitch. Core rereads an invalid block 16 times without a pause,
-//! and then takes it for corrupt. So some repeated reads are verified here, and after a bad one, nothing else
-//! is read until a probe has returned an intact block.
+//! On a store node, early probes also hold core back during a *glitch*: a short time in which the disk fails
+//! or returns wrong data. Core rereads an invalid block 16 times without a pause, and then takes it for
+//! corrupt. So some repeated reads are verified here, and after a bad one, nothing else is read until a probe
+//! has returned an intact block. See [`DataCheck`].
 
 use core::mem::{replace, take};
 
@@ -41,80 +45,104 @@ const MISSES_MAX: u8 = 32;
 /// One in this many repeated reads is verified. Most repetitions are polls of a valid block.
 const VERIFY_INTERVAL: u8 = 8;
 
+/// Which reads have their checksum verified.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DataCheck {
+    /// None. Only a store node leaves this state.
+    Off,
+    /// One in [`VERIFY_INTERVAL`] of those that repeat the previous read.
+    Sampled,
+    /// All, because the last verified read was corrupt. Only an intact block ends this state.
+    Suspect,
+}
+
 pub(crate) struct SwapGuard {
-    /// A write that begins before this time needs no probe. Zero after a request that has failed to confirm.
-    confirmed_until: Instant,
-    /// Set by the first miss or early probe after a confirmation.
-    glitch_since: Instant,
+    /// The mounted volume. `None` turns the guard off.
+    volume: Option<VolumeId>,
+    /// The time limit of an early probe.
+    write_time_max: Duration,
     /// Early probes hold core's requests back for this long. A `Duration` would not fit the C kit's memory.
     retry_time_us: u32,
-    write_time_max: Duration,
-    /// `None` turns the guard off.
-    volume: Option<VolumeId>,
+
+    /// A write that begins before this time needs no probe. Zero after a request that has failed to confirm.
+    confirmed_until: Instant,
+    /// The last request was an early probe, and has confirmed the volume. Its write may follow.
+    pub(crate) is_write_cleared: bool,
+
+    /// The time of the first miss or early probe since the last confirmation, or `NEVER`.
+    glitch_since: Instant,
+    /// Paces the early probes since the last confirmation.
     retry: Retry,
     /// The index of the next probe's anchor. It stays at one that works.
     anchor: u8,
+    /// The anchors that were read since the last confirmation, and have not confirmed the volume.
     misses: u8,
+    /// There were so many misses, for so long, that the adapter reports the disk as lost.
+    pub(crate) is_swapped: bool,
+
+    data_check: DataCheck,
     /// The low bits of the last read's first block.
     last_read: u32,
     /// Counts the reads that began at the same block as their predecessor.
     repeats: u8,
-    /// A verified read was corrupt, so only an intact block confirms the volume.
-    suspects_data: bool,
-    /// Some repeated reads are verified.
-    verifies_data: bool,
-    /// The last request was an early probe, and has confirmed the volume.
-    pub(crate) is_write_cleared: bool,
-    pub(crate) is_swapped: bool,
 }
 
 impl SwapGuard {
     pub(crate) const fn new(write_time_max: Duration) -> Self {
         Self {
-            confirmed_until: Instant(0),
-            glitch_since: Instant::NEVER,
-            retry_time_us: GLITCH_TIME_MAX.0 as u32,
-            write_time_max,
             volume: None,
+            write_time_max,
+            retry_time_us: GLITCH_TIME_MAX.0 as u32,
+            confirmed_until: Instant(0),
+            is_write_cleared: false,
+            glitch_since: Instant::NEVER,
             retry: Retry::NEW,
             anchor: 0,
             misses: 0,
+            is_swapped: false,
+            data_check: DataCheck::Off,
             last_read: 0,
             repeats: 0,
-            suspects_data: false,
-            verifies_data: false,
-            is_write_cleared: false,
-            is_swapped: false,
         }
     }
 
+    /// Resets the guard, and turns it on for this volume.
     pub(crate) fn bind(&mut self, volume: VolumeId) {
         *self = Self::new(self.write_time_max);
         self.volume = Some(volume);
     }
 
-    /// Makes early probes wait out glitches of up to this time.
+    /// Makes early probes wait out glitches of up to this time, and starts to verify data.
     pub(crate) fn set_retry_time(&mut self, time_max: Duration, failures: &mut FailureTracker) {
         failures.has_probes = true;
-        self.verifies_data = true;
         self.retry_time_us = time_max.min(GLITCH_TIME_MAX).0 as u32;
+        if self.data_check == DataCheck::Off {
+            self.data_check = DataCheck::Sampled;
+        }
+    }
+
+    /// The test of the feature lets the compiler drop the verification from firmware without a store.
+    const fn verifies_data(&self) -> bool {
+        cfg!(feature = "kv") && !matches!(self.data_check, DataCheck::Off)
     }
 
     /// The early probe for a write that core is about to authorize, or after a failed request. `None` if none
     /// is needed, or if they have failed for so long that core must learn of it.
     pub(crate) fn early_probe(&mut self, now: Instant) -> Option<PendingRequest> {
         // A slow event loop must not repeat a successful probe forever.
-        if take(&mut self.is_write_cleared) || self.volume.is_none() || now + LEAD_TIME < self.confirmed_until
-        {
+        if take(&mut self.is_write_cleared) {
+            return None;
+        }
+        if self.volume.is_none() || now + LEAD_TIME < self.confirmed_until {
             return None;
         }
 
-        let left = Duration(self.retry_time_us.into()) - self.glitch_time(now);
-        let start = now
-            + self
-                .retry
-                .pause_after(DiskError::Failed, Effect::Harmless, left)
-                .ok()?;
+        // Successive probes are paced like the retries of a failed read, and end with the retry time.
+        let time_left = Duration(self.retry_time_us.into()) - self.glitch_time(now);
+        let pause = self
+            .retry
+            .pause_after(DiskError::Failed, Effect::Harmless, time_left);
+        let start = now + pause.ok()?;
 
         let mut probe = self.probe(start + self.write_time_max);
         probe.not_before = start;
@@ -124,7 +152,11 @@ impl SwapGuard {
 
     /// The early probe that must follow a request, because reads may be returning wrong data.
     pub(crate) fn data_probe(&mut self, now: Instant) -> Option<PendingRequest> {
-        (cfg!(feature = "kv") && self.suspects_data).then(|| self.early_probe(now))?
+        if cfg!(feature = "kv") && self.data_check == DataCheck::Suspect {
+            self.early_probe(now)
+        } else {
+            None
+        }
     }
 
     /// The late probe that must confirm the volume before `request` may begin, within the same deadline.
@@ -140,7 +172,8 @@ impl SwapGuard {
         }
 
         let mut probe = self.probe(request.deadline);
-        if !(cfg!(feature = "kv") && self.verifies_data) {
+        // The ID is in the first sector, but the checksum covers the whole block.
+        if !self.verifies_data() {
             probe.shorten_to(sector_bytes);
         }
         Some(probe)
@@ -150,24 +183,10 @@ impl SwapGuard {
         PendingRequest::read_of(ANCHORS[usize::from(self.anchor)], deadline)
     }
 
+    /// How long the volume has been in doubt. The first call after a confirmation starts that time.
     fn glitch_time(&mut self, now: Instant) -> Duration {
         self.glitch_since = self.glitch_since.min(now);
         now.since(self.glitch_since)
-    }
-
-    /// Whether these bytes, which a read has returned, give no reason to doubt the disk's data.
-    fn seems_intact(&mut self, first_block: u64, bytes: &[u8]) -> bool {
-        if !(cfg!(feature = "kv") && self.verifies_data) {
-            return true;
-        }
-
-        let is_repeat = replace(&mut self.last_read, first_block as u32) == first_block as u32;
-        self.repeats = self.repeats.wrapping_add(is_repeat.into());
-        if self.suspects_data || (is_repeat && self.repeats.is_multiple_of(VERIFY_INTERVAL)) {
-            let block = bytes.get(..BLOCK_BYTES).unwrap_or_default();
-            self.suspects_data = intact_header(block, BlockNo(first_block), checksum::compact).is_none();
-        }
-        !self.suspects_data
     }
 
     /// Records the result of a request or a probe.
@@ -178,26 +197,63 @@ impl SwapGuard {
         result: Result<&[u8], DiskError>,
     ) {
         let Some(volume) = self.volume else { return };
+
         let is_confirmed = result.is_ok_and(|bytes| match request.action {
             DiskOp::Read => self.seems_intact(request.first_block, bytes) && names_volume(bytes, &volume),
+            // It began while the volume was confirmed, and a swap would have failed it.
             DiskOp::Write | DiskOp::WriteAndFlush => true,
             DiskOp::Flush => false,
         });
         self.is_write_cleared = is_confirmed && request.is_early_probe;
 
+        // A successful flush neither renews the confirmation nor ends it.
         if is_confirmed {
-            self.confirmed_until = now() + IDLE_TIME_MAX;
-            self.glitch_since = Instant::NEVER;
-            self.retry = Retry::NEW;
-            self.misses = 0;
-            self.is_swapped = false;
+            self.confirm(now());
         } else if request.action != DiskOp::Flush || result.is_err() {
             self.confirmed_until = Instant(0);
-            if let Some(index) = ANCHORS.iter().position(|at| at.0 == request.first_block) {
-                self.anchor = ((index + 1) % ANCHORS.len()) as u8;
-                self.misses = self.misses.saturating_add(result.is_ok().into());
-                self.is_swapped = self.glitch_time(now()) >= GLITCH_TIME_MAX && self.misses >= MISSES_MAX;
+            if let Some(anchor) = ANCHORS.iter().position(|at| at.0 == request.first_block) {
+                self.record_bad_anchor(now(), anchor, result.is_ok());
             }
         }
+    }
+
+    /// Lets writes pass without a probe, and ends any glitch.
+    fn confirm(&mut self, now: Instant) {
+        self.confirmed_until = now + IDLE_TIME_MAX;
+        self.glitch_since = Instant::NEVER;
+        self.retry = Retry::NEW;
+        self.misses = 0;
+        self.is_swapped = false;
+    }
+
+    /// The anchor with this index has not confirmed the volume. It may be a bad block, so the next probe reads
+    /// another one. A failed request is no miss, because it shows nothing of the disk's content.
+    fn record_bad_anchor(&mut self, now: Instant, anchor: usize, was_read: bool) {
+        self.anchor = ((anchor + 1) % ANCHORS.len()) as u8;
+        self.misses = self.misses.saturating_add(was_read.into());
+        self.is_swapped = self.glitch_time(now) >= GLITCH_TIME_MAX && self.misses >= MISSES_MAX;
+    }
+
+    /// Whether these bytes, which a read has returned, give no reason to doubt the disk's data.
+    fn seems_intact(&mut self, first_block: u64, bytes: &[u8]) -> bool {
+        if !self.verifies_data() {
+            return true;
+        }
+
+        let is_repeat = replace(&mut self.last_read, first_block as u32) == first_block as u32;
+        self.repeats = self.repeats.wrapping_add(is_repeat.into());
+        let is_sample = is_repeat && self.repeats.is_multiple_of(VERIFY_INTERVAL);
+        if self.data_check == DataCheck::Sampled && !is_sample {
+            return true;
+        }
+
+        let block = bytes.get(..BLOCK_BYTES).unwrap_or_default();
+        let is_intact = intact_header(block, BlockNo(first_block), checksum::compact).is_some();
+        self.data_check = if is_intact {
+            DataCheck::Sampled
+        } else {
+            DataCheck::Suspect
+        };
+        is_intact
     }
 }
