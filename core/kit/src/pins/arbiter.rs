@@ -26,8 +26,8 @@ const STUCK_HOLD_MAX: Duration = Duration::from_secs(60);
 /// The peer is suspended at this many hangs in a row.
 const HANGS_TO_SUSPEND: u8 = 3;
 // The next two count this board's transfers instead of time, because each call may bring a new clock.
-/// Hangs are in a row if fewer transfers than this lie between them.
-const PROBATION_TRANSFERS: u16 = 128;
+/// The length of a probation. Hangs are in a row if fewer transfers than this lie between them.
+const PROBATION_TRANSFERS: u8 = 128;
 /// The length of a suspension. A takeover needs fewer transfers, and an idle leader about half a minute for them.
 const SUSPENSION_TRANSFERS: u16 = 1_024;
 
@@ -52,21 +52,54 @@ impl<A, B> Lines<EitherPin<A, B>> {
     }
 }
 
+/// What the peer's resets have shown. `transfers_left` counts this board's transfers until the state ends, and
+/// is never 0.
+#[derive(Clone, Copy)]
+enum PeerState {
+    /// No hang is remembered.
+    Trusted,
+    /// The peer runs again after this many hangs in a row. Only those count that a reset has ended, so a stuck
+    /// input suspends nobody.
+    OnProbation { hangs: u8, transfers_left: u8 },
+    /// The peer is held in reset. A probation follows, in which one more hang suspends it again.
+    Suspended { transfers_left: u16 },
+    /// The peer's request has not been low since its reset. The fault may be in this board's input, so this
+    /// board must neither block the peer nor keep resetting it.
+    Stuck,
+}
+
+impl PeerState {
+    /// The state after a reset has ended a hang.
+    fn after_hang(self) -> Self {
+        let hangs = match self {
+            Self::Trusted | Self::Stuck => 1,
+            Self::OnProbation { hangs, .. } => hangs.saturating_add(1),
+            Self::Suspended { .. } => return self,
+        };
+
+        if hangs >= HANGS_TO_SUSPEND && holds!(SuspendPeer) {
+            Self::Suspended {
+                transfers_left: SUSPENSION_TRANSFERS,
+            }
+        } else {
+            Self::OnProbation {
+                hangs,
+                transfers_left: PROBATION_TRANSFERS,
+            }
+        }
+    }
+}
+
 /// Shares a bus fairly between two boards, and resets a peer that hangs on it.
 pub struct Arbiter<O, I, R, D> {
     is_second: bool,
+    /// The level of this board's turn line.
     own_turn: bool,
     /// As last read. It changes when the peer takes the bus with priority, which proves progress.
     peer_turn: bool,
-    /// The peer's request has not been low since its reset. The fault may be in this board's input, so this
-    /// board must neither block the peer nor keep resetting it.
-    is_stuck: bool,
-    /// The peer's hangs in a row. Only those count that a reset has ended, so a stuck input suspends nobody.
-    hangs: u8,
-    /// This board's transfers until the peer's suspension ends, and then until its hangs are forgotten.
-    transfers_left: u16,
-    /// How long this board has waited without such progress. It adds up across calls, so that a hung
-    /// peer is reset even if each call's limit is below `hold_max`.
+    peer_state: PeerState,
+    /// How long this board has waited without a change of `peer_turn`. It adds up across calls, so that a
+    /// hung peer is reset even if each call's limit is below `hold_max`.
     blocked_for: Duration,
     hold_max: Duration,
     own: Lines<O>,
@@ -111,9 +144,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             is_second: !matches!(slot, Slot::First),
             own_turn: false,
             peer_turn: false,
-            is_stuck: false,
-            hangs: 0,
-            transfers_left: 0,
+            peer_state: PeerState::Trusted,
             blocked_for: Duration::ZERO,
             hold_max,
             own,
@@ -139,9 +170,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             is_second: self.is_second,
             own_turn: self.own_turn,
             peer_turn: self.peer_turn,
-            is_stuck: self.is_stuck,
-            hangs: self.hangs,
-            transfers_left: self.transfers_left,
+            peer_state: self.peer_state,
             blocked_for: self.blocked_for,
             hold_max: self.hold_max,
             own: Lines::new(
@@ -157,7 +186,11 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
 
     /// Whether the peer keeps hanging on the bus, and is held in reset for now.
     pub const fn is_peer_suspended(&self) -> bool {
-        self.transfers_left > PROBATION_TRANSFERS
+        matches!(self.peer_state, PeerState::Suspended { .. })
+    }
+
+    const fn is_stuck(&self) -> bool {
+        matches!(self.peer_state, PeerState::Stuck)
     }
 
     /// Waits for the bus, and returns what is left of `limit`. Call [`release`](Self::release) afterwards.
@@ -233,14 +266,6 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         }
 
         let is_held = self.try_take()?;
-        let hold_max = if self.is_stuck {
-            self.hold_max.max(STUCK_HOLD_MAX)
-        } else if self.is_peer_suspended() {
-            // A fence or a mere reset pulse has let the peer boot again.
-            Duration::ZERO
-        } else {
-            self.hold_max
-        };
         if is_held {
             self.blocked_for = Duration::ZERO;
             self.count_transfer();
@@ -249,28 +274,39 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
                 delay_at_least(&mut self.delay, SETTLE_US);
                 enable.set_low().map_err(transfer_failed)?;
             }
-        } else if self.blocked_for >= hold_max {
+        } else if self.blocked_for >= self.time_to_reset() {
             self.reset_hung_peer()?;
             self.blocked_for = Duration::ZERO;
         }
 
+        // Counting starts after the first poll, and starts over once the peer has made progress or was reset.
         let now = clock.now();
         if wait.counted_until.is_none() || self.blocked_for == Duration::ZERO {
             wait.counted_until = Some(now);
         }
 
         // One `hold_max` precedes the reset, and the second lets a slow reset take effect.
-        let gives_up = self.is_stuck && now.since(wait.start) >= self.hold_max + self.hold_max;
+        let gives_up = self.is_stuck() && now.since(wait.start) >= self.hold_max + self.hold_max;
         if gives_up || clock.has_failed() || now >= wait.deadline {
             // The peer's turn line then reveals any transfer that it makes before the next call.
             self.yield_priority()?;
-            return Err(if self.is_stuck {
+            return Err(if self.is_stuck() {
                 DiskError::Failed
             } else {
                 DiskError::TimedOut
             });
         }
         Ok(is_held.then(|| wait.deadline.since(now)))
+    }
+
+    /// How long the peer may block this board before it is reset.
+    fn time_to_reset(&self) -> Duration {
+        match self.peer_state {
+            PeerState::Trusted | PeerState::OnProbation { .. } => self.hold_max,
+            // A fence or a mere reset pulse has let the peer boot again.
+            PeerState::Suspended { .. } => Duration::ZERO,
+            PeerState::Stuck => self.hold_max.max(STUCK_HOLD_MAX),
+        }
     }
 
     /// A fence needs an election, which needs the bus. So only the arbiter can remove a peer that holds the bus.
@@ -280,18 +316,16 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         let is_reset = self.reset.hold_peer_in_reset();
         // The peer is still in reset, so that a fast boot cannot look like a stuck line.
         let is_requested = self.peer.request.is_high().map_err(transfer_failed);
-        self.is_stuck = (self.is_stuck || is_reset) && is_requested != Ok(false);
 
-        if !is_reset || self.is_stuck {
-            self.hangs = 0;
-            self.transfers_left = 0;
-        } else if !self.is_peer_suspended() {
-            self.hangs = self.hangs.saturating_add(1);
-            self.transfers_left = PROBATION_TRANSFERS;
-            if self.hangs >= HANGS_TO_SUSPEND && holds!(SuspendPeer) {
-                self.transfers_left += SUSPENSION_TRANSFERS;
-            }
-        }
+        // If the reset has failed, a high request is no sign of a stuck line.
+        let is_stuck = (self.is_stuck() || is_reset) && is_requested != Ok(false);
+        self.peer_state = if is_stuck {
+            PeerState::Stuck
+        } else if is_reset {
+            self.peer_state.after_hang()
+        } else {
+            PeerState::Trusted
+        };
 
         if !self.is_peer_suspended() {
             self.reset.release_peer();
@@ -299,28 +333,42 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         is_requested.map(drop)
     }
 
+    /// Counts a transfer of this board towards the end of a suspension or a probation.
     fn count_transfer(&mut self) {
-        // The suspension lasts until the release has worked.
-        if self.transfers_left != PROBATION_TRANSFERS + 1 || self.reset.release_peer() {
-            self.transfers_left = self.transfers_left.saturating_sub(1);
-        }
-        if self.transfers_left == 0 {
-            self.hangs = 0;
+        match &mut self.peer_state {
+            PeerState::Trusted | PeerState::Stuck => {}
+            PeerState::OnProbation {
+                transfers_left: 1, ..
+            } => self.peer_state = PeerState::Trusted,
+            PeerState::OnProbation { transfers_left, .. } => *transfers_left -= 1,
+            PeerState::Suspended { transfers_left: 1 } => {
+                // The suspension lasts until the release has worked.
+                if self.reset.release_peer() {
+                    self.peer_state = PeerState::OnProbation {
+                        hangs: HANGS_TO_SUSPEND,
+                        transfers_left: PROBATION_TRANSFERS,
+                    };
+                }
+            }
+            PeerState::Suspended { transfers_left } => *transfers_left -= 1,
         }
     }
 
+    /// One round of Dekker's algorithm. Returns whether this board now holds the bus.
     fn try_take(&mut self) -> Result<bool, DiskError> {
         self.read_peer_turn()?;
-        if (self.is_stuck || !self.has_priority()) && self.peer.request.is_high().map_err(transfer_failed)? {
-            return self
-                .own
-                .request
-                .set_low()
-                .map(|()| false)
-                .map_err(transfer_failed);
+        let must_yield = self.is_stuck() || !self.has_priority();
+        if must_yield && self.peer.request.is_high().map_err(transfer_failed)? {
+            self.own.request.set_low().map_err(transfer_failed)?;
+            return Ok(false);
         }
 
-        self.is_stuck = false;
+        // A stuck request gets here only once it has been read as low.
+        if self.is_stuck() {
+            self.peer_state = PeerState::Trusted;
+        }
+
+        // The request must be visible before the peer's is read, or both boards could take the bus.
         self.own.request.set_high().map_err(transfer_failed)?;
         delay_at_least(&mut self.delay, SETTLE_US);
         if self.peer.request.is_high().map_err(transfer_failed)? {
@@ -329,6 +377,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         self.yield_priority().map(|()| true)
     }
 
+    /// A change shows that the peer has taken the bus again, and so does not hang.
     fn read_peer_turn(&mut self) -> Result<(), DiskError> {
         let level = self.peer.turn.is_high().map_err(transfer_failed)?;
         if core::mem::replace(&mut self.peer_turn, level) != level {
@@ -337,10 +386,12 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         Ok(())
     }
 
+    /// The first board has priority while the turn lines are equal, and the second while they differ.
     const fn has_priority(&self) -> bool {
         (self.own_turn ^ self.peer_turn) == self.is_second
     }
 
+    /// Flips this board's turn line if it has priority, which the peer then has.
     fn yield_priority(&mut self) -> Result<(), DiskError> {
         self.read_peer_turn()?;
         let level = self.own_turn ^ self.has_priority();
