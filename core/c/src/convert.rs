@@ -236,8 +236,12 @@ impl ostrakon_config {
 
     /// Checks and converts the configuration of a mount.
     pub(crate) fn read(&self) -> Outcome<Config> {
-        let voter = read_bool(self.voter)?.then(|| self.read_voter(self.server_addr.read()?));
-        self.read_with(voter.transpose()?)
+        let voter = if read_bool(self.voter)? {
+            Some(self.read_voter(self.server_addr.read()?)?)
+        } else {
+            None
+        };
+        self.read_with(voter)
     }
 
     /// Checks and converts the configuration of an elector.

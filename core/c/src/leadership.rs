@@ -167,16 +167,18 @@ pub unsafe extern "C" fn ostrakon_set_reachable(
     now_us: u64,
     reachable: u8,
 ) -> ostrakon_error {
-    let set = |body: &mut MountBody| {
-        let is_reachable = read_bool(reachable)?;
-        #[cfg(feature = "kit")]
-        {
-            body.is_reachable = is_reachable;
-        }
-        body.mount.set_reachable(Instant(now_us), is_reachable);
-        Ok(())
-    };
     // SAFETY: the caller guarantees the pointers.
-    let outcome = unsafe { enter_body(mount, set) };
+    let outcome = unsafe { enter_body(mount, |body| set_reachable(body, Instant(now_us), reachable)) };
     outcome.flatten().err().unwrap_or(ostrakon_error::None)
+}
+
+fn set_reachable(body: &mut MountBody, now: Instant, reachable: u8) -> Outcome {
+    let is_reachable = read_bool(reachable)?;
+    // A kit sets the reachability on every poll, and takes it from here.
+    #[cfg(feature = "kit")]
+    {
+        body.is_reachable = is_reachable;
+    }
+    body.mount.set_reachable(now, is_reachable);
+    Ok(())
 }

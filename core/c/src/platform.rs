@@ -249,30 +249,39 @@ pub unsafe extern "C" fn ostrakon_run(
     platform: *const ostrakon_platform,
     how: *mut ostrakon_detail,
 ) -> ostrakon_error {
-    let run = || {
-        // SAFETY: the caller guarantees the pointers.
-        let platform = unsafe { read_callbacks(platform, &REQUIRED) }?;
-        let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
-        // SAFETY: the caller guarantees the pointers.
-        unsafe { enter_body(mount, |_| ()) }?;
+    // SAFETY: the caller guarantees the pointers.
+    let outcome = unsafe { run_mount(mount, platform, how) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
 
-        // The first turn is due at once.
-        let mut deadline = 0;
-        loop {
-            // SAFETY: the caller guarantees the pointers. The mount is not borrowed during `wait`.
-            let ended = unsafe {
-                wait(platform.context, mount, deadline);
-                platform.turn(mount, &mut deadline)?
-            };
-            match ended {
-                // SAFETY: the caller guarantees the pointers.
-                Some(ended) if !how.is_null() => return unsafe { write_out(how, ended.into()) },
-                Some(_) => return Ok(()),
-                None => {}
-            }
+/// # Safety
+/// As for [`ostrakon_run`].
+unsafe fn run_mount(
+    mount: *mut ostrakon_mount,
+    platform: *const ostrakon_platform,
+    how: *mut ostrakon_detail,
+) -> Outcome {
+    // SAFETY: the caller guarantees the pointers.
+    let platform = unsafe { read_callbacks(platform, &REQUIRED) }?;
+    let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
+    // SAFETY: the caller guarantees the pointers.
+    unsafe { enter_body(mount, |_| ()) }?;
+
+    // The first turn is due at once.
+    let mut deadline = 0;
+    loop {
+        // SAFETY: the caller guarantees the pointers. The mount is not borrowed during `wait`.
+        let ended = unsafe {
+            wait(platform.context, mount, deadline);
+            platform.turn(mount, &mut deadline)?
+        };
+        match ended {
+            // SAFETY: the caller guarantees the pointers.
+            Some(ended) if !how.is_null() => return unsafe { write_out(how, ended.into()) },
+            Some(_) => return Ok(()),
+            None => {}
         }
-    };
-    run().err().unwrap_or(ostrakon_error::None)
+    }
 }
 
 /// Runs one event loop iteration, for a platform with its own main loop. Deliver all input first. This
@@ -290,15 +299,24 @@ pub unsafe extern "C" fn ostrakon_turn(
     platform: *const ostrakon_platform,
     deadline_us: *mut u64,
 ) -> ostrakon_error {
-    let turn = || {
-        let mut deadline = 0;
-        // SAFETY: the caller guarantees the pointers.
-        unsafe {
-            write_out(deadline_us, deadline)?;
-            let ended = read_callbacks(platform, &REQUIRED)?.turn(mount, &mut deadline)?;
-            write_out(deadline_us, deadline)?;
-            ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
-        }
-    };
-    turn().err().unwrap_or(ostrakon_error::None)
+    // SAFETY: the caller guarantees the pointers.
+    let outcome = unsafe { turn_mount(mount, platform, deadline_us) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
+/// # Safety
+/// As for [`ostrakon_turn`].
+unsafe fn turn_mount(
+    mount: *mut ostrakon_mount,
+    platform: *const ostrakon_platform,
+    deadline_us: *mut u64,
+) -> Outcome {
+    let mut deadline = 0;
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        write_out(deadline_us, deadline)?;
+        let ended = read_callbacks(platform, &REQUIRED)?.turn(mount, &mut deadline)?;
+        write_out(deadline_us, deadline)?;
+        ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
+    }
 }

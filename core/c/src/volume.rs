@@ -53,23 +53,31 @@ pub unsafe extern "C" fn ostrakon_format(
         return ostrakon_error::Misaligned;
     }
 
-    // SAFETY: not null, aligned, and valid as the caller promises.
-    let volume = unsafe { &*volume };
-    let format = || {
+    // SAFETY: `volume` is not null and aligned, and the caller guarantees the rest.
+    let outcome = unsafe { (*volume).format(block, context, write) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
+impl ostrakon_new_volume {
+    /// # Safety
+    /// As for [`ostrakon_format`].
+    unsafe fn format(
+        &self,
+        block: *mut u8,
+        context: *mut c_void,
+        write: unsafe extern "C" fn(context: *mut c_void, at: u64, block: *const u8) -> u32,
+    ) -> Outcome {
         // SAFETY: the caller guarantees the pointers.
         let buffer = unsafe { buffer(block, OSTRAKON_BLOCK_BYTES, OSTRAKON_BLOCK_BYTES) }?;
-        volume.plan()?.lay_out(checksum, buffer, |at, block| {
+        self.plan()?.lay_out(checksum, buffer, |at, block| {
             // SAFETY: `write` takes this context, and reads one block.
             match unsafe { write(context, at.0, block.as_ptr()) } {
                 0 => Ok(()),
                 _ => Err(ostrakon_error::DiskFailed),
             }
         })
-    };
-    format().err().unwrap_or(ostrakon_error::None)
-}
+    }
 
-impl ostrakon_new_volume {
     fn plan(&self) -> Outcome<NewVolume> {
         if self.id == [0; _] || self.key == [0; _] {
             return Err(ostrakon_error::VolumeSecret);

@@ -92,8 +92,22 @@ pub unsafe extern "C" fn ostrakon_elector_start(
     config: *const ostrakon_config,
     elector: *mut *mut ostrakon_elector,
 ) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    let outcome = unsafe { start_elector(memory, bytes, now_us, config, elector) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
+/// # Safety
+/// As for [`ostrakon_elector_start`].
+unsafe fn start_elector(
+    memory: *mut c_void,
+    bytes: usize,
+    now_us: u64,
+    config: *const ostrakon_config,
+    elector: *mut *mut ostrakon_elector,
+) -> Outcome {
     // SAFETY: the caller guarantees the pointers. The closure writes both fields of the body.
-    let start = || unsafe {
+    unsafe {
         check_pointer(elector)?;
         let given = ostrakon_config::borrow(config)?;
         guard::start(memory.cast::<ostrakon_elector>(), bytes, 0, |body| -> Outcome {
@@ -106,8 +120,7 @@ pub unsafe extern "C" fn ostrakon_elector_start(
             Ok(())
         })?;
         write_out(elector, memory.cast())
-    };
-    start().err().unwrap_or(ostrakon_error::None)
+    }
 }
 
 /// Like `ostrakon_handle_disk`.

@@ -160,8 +160,20 @@ pub unsafe extern "C" fn ostrakon_elector_run(
     platform: *const ostrakon_elector_platform,
     how: *mut ostrakon_detail,
 ) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    let outcome = unsafe { run_elector(elector, platform, how) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
+/// # Safety
+/// As for [`ostrakon_elector_run`].
+unsafe fn run_elector(
+    elector: *mut ostrakon_elector,
+    platform: *const ostrakon_elector_platform,
+    how: *mut ostrakon_detail,
+) -> Outcome {
     // SAFETY: the caller guarantees the pointers. The elector is not borrowed during `wait`.
-    let run = || unsafe {
+    unsafe {
         let platform = read_callbacks(platform, &REQUIRED)?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
 
@@ -173,8 +185,7 @@ pub unsafe extern "C" fn ostrakon_elector_run(
                 None => wait(platform.context, elector, deadline),
             }
         }
-    };
-    run().err().unwrap_or(ostrakon_error::None)
+    }
 }
 
 /// Like `ostrakon_turn`.
@@ -188,12 +199,23 @@ pub unsafe extern "C" fn ostrakon_elector_turn(
     deadline_us: *mut u64,
 ) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointers.
-    let turn = || unsafe {
+    let outcome = unsafe { turn_elector(elector, platform, deadline_us) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
+/// # Safety
+/// As for [`ostrakon_elector_turn`].
+unsafe fn turn_elector(
+    elector: *mut ostrakon_elector,
+    platform: *const ostrakon_elector_platform,
+    deadline_us: *mut u64,
+) -> Outcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         let mut deadline = 0;
         write_out(deadline_us, deadline)?;
         let ended = read_callbacks(platform, &REQUIRED)?.turn(elector, &mut deadline)?;
         write_out(deadline_us, deadline)?;
         ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
-    };
-    turn().err().unwrap_or(ostrakon_error::None)
+    }
 }

@@ -97,16 +97,27 @@ pub unsafe extern "C" fn ostrakon_kit_init_elector(
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let make = || unsafe {
+    code(unsafe { init_elector(memory, bytes, board, kit) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kit_init_elector`].
+unsafe fn init_elector(
+    memory: *mut c_void,
+    bytes: usize,
+    board: *const ostrakon_board,
+    kit: *mut *mut ostrakon_kit,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         let board = ostrakon_board::read(board)?;
-        init::<OSTRAKON_KIT_BASE_BYTES, _>((memory, bytes), OSTRAKON_KIT_ELECTOR_BYTES, &board, kit, |rest| {
+        init::<OSTRAKON_KIT_BASE_BYTES, _>(memory, bytes, OSTRAKON_KIT_ELECTOR_BYTES, &board, kit, |rest| {
             Ok(ElectorKit {
                 elector: rest.cast(),
                 kit: board.kit((), None)?,
             })
         })
-    };
-    code(make())
+    }
 }
 
 /// Returns the kit's elector, for calls such as `ostrakon_elector_resign`. Its address is stable across

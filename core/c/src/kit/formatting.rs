@@ -140,17 +140,31 @@ pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
     slot: u32,
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { init_formatting_elector(memory, bytes, board, slot, kit) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kit_init_formatting_elector`].
+unsafe fn init_formatting_elector(
+    memory: *mut c_void,
+    bytes: usize,
+    board: *const ostrakon_board,
+    slot: u32,
+    kit: *mut *mut ostrakon_kit,
+) -> KitOutcome {
     let slot = match slot {
         1 => Slot::First,
         2 => Slot::Second,
-        _ => return ostrakon_kit_error::Slot as i32,
+        _ => return Err(ostrakon_kit_error::Slot.into()),
     };
 
     // SAFETY: the caller guarantees the pointers.
-    let make = || unsafe {
+    unsafe {
         let board = ostrakon_board::read(board)?;
         init::<ELECTOR_OFFSET, _>(
-            (memory, bytes),
+            memory,
+            bytes,
             OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES,
             &board,
             kit,
@@ -168,8 +182,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
                 })
             },
         )
-    };
-    code(make())
+    }
 }
 
 /// Makes the next `ostrakon_kit_start` also take over a disk that has foreign data or a corrupt volume, such as

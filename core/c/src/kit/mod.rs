@@ -168,7 +168,8 @@ const CONTROLLER_OFFSET: usize = size_of::<Guarded<ostrakon_kit>>();
 /// `memory` is null or valid for reading and writing `bytes` bytes forever, and `kit` is null or valid.
 /// `needed` exceeds `END` by at least 8 bytes, and covers all memory that `make` uses.
 unsafe fn init<const END: usize, C: Controller + 'static>(
-    (memory, bytes): (*mut c_void, usize),
+    memory: *mut c_void,
+    bytes: usize,
     needed: usize,
     board: &ostrakon_board,
     kit: *mut *mut ostrakon_kit,
@@ -317,7 +318,14 @@ pub unsafe extern "C" fn ostrakon_kit_turn(
     how: *mut ostrakon_detail,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let turn = || unsafe {
+    code(unsafe { turn_kit(kit, sleep_us, how) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kit_turn`].
+unsafe fn turn_kit(kit: *mut ostrakon_kit, sleep_us: *mut u64, how: *mut ostrakon_detail) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         write_out(sleep_us, 0)?;
         match enter_on_node_task(kit, KitBody::turn_and_catch_up)? {
             ControlFlow::Continue(sleep) => Ok(write_out(sleep_us, sleep.0)?),
@@ -325,8 +333,7 @@ pub unsafe extern "C" fn ostrakon_kit_turn(
                 write_end_reason(how, ended).and(Err(ostrakon_error::Nothing.into()))
             }
         }
-    };
-    code(turn())
+    }
 }
 
 /// Runs the event loop until the run ends, and idles in the board's `sleep`. Returns 0 where
@@ -336,8 +343,15 @@ pub unsafe extern "C" fn ostrakon_kit_turn(
 /// `kit` is null or comes from `ostrakon_kit_init_...`; `how` is null or valid.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_run(kit: *mut ostrakon_kit, how: *mut ostrakon_detail) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { run_kit(kit, how) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kit_run`].
+unsafe fn run_kit(kit: *mut ostrakon_kit, how: *mut ostrakon_detail) -> KitOutcome {
     // SAFETY: the caller guarantees the pointers. The kit is not borrowed during `sleep`.
-    let run = || unsafe {
+    unsafe {
         loop {
             match enter_on_node_task(kit, |body| Ok((body.turn()?, body.sleep, body.context)))? {
                 (ControlFlow::Break(ended), ..) => return write_end_reason(how, ended),
@@ -345,8 +359,7 @@ pub unsafe extern "C" fn ostrakon_kit_run(kit: *mut ostrakon_kit, how: *mut ostr
                 (ControlFlow::Continue(_), None, _) => {}
             }
         }
-    };
-    code(run())
+    }
 }
 
 /// Completes a fence for which the board's `fence` returned PENDING.

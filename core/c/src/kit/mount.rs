@@ -109,8 +109,22 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
     link: *const ostrakon_link,
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
-    // SAFETY: the caller guarantees the pointers. `init` has checked the memory before `make` runs.
-    let make = || unsafe {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { init_mount(memory, bytes, clients, board, link, kit) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kit_init_mount`].
+unsafe fn init_mount(
+    memory: *mut c_void,
+    bytes: usize,
+    clients: u32,
+    board: *const ostrakon_board,
+    link: *const ostrakon_link,
+    kit: *mut *mut ostrakon_kit,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers. `init` has checked the memory before its closure runs.
+    unsafe {
         let board = ostrakon_board::read(board)?;
         let link = ostrakon_link::read(link)?;
 
@@ -118,7 +132,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
         let needed = slots.and_then(|slots| slots.checked_add(MOUNT_OFFSET + OSTRAKON_MOUNT_BASE_BYTES));
         let needed = needed.ok_or(ostrakon_error::MemoryTooSmall)?;
 
-        init::<MOUNT_OFFSET, _>((memory, bytes), needed, &board, kit, |rest| {
+        init::<MOUNT_OFFSET, _>(memory, bytes, needed, &board, kit, |rest| {
             let buffers = memory.byte_add(BUFFERS_OFFSET).cast::<LinkMemory>();
             buffers.write(LinkMemory::EMPTY);
             let network = Link::new(PortCalls(link), link.bits_per_second, &mut *buffers)?;
@@ -129,8 +143,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
                 kit: board.kit(network, Some(link))?,
             }))
         })
-    };
-    code(make())
+    }
 }
 
 /// Asserts at compile time that the controller and the link's buffers do not overlap.

@@ -270,8 +270,21 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
     chip: *const ostrakon_shared_memory,
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { init_shared_memory(memory, bytes, board, chip, kit) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kit_init_shared_memory`].
+unsafe fn init_shared_memory(
+    memory: *mut c_void,
+    bytes: usize,
+    board: *const ostrakon_board,
+    chip: *const ostrakon_shared_memory,
+    kit: *mut *mut ostrakon_kit,
+) -> KitOutcome {
     // SAFETY: the caller guarantees the pointers. `init` checks that the memory includes the buffer.
-    let make = || unsafe {
+    unsafe {
         let board = read_diskless_board(board)?;
         let (mut chip, area) = MemoryCalls::from_c(chip)?;
         if is_pin_board(board.follow) {
@@ -279,7 +292,8 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
         }
 
         init::<ELECTOR_OFFSET, _>(
-            (memory, bytes),
+            memory,
+            bytes,
             OSTRAKON_KIT_SHARED_MEMORY_BYTES,
             &board,
             kit,
@@ -294,8 +308,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
                 }))
             },
         )
-    };
-    code(make())
+    }
 }
 
 /// Fills the chip's area with zeros, so that the next `ostrakon_kit_init_shared_memory` formats it. Whatever it
@@ -314,14 +327,20 @@ pub unsafe extern "C" fn ostrakon_shared_memory_erase(
     bytes: usize,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let erase = || unsafe {
+    code(unsafe { erase_chip(chip, buffer, bytes) })
+}
+
+/// # Safety
+/// As for [`ostrakon_shared_memory_erase`].
+unsafe fn erase_chip(chip: *const ostrakon_shared_memory, buffer: *mut c_void, bytes: usize) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         let (chip, area) = MemoryCalls::from_c(chip)?;
         match shared_memory::erase_area(chip, area, convert::bytes_mut(buffer.cast(), bytes)?) {
             Err(Error::BufferTooSmall { .. }) => Err(ostrakon_kit_error::MemoryTooSmall.into()),
             erased => Ok(erased?),
         }
-    };
-    code(erase())
+    }
 }
 
 /// Converts a chip that release 0.9.1 or earlier has formatted to the layout in which one stray write cannot
@@ -343,7 +362,19 @@ pub unsafe extern "C" fn ostrakon_shared_memory_convert(
     bytes: usize,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let convert = || unsafe {
+    code(unsafe { convert_chip(chip, pins, buffer, bytes) })
+}
+
+/// # Safety
+/// As for [`ostrakon_shared_memory_convert`].
+unsafe fn convert_chip(
+    chip: *const ostrakon_shared_memory,
+    pins: *const ostrakon_pins,
+    buffer: *mut c_void,
+    bytes: usize,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         let (chip, area) = MemoryCalls::from_c(chip)?;
         let buffer = convert::bytes_mut(buffer.cast(), bytes)?
             .first_chunk_mut()
@@ -354,8 +385,7 @@ pub unsafe extern "C" fn ostrakon_shared_memory_convert(
             buffer,
             reset_line(pins)?,
         )?)
-    };
-    code(convert())
+    }
 }
 
 /// Reads the settings on either controller, and sets `*length`, also with SETTINGS_BUFFER. Returns NOTHING

@@ -286,12 +286,8 @@ pub unsafe extern "C" fn ostrakon_store_encode_control(
     ];
     // SAFETY: the caller guarantees the pointers.
     let write = || unsafe {
-        encode(
-            &Request::Control(choose(control, &controls)?),
-            buffer,
-            room,
-            length,
-        )
+        let request = Request::Control(choose(control, &controls)?);
+        encode(&request, buffer, room, length)
     };
     write().err().unwrap_or(ostrakon_error::None)
 }
@@ -316,12 +312,8 @@ pub unsafe extern "C" fn ostrakon_store_encode_watch(
         check_pointer(keys)?;
         let keys = (*keys).read()?;
         let previous = previous != 0;
-        encode(
-            &Request::Watch(Watch { keys, from, previous }),
-            buffer,
-            room,
-            length,
-        )
+        let request = Request::Watch(Watch { keys, from, previous });
+        encode(&request, buffer, room, length)
     };
     write().err().unwrap_or(ostrakon_error::None)
 }
@@ -338,6 +330,19 @@ pub unsafe extern "C" fn ostrakon_store_encode_txn(
     room: usize,
     length: *mut usize,
 ) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    let outcome = unsafe { encode_txn(txn, buffer, room, length) };
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
+/// # Safety
+/// As for [`ostrakon_store_encode_txn`].
+unsafe fn encode_txn(
+    txn: *const ostrakon_store_txn,
+    buffer: *mut u8,
+    room: usize,
+    length: *mut usize,
+) -> Outcome {
     let any = Compare {
         keys: Keys::One(&[]),
         relation: Relation::Equal,
@@ -345,7 +350,7 @@ pub unsafe extern "C" fn ostrakon_store_encode_txn(
     };
 
     // SAFETY: the caller guarantees the pointers.
-    let write = || unsafe {
+    unsafe {
         check_pointer(txn)?;
         let txn = &*txn;
 
@@ -360,6 +365,5 @@ pub unsafe extern "C" fn ostrakon_store_encode_txn(
             otherwise: read_list(txn.otherwise, txn.otherwise_count, &mut otherwise, |op| op.read())?,
         };
         encode(&request, buffer, room, length)
-    };
-    write().err().unwrap_or(ostrakon_error::None)
+    }
 }

@@ -140,7 +140,20 @@ pub unsafe extern "C" fn ostrakon_kv_get(
     length: *mut usize,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    code(unsafe { get_value(kit, key, value, capacity, length) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_get`].
+unsafe fn get_value(
+    kit: *mut ostrakon_kit,
+    key: *const c_char,
+    value: *mut c_void,
+    capacity: usize,
+    length: *mut usize,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         write_out(length, 0)?;
         if capacity > 0 {
             check_pointer(value)?;
@@ -159,8 +172,7 @@ pub unsafe extern "C" fn ostrakon_kv_get(
             }
         })?;
         outcome
-    };
-    code(call())
+    }
 }
 
 /// Sets the value of a key. A write that returns 0 is durable, and was applied exactly once.
@@ -176,12 +188,8 @@ pub unsafe extern "C" fn ostrakon_kv_put(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        run_call(
-            kit,
-            &Call::Put(read_key(key)?, bytes(value.cast(), length)?),
-            &mut |_| (),
-        )
-        .map(drop)
+        let put = Call::Put(read_key(key)?, bytes(value.cast(), length)?);
+        run_call(kit, &put, &mut |_| ()).map(drop)
     };
     code(call())
 }
@@ -301,7 +309,14 @@ unsafe fn run_listing(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_usage(kit: *mut ostrakon_kit, space: *mut ostrakon_kv_space) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    code(unsafe { get_usage(kit, space) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_usage`].
+unsafe fn get_usage(kit: *mut ostrakon_kit, space: *mut ostrakon_kv_space) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         write_out(space, Usage::default().into())?;
         run_call(kit, &Call::Usage, &mut |progress| {
             if let Progress::Usage(usage) = progress {
@@ -309,8 +324,7 @@ pub unsafe extern "C" fn ostrakon_kv_usage(kit: *mut ostrakon_kit, space: *mut o
             }
         })
         .map(drop)
-    };
-    code(call())
+    }
 }
 
 /// Starts watching the keys with this prefix, without blocking, and sets `*watch`. The watch reports the
@@ -347,7 +361,19 @@ pub unsafe extern "C" fn ostrakon_kv_next_change(
     entry: *mut ostrakon_kv_entry,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    code(unsafe { next_change(kit, watch, change, entry) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_next_change`].
+unsafe fn next_change(
+    kit: *mut ostrakon_kit,
+    watch: u32,
+    change: *mut ostrakon_kv_change,
+    entry: *mut ostrakon_kv_entry,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         write_out(change, ostrakon_kv_change::None)?;
         check_pointer(entry)?;
         enter_on_node_task(kit, |body| {
@@ -356,8 +382,7 @@ pub unsafe extern "C" fn ostrakon_kv_next_change(
             entry.write(ostrakon_kv_entry::new(key, value));
             Ok(())
         })
-    };
-    code(call())
+    }
 }
 
 /// Like `ostrakon_kv_next_change`, for any task of a shared kit: `*entry` points to a copy in `buffer`,
@@ -375,7 +400,21 @@ pub unsafe extern "C" fn ostrakon_kv_copy_change(
     capacity: usize,
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    code(unsafe { copy_change(kit, watch, change, entry, buffer, capacity) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_copy_change`].
+unsafe fn copy_change(
+    kit: *mut ostrakon_kit,
+    watch: u32,
+    change: *mut ostrakon_kv_change,
+    entry: *mut ostrakon_kv_entry,
+    buffer: *mut c_void,
+    capacity: usize,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         write_out(change, ostrakon_kv_change::None)?;
         check_pointer(entry)?;
         let buffer = bytes_mut(buffer.cast(), capacity)?;
@@ -396,8 +435,7 @@ pub unsafe extern "C" fn ostrakon_kv_copy_change(
             ));
             Ok(())
         })
-    };
-    code(call())
+    }
 }
 
 /// A watch's next event, with its key and its value.
@@ -439,7 +477,14 @@ pub unsafe extern "C" fn ostrakon_kv_unwatch(kit: *mut ostrakon_kit, watch: u32)
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u64) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    code(unsafe { turn_and_sleep(kit, time_max_us) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_wait`].
+unsafe fn turn_and_sleep(kit: *mut ostrakon_kit, time_max_us: u64) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         let tasks = sharing(kit);
         loop {
             let (sleep, context, time_us, is_catching_up): (Option<_>, *mut c_void, u64, bool) =
@@ -471,8 +516,7 @@ pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u
                 return Ok(());
             }
         }
-    };
-    code(call())
+    }
 }
 
 /// Sets the timeout of later calls. The default is 60 s.

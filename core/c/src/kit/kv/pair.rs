@@ -6,7 +6,7 @@ use ::ostrakon_kit::kv::raw::{Call, Procedure};
 use super::{engine, run_call};
 use crate::convert::write_out;
 use crate::kit::enter;
-use crate::kit::error::code;
+use crate::kit::error::{KitOutcome, code};
 use crate::ostrakon_kit;
 
 /// A controller's role in the pair.
@@ -41,7 +41,14 @@ pub struct ostrakon_kv_pair {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_pair_state(kit: *mut ostrakon_kit, pair: *mut ostrakon_kv_pair) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    code(unsafe { read_pair_state(kit, pair) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_pair_state`].
+unsafe fn read_pair_state(kit: *mut ostrakon_kit, pair: *mut ostrakon_kv_pair) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
         write_out(
             pair,
             ostrakon_kv_pair {
@@ -58,8 +65,7 @@ pub unsafe extern "C" fn ostrakon_kv_pair_state(kit: *mut ostrakon_kit, pair: *m
         };
         (*pair).is_standby_ready = state.is_standby_ready.into();
         Ok(())
-    };
-    code(call())
+    }
 }
 
 /// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.

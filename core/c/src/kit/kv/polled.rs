@@ -87,6 +87,13 @@ fn polled_call(body: &mut KitBody) -> KitOutcome<&mut Option<PolledCall>> {
         .ok_or(ostrakon_kit_error::WrongKind)?)
 }
 
+/// Starts `call`, whose result will be `unmet` if its condition fails.
+fn begin_polled(body: &mut KitBody, call: &Call<'_>, unmet: Option<ostrakon_kv_error>) -> KitOutcome {
+    engine(body)?.begin(call)?;
+    *polled_call(body)? = Some(PolledCall { unmet });
+    Ok(())
+}
+
 /// Starts a call without blocking, and copies its arguments. `ostrakon_kv_wait` and `ostrakon_kit_turn`
 /// run it. Other calls return BUSY until `ostrakon_kv_result` has returned its outcome. After
 /// `ostrakon_kv_share_ordered`, this returns WRONG_TASK.
@@ -98,11 +105,18 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
     kit: *mut ostrakon_kit,
     request: *const ostrakon_kv_request,
 ) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { begin_request(kit, request) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_begin`].
+unsafe fn begin_request(kit: *mut ostrakon_kit, request: *const ostrakon_kv_request) -> KitOutcome {
     use ostrakon_kv_error::{Damaged, Mismatch, NotFound, WrongTask};
     use ostrakon_kv_request_kind as Kind;
 
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe {
+    unsafe {
         check_pointer(request)?;
         require(sharing(kit).is_none(), WrongTask)?;
 
@@ -116,11 +130,7 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
         } = *request;
 
         let begin = |call: Call<'_>, unmet: Option<ostrakon_kv_error>| -> KitOutcome {
-            enter(kit, |body| {
-                engine(body)?.begin(&call)?;
-                *polled_call(body)? = Some(PolledCall { unmet });
-                Ok(())
-            })
+            enter(kit, |body| begin_polled(body, &call, unmet))
         };
         let read_value = || -> Outcome<&[u8]> { bytes(value.cast(), length) };
 
@@ -155,8 +165,7 @@ pub unsafe extern "C" fn ostrakon_kv_begin(
         } else {
             Err(ostrakon_error::UnknownValue.into())
         }
-    };
-    code(call())
+    }
 }
 
 /// Returns PENDING while the call of `ostrakon_kv_begin` runs, then once what the blocking call would

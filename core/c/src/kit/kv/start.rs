@@ -231,8 +231,10 @@ unsafe fn voter_config(config: *const ostrakon_config, board: &ostrakon_board) -
 /// The pointers are null or valid.
 unsafe fn start<N: NodeNetwork>(
     memory: *const ostrakon_kv_memory,
-    (board, link): (*const ostrakon_board, Option<ostrakon_link>),
-    (slot, config): (u32, *const ostrakon_config),
+    board: *const ostrakon_board,
+    link: Option<ostrakon_link>,
+    slot: u32,
+    config: *const ostrakon_config,
     kit: *mut *mut ostrakon_kit,
     network: impl FnOnce(*mut c_void, usize) -> KitOutcome<N>,
 ) -> KitOutcome {
@@ -256,7 +258,7 @@ unsafe fn start<N: NodeNetwork>(
         }
         let wanted = config.read()?;
 
-        init::<TASKS_OFFSET, _>((memory.start, memory.bytes), memory.bytes, &board, kit, |_| {
+        init::<TASKS_OFFSET, _>(memory.start, memory.bytes, memory.bytes, &board, kit, |_| {
             let network = network(memory.start.byte_add(BASE_BYTES), memory.network)?;
             let node = Node::with_config(
                 board.kit(network, link)?,
@@ -301,28 +303,35 @@ pub unsafe extern "C" fn ostrakon_kv_start_serial(
     config: *const ostrakon_config,
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { start_serial(memory, board, link, slot, config, kit) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_start_serial`].
+unsafe fn start_serial(
+    memory: *const ostrakon_kv_memory,
+    board: *const ostrakon_board,
+    link: *const ostrakon_link,
+    slot: u32,
+    config: *const ostrakon_config,
+    kit: *mut *mut ostrakon_kit,
+) -> KitOutcome {
     // SAFETY: the caller guarantees the pointers, and `start` the memory of the network.
-    let make = || unsafe {
+    unsafe {
         let link = ostrakon_link::read(link)?;
-        start(
-            memory,
-            (board, Some(link)),
-            (slot, config),
-            kit,
-            |place, bytes| {
-                if bytes < OSTRAKON_KV_SERIAL {
-                    return Err(ostrakon_kv_error::Memory.into());
-                }
-                place.cast::<LinkMemory>().write(LinkMemory::EMPTY);
-                Ok(Link::new(
-                    PortCalls(link),
-                    link.bits_per_second,
-                    &mut *place.cast(),
-                )?)
-            },
-        )
-    };
-    code(make())
+        start(memory, board, Some(link), slot, config, kit, |place, bytes| {
+            if bytes < OSTRAKON_KV_SERIAL {
+                return Err(ostrakon_kv_error::Memory.into());
+            }
+            place.cast::<LinkMemory>().write(LinkMemory::EMPTY);
+            Ok(Link::new(
+                PortCalls(link),
+                link.bits_per_second,
+                &mut *place.cast(),
+            )?)
+        })
+    }
 }
 
 /// Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
@@ -343,7 +352,7 @@ pub unsafe extern "C" fn ostrakon_kv_start_tcp(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers, and `start` the memory of the network.
     code(unsafe {
-        start(memory, (board, None), (slot, config), kit, |place, bytes| {
+        start(memory, board, None, slot, config, kit, |place, bytes| {
             Sockets::new(tcp, place, bytes)
         })
     })

@@ -202,6 +202,17 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
     rtos: *const ostrakon_kv_rtos,
     sleep_one_tick: Option<unsafe extern "C" fn()>,
 ) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { share_kit(kit, rtos, sleep_one_tick) })
+}
+
+/// # Safety
+/// As for [`ostrakon_kv_share_ordered`].
+unsafe fn share_kit(
+    kit: *mut ostrakon_kit,
+    rtos: *const ostrakon_kv_rtos,
+    sleep_one_tick: Option<unsafe extern "C" fn()>,
+) -> KitOutcome {
     const HOOKS: [usize; 5] = [
         offset_of!(ostrakon_kv_rtos, current_task),
         offset_of!(ostrakon_kv_rtos, lock),
@@ -212,7 +223,7 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
 
     // SAFETY: the caller guarantees the pointers. A kit with an engine has space at `TASKS_OFFSET`, to
     // which nothing refers until the kit is shared.
-    let share = || unsafe {
+    unsafe {
         let rtos = read_callbacks(rtos, &HOOKS).map_err(|_| ostrakon_kv_error::Rtos)?;
         let sleep_one_tick = sleep_one_tick.ok_or(ostrakon_kv_error::Rtos)?;
 
@@ -242,6 +253,5 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
         (&raw mut (*shared).sharing).write(&(*shared).tasks);
         mark_shared(kit);
         Ok(())
-    };
-    code(share())
+    }
 }

@@ -205,8 +205,19 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
     pins: *const ostrakon_pins,
     board: *mut ostrakon_board,
 ) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { init_pin_board(pin_board, pins, board) })
+}
+
+/// # Safety
+/// As for [`ostrakon_pin_board_init`].
+unsafe fn init_pin_board(
+    pin_board: *mut ostrakon_pin_board,
+    pins: *const ostrakon_pins,
+    board: *mut ostrakon_board,
+) -> KitOutcome {
     // SAFETY: the caller guarantees the pointers, and `State` fits the pin board.
-    let init = || unsafe {
+    unsafe {
         check_pointer(pin_board)?;
         let pins = read_pins(pins)?;
         let (slot, peer) = match pins.slot {
@@ -233,8 +244,7 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
 
         board.write(callbacks::wrap(&inner, state));
         Ok(())
-    };
-    code(init())
+    }
 }
 
 /// The reset line of these pins.
