@@ -80,13 +80,7 @@ fn try_call<H: CallerHooks>(
     call: &Call<'_>,
     visit: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Option<bool>, H::Error> {
-    let begin = |engine: &mut Engine| {
-        engine
-            .callers
-            .admit(ticket, may_overtake)
-            .then(|| engine.begin(call))
-    };
-    if hooks.with_engine(begin)?.transpose()?.is_none() {
+    if !hooks.with_engine(|engine| begin_in_turn(engine, ticket, may_overtake, call))?? {
         return Ok(None);
     }
 
@@ -96,4 +90,17 @@ fn try_call<H: CallerHooks>(
             return Ok(Some(result?));
         }
     }
+}
+
+/// Begins `call` unless it is an earlier caller's turn, and returns whether it has.
+fn begin_in_turn(
+    engine: &mut Engine,
+    ticket: Ticket,
+    may_overtake: bool,
+    call: &Call<'_>,
+) -> Result<bool, Error> {
+    if !engine.callers.admit(ticket, may_overtake) {
+        return Ok(false);
+    }
+    engine.begin(call).map(|()| true)
 }

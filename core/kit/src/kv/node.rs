@@ -81,7 +81,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
 
         let places = (&mut fixed.engine, &mut fixed.mount);
         Ok(Self {
-            engine: Engine::new_in(places, (options, sizes), (config, &seed), (areas, jobs)),
+            engine: Engine::new_in(places, options, sizes, config, &seed, areas, jobs),
             #[cfg(feature = "async-link")]
             shared: &mut fixed.shared,
             kit,

@@ -58,27 +58,30 @@ pub(super) fn copy_change<'a>(
     progress: Progress<'_>,
     buffer: &'a mut [u8],
 ) -> Result<Option<Change<'a>>, Error> {
-    let copy = move |key: &[u8], value: &[u8]| -> Result<(&'a [u8], &'a [u8]), Error> {
-        let needed = key.len() + value.len();
-        let target = { buffer }
-            .get_mut(..needed)
-            .ok_or(Error::BufferTooSmall { needed })?;
-        let (key_copy, value_copy) = target.split_at_mut(key.len());
-        key_copy.copy_from_slice(key);
-        value_copy.copy_from_slice(value);
-        Ok((key_copy, value_copy))
-    };
-
     let Progress::Next(change) = progress else {
         return Ok(None);
     };
     Ok(Some(match change {
-        Change::Put { key, value } => copy(key, value).map(|(key, value)| Change::Put { key, value })?,
+        Change::Put { key, value } => {
+            let (key, value) = copy_entry(key, value, buffer)?;
+            Change::Put { key, value }
+        }
         Change::Delete { key } => Change::Delete {
-            key: copy(key, &[])?.0,
+            key: copy_entry(key, &[], buffer)?.0,
         },
         Change::Reset => Change::Reset,
         Change::Synced => Change::Synced,
         Change::Committed => Change::Committed,
     }))
+}
+
+/// Copies a key and its value into `buffer`, and returns both copies.
+fn copy_entry<'a>(key: &[u8], value: &[u8], buffer: &'a mut [u8]) -> Result<(&'a [u8], &'a [u8]), Error> {
+    let needed = key.len() + value.len();
+    let target = buffer.get_mut(..needed).ok_or(Error::BufferTooSmall { needed })?;
+
+    let (key_copy, value_copy) = target.split_at_mut(key.len());
+    key_copy.copy_from_slice(key);
+    value_copy.copy_from_slice(value);
+    Ok((key_copy, value_copy))
 }

@@ -74,6 +74,10 @@ impl LinkMonitor {
     }
 
     pub(super) fn next_frame(&mut self) -> Option<EncodedFrame> {
+        if !core::mem::take(&mut self.probe_pending) {
+            return None;
+        }
+
         let probe = Frame {
             kind: FrameKind::Data,
             from: Role::Client,
@@ -82,6 +86,6 @@ impl LinkMonitor {
             received: 0,
             payload: &[],
         };
-        core::mem::take(&mut self.probe_pending).then(|| probe.encode())
+        Some(probe.encode())
     }
 }

@@ -68,6 +68,21 @@ const fn locate(block: u64) -> Option<(BlockKind, u8)> {
     })
 }
 
+/// The length of the next read, if `bytes` end within the block's first frame, or if a superblock needs its
+/// second frame.
+fn longer_read(kind: BlockKind, first: u8, bytes: &[u8]) -> Option<usize> {
+    let (_, frame_bytes) = kind.frames();
+    let claimed = frame::claimed_length(bytes);
+    let length = if claimed > bytes.len() && claimed <= frame_bytes {
+        claimed
+    } else if kind == BlockKind::Super && frame::payload(first, bytes).is_none() {
+        2 * frame_bytes
+    } else {
+        0
+    };
+    (length > bytes.len()).then_some(length)
+}
+
 /// A frame that was never written stands for the block of a new volume.
 fn decode(kind: BlockKind, at: BlockNo, payload: &[u8], block: &mut [u8]) -> Result<(), DiskError> {
     if !payload.is_empty() {
@@ -117,29 +132,20 @@ impl<M: Bus> Chip<'_, M> {
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
-        (kind, first): (BlockKind, u8),
+        kind: BlockKind,
+        first: u8,
     ) -> impl Future<Output = Result<Option<Range<usize>>, DiskError>> {
         async move {
             let (frames, frame_bytes) = kind.frames();
-            // The length of the next read, if the first frame is not valid in `bytes`.
-            let longer = move |bytes: &[u8]| -> Option<usize> {
-                let claimed = frame::claimed_length(bytes);
-                let length = if claimed > bytes.len() && claimed <= frame_bytes {
-                    claimed
-                } else if kind == BlockKind::Super && frame::payload(first, bytes).is_none() {
-                    2 * frame_bytes
-                } else {
-                    0
-                };
-                (length > bytes.len()).then_some(length)
+            // A read that calls for a longer one need not be repeated.
+            let proof: Proof<'_> = &move |bytes: &[u8], _| {
+                frame::is_proven(first, bytes) || longer_read(kind, first, bytes).is_some()
             };
-            let proof: Proof<'_> =
-                &move |bytes: &[u8], _| frame::is_proven(first, bytes) || longer(bytes).is_some();
 
             let mut length = self.first_read_bytes.into();
             // Each longer read starts over, because the peer may write between two transfers.
             loop {
-                self.read(clock, operation, (self.area.frame_offset(first), length), proof)
+                self.read(clock, operation, self.area.frame_offset(first), length, proof)
                     .await?;
                 let bytes = self.received(length);
                 for index in 0..frames {
@@ -153,7 +159,7 @@ impl<M: Bus> Chip<'_, M> {
                     }
                 }
 
-                let Some(next) = longer(bytes) else {
+                let Some(next) = longer_read(kind, first, bytes) else {
                     return Ok(None);
                 };
                 length = next;
@@ -186,7 +192,7 @@ impl<M: Bus> Chip<'_, M> {
 
             if let Some(claim) = swap.claim_to_check(clock.now()) {
                 let payload = self
-                    .read_frames(clock, operation, (BlockKind::Super, claim.frame))
+                    .read_frames(clock, operation, BlockKind::Super, claim.frame)
                     .await?;
                 swap.check_claim(clock.now(), self.hash_of(payload))?;
             }
@@ -196,7 +202,7 @@ impl<M: Bus> Chip<'_, M> {
 
             let mut current: Option<Range<usize>> = None;
             if action == DiskOp::Read || kind == BlockKind::Super {
-                current = self.read_frames(clock, operation, (kind, first)).await?;
+                current = self.read_frames(clock, operation, kind, first).await?;
             }
             if action == DiskOp::Read {
                 decode(
@@ -259,7 +265,7 @@ impl<M: Bus> Chip<'_, M> {
             for step in 0..frames {
                 let frame = first + (step ^ spare);
                 frame::finish(frame, bytes);
-                self.write(clock, operation, (self.area.frame_offset(frame), bytes), effect)
+                self.write(clock, operation, self.area.frame_offset(frame), bytes, effect)
                     .await?;
             }
             swap.claim = claim;

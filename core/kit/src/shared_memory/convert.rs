@@ -96,7 +96,7 @@ async fn open(chip: &mut Chip<'_, impl Bus>) -> Result<bool, Error> {
     let area = chip.area.in_layout(Layout::Two);
     for offset in area.label_offsets() {
         if chip
-            .differs(&stopped_clock, &mut new_operation(), (offset, &area.label()))
+            .differs(&stopped_clock, &mut new_operation(), offset, &area.label())
             .await?
         {
             return Ok(false);
@@ -260,7 +260,7 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
         let operation = &mut new_operation();
         let differs = self
             .chip
-            .differs(&stopped_clock, operation, (offset, bytes))
+            .differs(&stopped_clock, operation, offset, bytes)
             .await?;
 
         // The arbiter shares the reset line, and may have released it.
@@ -275,10 +275,9 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
     }
 
     async fn read(&mut self, offset: u32, bytes: &mut [u8]) -> Result<(), DiskError> {
-        let place = (offset, bytes.len());
         let proof = &|_: &[u8], reads: u8| reads > 1;
         self.chip
-            .read(&stopped_clock, &mut new_operation(), place, proof)
+            .read(&stopped_clock, &mut new_operation(), offset, bytes.len(), proof)
             .await?;
         bytes.copy_from_slice(self.chip.received(bytes.len()));
         Ok(())

@@ -247,10 +247,11 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
             return Some(Fault::BlockProtection { status });
         }
 
-        (core::mem::take(&mut self.has_refused) && clock.now() >= self.reports_refusal_from).then(|| {
+        if core::mem::take(&mut self.has_refused) && clock.now() >= self.reports_refusal_from {
             self.reports_refusal_from = clock.now() + REPORT_INTERVAL;
-            Fault::WriteProtected
-        })
+            return Some(Fault::WriteProtected);
+        }
+        None
     }
 
     #[inline(never)]

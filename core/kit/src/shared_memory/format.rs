@@ -204,7 +204,8 @@ impl<M: Bus> Chip<'_, M> {
             self.write(
                 &stopped_clock,
                 &mut new_operation(),
-                (offset, bytes),
+                offset,
+                bytes,
                 Effect::Harmless,
             )
             .await
@@ -218,15 +219,15 @@ impl<M: Bus> Chip<'_, M> {
     /// label, the layout is the newest.
     pub(super) fn detect_layout(&mut self) -> impl Future<Output = Result<u8, DiskError>> {
         async move {
-            let mut best = (0, 0, Layout::Two);
+            let (mut best_weight, mut best_count, mut best_layout) = (0, 0, Layout::Two);
             for layout in [Layout::Two, Layout::One] {
                 let area = self.area.in_layout(layout);
                 let mut count: u8 = 0;
                 let mut weight = 0;
                 for index in 0..2 {
-                    let place = (area.label_offsets()[index], LABEL_BYTES);
+                    let offset = area.label_offsets()[index];
                     let proof = &|bytes: &[u8], _| area.has_label(bytes);
-                    self.read(&stopped_clock, &mut new_operation(), place, proof)
+                    self.read(&stopped_clock, &mut new_operation(), offset, LABEL_BYTES, proof)
                         .await?;
                     if area.has_label(self.buffer) {
                         count += 1;
@@ -234,17 +235,16 @@ impl<M: Bus> Chip<'_, M> {
                     }
                 }
 
-                if weight > best.0 {
-                    best = (weight, count, layout);
+                if weight > best_weight {
+                    (best_weight, best_count, best_layout) = (weight, count, layout);
                 }
                 if count == 2 {
                     break;
                 }
             }
 
-            let (_, count, layout) = best;
-            self.area.layout = layout;
-            Ok(count)
+            self.area.layout = best_layout;
+            Ok(best_count)
         }
     }
 
@@ -260,7 +260,7 @@ impl<M: Bus> Chip<'_, M> {
                 let proof: Proof<'_> = &|bytes: &[u8], reads: u8| {
                     reads > 1 || (!is_first && bytes.iter().all(|&byte| Some(byte) == scan.blank))
                 };
-                self.read(&stopped_clock, &mut new_operation(), (offset, length), proof)
+                self.read(&stopped_clock, &mut new_operation(), offset, length, proof)
                     .await?;
                 scan.check(&self.area, offset, self.received(length))?;
                 offset = offset.saturating_add(SCAN_STEP_BYTES as u32);

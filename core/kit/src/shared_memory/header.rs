@@ -126,9 +126,10 @@ impl<M: Bus> Chip<'_, M> {
             let mut repeats = 0;
             for read in 0..READS_MAX {
                 let frame = HEADER_FRAME + read % 2;
-                let place = (self.area.frame_offset(frame), HEADER_FRAME_BYTES);
+                let offset = self.area.frame_offset(frame);
                 let proof = &move |bytes: &[u8], _| frame::is_proven(frame, bytes);
-                self.read(clock, operation, place, proof).await?;
+                self.read(clock, operation, offset, HEADER_FRAME_BYTES, proof)
+                    .await?;
 
                 let found = &self.buffer[..HEADER_FRAME_BYTES];
                 let known = &mut frames[usize::from(read % 2)];

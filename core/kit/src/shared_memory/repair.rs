@@ -147,7 +147,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 let from = (offset + at as u32).wrapping_add(chip_bytes - MARGIN_BYTES as u32) % chip_bytes;
                 let length = (chip_bytes - from).min((WINDOW_BYTES - at) as u32) as usize;
                 // One read is enough, because a misread bit spoils the frame's checksum.
-                chip.read(clock, operation, (from, length), &|_: &[u8], _| true)
+                chip.read(clock, operation, from, length, &|_: &[u8], _| true)
                     .await?;
                 window[at..][..length].copy_from_slice(&chip.buffer[..length]);
                 at += length;
@@ -178,7 +178,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
             let chip = &mut self.chip;
             let offset = chip.area.frame_offset(frame);
             let proof = &move |bytes: &[u8], _| frame::is_proven(frame, bytes);
-            chip.read(clock, operation, (offset, SMALL_FRAME_BYTES), proof)
+            chip.read(clock, operation, offset, SMALL_FRAME_BYTES, proof)
                 .await?;
 
             let bytes = &mut chip.buffer[..SMALL_FRAME_BYTES];
@@ -221,14 +221,14 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     let length = CHUNK_BYTES.min((header.length - check.at) as usize);
                     let chunk = &mut self.block[..length];
                     let from = source ^ usize::from(check.is_spliced && check.at >= SPLICE_AT as u32);
-                    let place = (chip.area.settings_offset(from) + check.at, length);
-                    chip.read(clock, operation, place, &|_: &[u8], reads: u8| reads > 1)
+                    let offset = chip.area.settings_offset(from) + check.at;
+                    chip.read(clock, operation, offset, length, &|_: &[u8], reads: u8| reads > 1)
                         .await?;
                     chunk.copy_from_slice(&chip.buffer[..length]);
 
                     found.offset = chip.area.settings_offset(1 - from) + check.at;
                     let mut other = &*chunk;
-                    if chip.differs(clock, operation, (found.offset, chunk)).await? {
+                    if chip.differs(clock, operation, found.offset, chunk).await? {
                         // A new difference may be damage to the source, since its hash was verified.
                         let bit = 1 << (check.at / CHUNK_BYTES as u32 % u32::BITS);
                         if check.stage == CheckStage::Copy && check.differing_chunks & bit != 0 {

@@ -143,13 +143,17 @@ impl<M: Bus> MemoryDisk<'_, M> {
 
                 if found.length > 0 {
                     let operation = &mut Operation::until(clock.now() + self.write_time_max);
-                    let place = (found.offset, &self.block[..found.length]);
+                    let bytes = &self.block[..found.length];
                     // The reads have taken time, so the leadership may have ended. The ballot is still the
                     // same, because the elector has not run meanwhile.
                     if !leads(clock.now(), elector) {
                         return self.scrub.skip_settings();
                     }
-                    if let Err(error) = self.chip.write(clock, operation, place, Effect::Harmless).await {
+                    let written = self
+                        .chip
+                        .write(clock, operation, found.offset, bytes, Effect::Harmless)
+                        .await;
+                    if let Err(error) = written {
                         self.has_refused |= error == DiskError::Medium;
                         *found = Finding::new();
                     }
@@ -193,7 +197,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
         async move {
             let payload = self
                 .chip
-                .read_frames(clock, operation, (BlockKind::Region, frame))
+                .read_frames(clock, operation, BlockKind::Region, frame)
                 .await?;
             found.is_repaired = self.scrub.note_vote_block(frame, payload.is_none());
 

@@ -101,7 +101,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 && holds!(RepairChip)
             {
                 match self
-                    .write_copies(elector, ballot, &newest, (&newest.header, settings))
+                    .write_copies(elector, ballot, &newest, &newest.header, settings)
                     .await
                 {
                     Err(error @ Error::Kit(_)) => return Err(error),
@@ -135,7 +135,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
 
             let header = Header::new(newest.header.sequence + 1, settings);
             self.disk.used_bytes = self.disk.used_bytes.max(found as u16);
-            self.write_copies(elector, ballot, &newest, (&header, settings))
+            self.write_copies(elector, ballot, &newest, &header, settings)
                 .await?;
 
             self.disk.used_bytes = found as u16;
@@ -145,7 +145,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         }
     }
 
-    /// Makes both copies hold `record`. That is a save if it succeeds `newest`, and otherwise a repair.
+    /// Makes both copies hold this record. That is a save if it succeeds `newest`, and otherwise a repair.
     ///
     /// The steps are ordered so that a crash at any byte leaves a record that a load can return:
     ///
@@ -160,19 +160,27 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         elector: &mut Elector,
         ballot: Ballot,
         newest: &Newest,
-        record: (&Header, &[u8]),
+        header: &Header,
+        settings: &[u8],
     ) -> impl Future<Output = Result<(), Error>> {
         async move {
-            let is_save = record.0.sequence != newest.header.sequence;
-            for step in usize::from(!newest.is_incomplete)..2 + usize::from(is_save) {
-                let record = if step == 0 && is_save {
+            let is_save = header.sequence != newest.header.sequence;
+            let first_step = usize::from(!newest.is_incomplete);
+            let steps = 2 + usize::from(is_save);
+
+            for step in first_step..steps {
+                let (header, settings) = if step == 0 && is_save {
                     (&newest.header, &[][..])
                 } else {
-                    record
+                    (header, settings)
                 };
                 let is_new = is_save && step > 0;
                 let copy = newest.copy ^ (step % 2);
-                if self.write_copy(elector, ballot, (copy, is_new), record).await? && !is_new {
+
+                let has_written = self
+                    .write_copy(elector, ballot, copy, is_new, header, settings)
+                    .await?;
+                if has_written && !is_new {
                     elector.report_fault(Fault::Repaired(ChipPart::Settings));
                 }
             }
@@ -189,8 +197,10 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         &mut self,
         elector: &mut Elector,
         ballot: Ballot,
-        (copy, is_new): (usize, bool),
-        (header, settings): (&Header, &[u8]),
+        copy: usize,
+        is_new: bool,
+        header: &Header,
+        settings: &[u8],
     ) -> impl Future<Output = Result<bool, Error>> {
         async move {
             let frame = HEADER_FRAME + copy as u8;
@@ -236,8 +246,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     let operation = &mut self.new_operation();
                     let chip = &mut self.disk.chip;
                     let is_known_to_differ = is_first_write || (is_new && is_header);
-                    if is_known_to_differ || chip.differs(&self.clock, operation, (offset, bytes)).await? {
-                        chip.write(&self.clock, operation, (offset, bytes), Effect::Harmless)
+                    if is_known_to_differ || chip.differs(&self.clock, operation, offset, bytes).await? {
+                        chip.write(&self.clock, operation, offset, bytes, Effect::Harmless)
                             .await
                             .map_err(|error| Error::of_write(offset, error))?;
                         has_written = true;
@@ -314,8 +324,11 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                         } else {
                             copy
                         };
-                        let place = (area.settings_offset(from) + at as u32, length);
-                        self.disk.chip.read(&self.clock, operation, place, proof).await?;
+                        let offset = area.settings_offset(from) + at as u32;
+                        self.disk
+                            .chip
+                            .read(&self.clock, operation, offset, length, proof)
+                            .await?;
 
                         let chunk = self.disk.chip.received(length);
                         hash = extend_hash(hash, chunk);

@@ -117,7 +117,8 @@ impl<M: Bus> Chip<'_, M> {
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
-        (offset, length): (u32, usize),
+        offset: u32,
+        length: usize,
         proof: Proof<'_>,
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
@@ -181,10 +182,11 @@ impl<M: Bus> Chip<'_, M> {
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
-        (offset, bytes): (u32, &[u8]),
+        offset: u32,
+        bytes: &[u8],
     ) -> impl Future<Output = Result<bool, DiskError>> {
         async move {
-            self.read(clock, operation, (offset, bytes.len()), &|found: &[u8], _| {
+            self.read(clock, operation, offset, bytes.len(), &|found: &[u8], _| {
                 found == bytes
             })
             .await?;
@@ -199,7 +201,8 @@ impl<M: Bus> Chip<'_, M> {
         &mut self,
         clock: &impl Clock,
         operation: &mut Operation,
-        (offset, bytes): (u32, &[u8]),
+        offset: u32,
+        bytes: &[u8],
         effect: Effect,
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
@@ -212,7 +215,7 @@ impl<M: Bus> Chip<'_, M> {
 
                 // Even a failed write may have landed. A retry could then tear what the peer has already
                 // read.
-                self.read(clock, operation, (offset, bytes.len()), proof).await?;
+                self.read(clock, operation, offset, bytes.len(), proof).await?;
                 let found = self.received(bytes.len());
                 if found == bytes {
                     operation.refusals = Streak::NEW;

@@ -42,6 +42,18 @@ enum Slot {
     InFlight(Option<IoId>, Transfer, Instant),
 }
 
+impl Slot {
+    /// When its result or its timeout must be reported, or when its abandoned request counts as hung.
+    fn deadline(&self, grace_period: Duration) -> Option<Instant> {
+        match *self {
+            Self::Free => None,
+            Self::Completed(..) => Some(Instant(0)),
+            Self::InFlight(Some(_), _, deadline) => Some(deadline),
+            Self::InFlight(None, _, deadline) => Some(deadline + grace_period),
+        }
+    }
+}
+
 pub(super) struct Requests<D> {
     slots: [Slot; REQUESTS_MAX],
     /// How long a request may hang past its deadline, or all requests may fail, before the disk is lost.
@@ -175,13 +187,10 @@ impl<D: Device> Requests<D> {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let due = |slot: &Slot| match *slot {
-            Slot::Free => None,
-            Slot::Completed(..) => Some(Instant(0)),
-            Slot::InFlight(Some(_), _, deadline) => Some(deadline),
-            Slot::InFlight(None, _, deadline) => Some(deadline + self.grace_period),
-        };
-        self.slots.iter().filter_map(due).min()
+        self.slots
+            .iter()
+            .filter_map(|slot| slot.deadline(self.grace_period))
+            .min()
     }
 
     pub(super) fn is_lost(&self, now: Instant) -> bool {

@@ -185,9 +185,12 @@ impl Engine {
             &'static mut MaybeUninit<Self>,
             &'static mut MaybeUninit<Option<StoreMount>>,
         ),
-        (options, sizes): (Options, Sizes),
-        (config, seed): (Config, &[u8; SEED_BYTES]),
-        (areas, jobs): (Pool, Jobs),
+        options: Options,
+        sizes: Sizes,
+        config: Config,
+        seed: &[u8; SEED_BYTES],
+        areas: Pool,
+        jobs: Jobs,
     ) -> &'static mut Self {
         let engine = place.write(Self {
             mount: mount.write(None),

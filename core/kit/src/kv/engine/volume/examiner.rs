@@ -353,13 +353,13 @@ impl Examiner {
             if !is_of_replica(place) || round.other_version == Some((REPLICA_VERSION, state.volume)) {
                 round.found = Some((place, state));
             }
-        } else if let Some(header) = intact_header(bytes, copy, config.checksum)
+        } else if let Some((version, volume)) = intact_header(bytes, copy, config.checksum)
             && !is_of_replica(place)
             // A release can also add flags and fields within a version.
-            && (header.0 > VERSION || matches!(decoded, Err(BlockError::Field { .. })))
-            && round.other_version.is_none_or(|other| header.0 > other.0)
+            && (version > VERSION || matches!(decoded, Err(BlockError::Field { .. })))
+            && round.other_version.is_none_or(|(newest, _)| version > newest)
         {
-            round.other_version = Some(header);
+            round.other_version = Some((version, volume));
         }
 
         match (round.found, round.other_version, &self.reformat) {
@@ -438,22 +438,23 @@ impl Examiner {
     fn after_scan(&mut self, now: Instant, place: usize, state: &SuperBlock) -> Stage {
         let verdict = self.verdict(state);
         let activity = self.round.activity;
-        let baseline = self.first_round.get_or_insert((state.volume, verdict, activity));
+        let (first_volume, first_verdict, baseline) =
+            &*self.first_round.get_or_insert((state.volume, verdict, activity));
 
-        let is_in_use = activity.shows(User::StoreLeader, &baseline.2)
+        let is_in_use = activity.shows(User::StoreLeader, baseline)
             || match verdict {
                 Verdict::Servable => false,
                 // A peer with this declaration would not mount the volume, so any voter there may serve it.
                 Verdict::Mismatch if !self.capacity.joins_as_guest(&state.geometry) => {
-                    activity.shows(User::AnyVoter, &baseline.2)
+                    activity.shows(User::AnyVoter, baseline)
                 }
                 // By the last ring, a leader has evicted the clients that are gone.
                 _ => {
-                    activity.shows(User::ForeignVoter, &baseline.2)
-                        || (self.rings == RINGS && activity.shows(User::ForeignClient, &baseline.2))
+                    activity.shows(User::ForeignVoter, baseline)
+                        || (self.rings == RINGS && activity.shows(User::ForeignClient, baseline))
                 }
             };
-        if is_in_use || (baseline.0, baseline.1) != (state.volume, verdict) {
+        if is_in_use || (*first_volume, *first_verdict) != (state.volume, verdict) {
             return refuse(Error::VolumeMismatch);
         }
 
