@@ -95,7 +95,8 @@ impl Follower {
         now: Instant,
         io: &mut Io,
         replica: &mut Replica,
-        (leader_ticket, operation): (Ticket, Operation),
+        leader_ticket: Ticket,
+        operation: Operation,
     ) -> Option<()> {
         let local_ticket = io.ticket();
         let blocks = io.regions.store();

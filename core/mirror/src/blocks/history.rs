@@ -138,13 +138,6 @@ fn decode(bytes: &[u8]) -> Option<History> {
         .collect();
     let (&[tip, state, epoch, committed, logged, revision, is_open, depth], rest) =
         words.split_first_chunk()?;
-    let ancestor = |&[id, kind, end]: &[u64; ANCESTOR_WORDS]| {
-        Some(Ancestor {
-            id: BranchId::new(id)?,
-            kind: choose(kind, BranchKind::ALL)?,
-            end,
-        })
-    };
 
     Some(History {
         tip: BranchId::new(tip)?,
@@ -156,9 +149,18 @@ fn decode(bytes: &[u8]) -> Option<History> {
         },
         is_open: is_open != 0,
         depth,
-        ancestors: rest.as_chunks().0.iter().map_while(ancestor).collect(),
+        ancestors: rest.as_chunks().0.iter().map_while(decode_ancestor).collect(),
     })
     .filter(History::is_valid)
+}
+
+/// `None` for an unused or invalid entry, which ends the list.
+fn decode_ancestor(&[id, kind, end]: &[u64; ANCESTOR_WORDS]) -> Option<Ancestor> {
+    Some(Ancestor {
+        id: BranchId::new(id)?,
+        kind: choose(kind, BranchKind::ALL)?,
+        end,
+    })
 }
 
 fn decode_both(bytes: &[u8]) -> [Option<History>; 2] {

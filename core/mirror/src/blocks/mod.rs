@@ -63,6 +63,9 @@ const HISTORY_VERSION: u16 = 4;
 /// The offset of the volume's id in a header.
 const VOLUME_FROM: usize = 16;
 
+/// The offset of the mirror's id in a header.
+const MIRROR_FROM: usize = 40;
+
 /// Identifies a write-intent bitmap.
 pub type BitmapId = NonZeroU64;
 
@@ -253,7 +256,7 @@ pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Lab
     let found = LABELS.into_iter().zip(labels).filter_map(|(at, bytes)| {
         let identity = Identity {
             volume: VolumeId(*bytes.get(VOLUME_FROM..)?.first_chunk()?),
-            mirror: *bytes.get(40..)?.first_chunk()?,
+            mirror: *bytes.get(MIRROR_FROM..)?.first_chunk()?,
         };
         Some((identity, Codec { identity, checksum }.read_label(at, bytes)?))
     });
@@ -372,6 +375,9 @@ impl Codec {
             bitmap,
             extent,
         ] = self.read(Kind::ReplicaLabel, at, bytes)?;
+        if extent > DEVICE_BLOCKS_LIMIT {
+            return None;
+        }
 
         let is_known_version = u16::from(resync_state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
@@ -399,7 +405,7 @@ impl Codec {
                 None
             },
             has_diverged: is_known_version && resync_state & DIVERGED_FLAG != 0,
-            extent: (extent <= DEVICE_BLOCKS_LIMIT).then_some(extent)?,
+            extent,
             names_histories: is_known_version && resync_state & HISTORIES_FLAG != 0,
             is_confirmed: is_known_version && resync_state & CONFIRMED_FLAG != 0,
         }))

@@ -266,7 +266,7 @@ impl Mirror {
                         if matches!(operation, Operation::Write { .. }) && !replica.is_retrying_undo() {
                             resync_failures.clear();
                         }
-                        follower.execute(now, io, replica, (ticket, operation))?;
+                        follower.execute(now, io, replica, ticket, operation)?;
                     }
                     Command::Pair(witness, history) => follower.pair(witness, history)?,
                     Command::Open(..) | Command::End => self.role = Role::Idle,
