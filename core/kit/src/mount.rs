@@ -286,6 +286,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                 Some(Order::Force) => mount.force(),
                 Some(Order::Reachable(is_reachable)) => self.is_reachable = is_reachable,
                 None => {
+                    // All commands are delivered. The network's input follows, and then its effect on
+                    // reachability.
                     self.network.receive(now, mount);
                     if cfg!(feature = "voter") {
                         let is_up = self.is_reachable && self.network.cut_since().is_none();

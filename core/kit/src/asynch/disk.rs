@@ -281,6 +281,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     fn complete(&mut self, clock: &impl Clock, on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
+        // A timeout is reported on time. A driver call cannot be cancelled, so that request is abandoned.
         let (mut request, transferred, state) = match self.state {
             RequestState::Paused(request) => return self.state = RequestState::waiting(request, clock.now()),
             RequestState::Completed(request, transferred) => (request, transferred, RequestState::Idle),
@@ -378,6 +379,8 @@ async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
         }
         probes += 1;
 
+        // The probe overwrites the start of the write's data. Save it in the unused part of the buffer if it
+        // fits there, and otherwise in this future.
         let (data, spare) = buffer
             .split_at_mut_checked(request.bytes())
             .ok_or(DiskError::Failed)?;
@@ -413,11 +416,13 @@ async fn execute(
 ) -> Result<usize, DiskError> {
     let shift = sector_shift(driver.sector_bytes());
     let bytes = request.prepare_buffer(buffer, driver.sectors() >> shift)?;
+
     // Retry an outstanding flush first. The peer can already read the unflushed write, so a power failure
     // must not undo it.
     if *needs_flush {
         *needs_flush = driver.flush(time_left()?).await.is_err();
     }
+
     let sector = request.first_block << shift;
     *needs_flush |= request.action == DiskOp::WriteAndFlush;
     match request.action {
@@ -429,10 +434,12 @@ async fn execute(
         DiskOp::Write | DiskOp::WriteAndFlush => driver.write_before(sector, bytes, &time_left).await?,
         DiskOp::Flush => {}
     }
+
     if matches!(request.action, DiskOp::WriteAndFlush | DiskOp::Flush) {
         driver.flush(time_left()?).await?;
         *needs_flush = false;
     }
+
     time_left()?;
     Ok(bytes.len())
 }

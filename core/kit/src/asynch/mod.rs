@@ -55,6 +55,7 @@ impl<'k, 'a, C, D, B, N> RunState<'k, 'a, C, D, B, N> {
     /// Waits for I/O input or the end of `sleep`. Yields to other tasks even if `sleep` is already ready.
     async fn wait_for_input(&self, sleep: impl Future<Output = ()>) {
         let mut sleep = pin!(sleep);
+        // The end of the sleep takes effect only in the next poll, so that other tasks run first.
         let mut is_over = false;
         poll_fn(|context| {
             if is_over || self.has_input.take() {

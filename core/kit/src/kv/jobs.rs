@@ -84,6 +84,8 @@ impl Jobs {
     pub(super) fn begin(&mut self, call: &Call<'_>) {
         debug_assert!(self.check(call).is_ok(), "the call was validated");
         let job = &mut self.lanes[CALL];
+        // The remaining calls are one write of `keys`, with an optional condition. Without a value, it is a
+        // delete.
         let (keys, condition, value) = match *call {
             Call::Update(update) => return update.begin(self),
             Call::Get(key) => return job.start_with(Operation::Get, key),
@@ -155,6 +157,7 @@ pub(super) fn drive(
         let job = &mut client.application.lanes[index];
         due = due.min(job.tick(now, timeout, may_send));
 
+        // A job that has left its request frees the lane first, because it may begin the next one at once.
         let was_sent = job.is_sent();
         let begins = may_send && job.prepare(now);
         if !was_sent && client.is_busy(lane) {

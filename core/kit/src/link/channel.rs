@@ -271,6 +271,8 @@ impl<'a> Channel<'a> {
 
     /// Applies the timers and returns the next frame, if one is due. A pending reset goes first.
     pub(super) fn next_frame(&mut self, now: Instant) -> Option<EncodedFrame> {
+        // A closing connection ends once its output is acknowledged or has stalled. A deferred one then
+        // begins.
         let is_drained = self.buffers.outgoing.is_empty();
         if self.retransmit_at.is_none() {
             self.progress_at = now;
@@ -300,6 +302,7 @@ impl<'a> Channel<'a> {
             State::Connecting(_) => FrameKind::Open,
             State::Open(_) | State::Closing => FrameKind::Data,
         };
+        // After a timeout, go back to the first unacknowledged byte.
         if self.retransmit_at.is_some_and(|at| now >= at) {
             self.sent = 0;
             self.frame_pending = true;

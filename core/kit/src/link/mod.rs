@@ -194,6 +194,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             Role::Client => Role::Server,
             Role::Server => Role::Client,
         };
+        // A frame with this board's own role and number has come back over a looped line.
         let is_probe = self.monitor.matches_probe(&frame);
         if (is_probe && frame.from == Role::Client)
             || self.channels[frame.from as usize].uses_number(frame.number)

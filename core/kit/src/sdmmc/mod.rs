@@ -124,6 +124,7 @@ impl<D: BlockDevice> Sdmmc<D> {
         blocks: &mut [Block],
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
+        // The first sector of another volume block, whose reads show that the card works.
         let control = if (first as usize) < BLOCK_SECTORS {
             self.sectors.saturating_sub(2 * BLOCK_SECTORS as u32)
         } else {
@@ -235,6 +236,7 @@ impl<D: BlockDevice> Sdmmc<D> {
             return self.write_sectors::<1>(first, sectors, time_left);
         };
 
+        // Sectors from `used` on are zero. Those from `end` on are known to be zero on the card too.
         let last_used = sectors.iter().rposition(|sector| *sector != [0; Block::LEN]);
         let used = last_used.map_or(0, |index| index + 1);
         let is_refresh_due = tail.is_reusable && tail.unread_from.is_some() && self.zeros.count_heartbeat();

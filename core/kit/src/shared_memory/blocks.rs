@@ -39,10 +39,12 @@ const FIRST_READ_BYTES_MAX: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BlockKind {
+    /// A block of the quorum region, which holds a vote.
     Region,
     /// Has two frames, of which the first valid one counts. Core relies on atomic superblock writes once
     /// a write to the other copy has failed.
     Super,
+    /// Carries an elector's heartbeat.
     Doorbell,
 }
 
@@ -57,7 +59,8 @@ impl BlockKind {
     }
 }
 
-/// A block's kind and its first frame.
+/// A block's kind and its first frame. The numbers are those of the volume's layout: the two superblock copies,
+/// the quorum region, and the two doorbells.
 const fn locate(block: u64) -> Option<(BlockKind, u8)> {
     Some(match block {
         16 => (BlockKind::Super, SUPER_FRAME),
@@ -152,6 +155,7 @@ impl<M: Bus> Chip<'_, M> {
                     let at = usize::from(index) * frame_bytes;
                     if let Some(payload) = frame::payload(first + index, bytes.get(at..).unwrap_or_default())
                     {
+                        // Lengthen later first reads, so that such a frame needs only one transfer.
                         let end = PAYLOAD_AT + payload.len();
                         self.first_read_bytes =
                             self.first_read_bytes.max(end.min(FIRST_READ_BYTES_MAX) as u8);
@@ -190,6 +194,7 @@ impl<M: Bus> Chip<'_, M> {
             let (kind, first) = locate(at.0).ok_or(DiskError::Failed)?;
             let operation = &mut pending.operation;
 
+            // A leader regularly rereads its own claim, to detect a swapped chip before it acts on that chip.
             if let Some(claim) = swap.claim_to_check(clock.now()) {
                 let payload = self
                     .read_frames(clock, operation, BlockKind::Super, claim.frame)
@@ -200,6 +205,8 @@ impl<M: Bus> Chip<'_, M> {
                 return Err(DiskError::Failed);
             }
 
+            // A superblock write also needs the current frame, for the order of its writes and for its
+            // retries.
             let mut current: Option<Range<usize>> = None;
             if action == DiskOp::Read || kind == BlockKind::Super {
                 current = self.read_frames(clock, operation, kind, first).await?;
@@ -220,6 +227,7 @@ impl<M: Bus> Chip<'_, M> {
             }
 
             let (frames, frame_bytes) = kind.frames();
+            // The transfer buffer receives each read-back, so the frame is built on the stack.
             let mut bytes: [u8; REGION_FRAME_BYTES] = [0; _];
             let length =
                 PAYLOAD_AT + pack(block, &mut bytes[PAYLOAD_AT..frame_bytes]).ok_or(DiskError::Failed)?;
@@ -235,20 +243,24 @@ impl<M: Bus> Chip<'_, M> {
                 })
             ));
 
-            // A retry may undo a peer's write to a doorbell, on which safety does not depend, or to the one
-            // region block that R2 allows this write to erase. Only the superblock needs more care.
+            // A retry may undo a peer's write to a doorbell, on which safety does not depend. It may also undo
+            // one to this region block, because the election allows for each voter's one write in flight
+            // (R2). Only the superblock needs more care.
             let mut claim = swap.claim;
             let mut effect = Effect::Harmless;
             if kind == BlockKind::Super {
                 let old = self.hash_of(current).unwrap_or(0);
                 let new = hash(&bytes[PAYLOAD_AT..]);
+                // While the write is incomplete, the chip may have either content, so no claim is checked.
                 swap.claim = None;
                 claim = is_claim(at, block).then_some(Claim {
                     frame: first,
                     hash: new,
                 });
-                // Once a clean stop is visible, the peer may claim without a fence (R9). So each attempt
-                // first checks that none before it has changed what readers see.
+
+                // A write without a claim is a clean stop. Once that is visible, the peer may claim without
+                // a fence (R9), and a retry could undo its claim. So if an earlier attempt has changed what
+                // readers see, nothing more is written: the request succeeds only if they see this block.
                 if claim.is_none() {
                     effect = Effect::Unknown;
                     if *pending.replaces.get_or_insert(old) != old {
@@ -263,6 +275,7 @@ impl<M: Bus> Chip<'_, M> {
             }
 
             for step in 0..frames {
+                // `spare` is the index of the frame that is written first.
                 let frame = first + (step ^ spare);
                 frame::finish(frame, bytes);
                 self.write(clock, operation, self.area.frame_offset(frame), bytes, effect)

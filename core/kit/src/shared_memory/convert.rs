@@ -73,6 +73,7 @@ pub(super) async fn convert(
         return Err(Error::PeerNotHeld);
     }
 
+    // From here on, dropping the conversion releases the peer if it was reset.
     let mut conversion = Conversion {
         chip,
         peer,
@@ -167,6 +168,7 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
         let header = self.chip.commit.header.ok_or(Error::SettingsCorrupt)?;
         let record = &mut buffer[..header.length as usize];
 
+        // The copy that supplies the bytes before `SPLICE_AT`, and the one that supplies the rest.
         for (head, tail) in [(0, 0), (1, 1), (0, 1)] {
             for (at, chunk) in (0..).step_by(CHUNK_BYTES).zip(record.chunks_mut(CHUNK_BYTES)) {
                 let copy = if at < SPLICE_AT { head } else { tail };

@@ -93,6 +93,7 @@ impl Scan {
                 continue;
             }
 
+            // What a format writes at this offset, if anything: a byte of a label, or a frame's marker.
             let in_label = offset
                 .checked_sub(last_label)
                 .unwrap_or(offset.wrapping_sub(first_label));
@@ -119,6 +120,7 @@ impl<M: Bus> Chip<'_, M> {
     pub(super) fn open_or_format(&mut self) -> impl Future<Output = Result<(), Error>> {
         async move {
             let mut blank_scans: u8 = 0;
+            // The first foreign byte of the scan before the last one.
             let mut foreign_before: Option<u32> = None;
             let mut scan = Scan::default();
 
@@ -231,6 +233,7 @@ impl<M: Bus> Chip<'_, M> {
                         .await?;
                     if area.has_label(self.buffer) {
                         count += 1;
+                        // The last label outweighs the first.
                         weight += 1 + index;
                     }
                 }

@@ -72,6 +72,8 @@ fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
         }
     }
 
+    // Try each start up to the first wrong byte. A stray frame may have any number, so take it from the
+    // marker.
     first_wrong > 0
         && (0..first_wrong + 1).any(|start| {
             let number = window[start + MARKER_AT] & !frame::marker(0);
@@ -80,6 +82,7 @@ fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
         })
 }
 
+// `differing_chunks` needs a bit for each chunk.
 const _: () = assert!(SETTINGS_BYTES_MAX <= CHUNK_BYTES * u32::BITS as usize);
 
 /// What a [`SettingsCheck`] does next. A check passes through these in order.
@@ -95,15 +98,17 @@ enum CheckStage {
 /// The progress of a comparison of both copies of the settings.
 pub(super) struct SettingsCheck {
     stage: CheckStage,
-    /// The copy that is read first.
+    /// The copy that is read first, and from which a repair takes its data.
     source: u8,
     /// Neither copy is intact. Their parts from [`SPLICE_AT`] on therefore count as exchanged.
     is_spliced: bool,
+    /// A step of this check has asked for a write.
     has_written: bool,
     /// One bit for each chunk in which the copies have differed.
     differing_chunks: u32,
-    /// The bytes compared so far, and their hash in each copy.
+    /// The bytes compared so far.
     at: u32,
+    /// Their hash in each copy, as it is after the repairs so far.
     hashes: [u32; 2],
 }
 
@@ -134,6 +139,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
             let chip = &mut self.chip;
+            // `index` is the number of the scrub step. The two labels have consecutive ones.
             let offset = chip.area.label_offsets()[index % 2];
             let window = self
                 .block
@@ -182,11 +188,14 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 .await?;
 
             let bytes = &mut chip.buffer[..SMALL_FRAME_BYTES];
+            // Each copy of the superblock has two frames.
             let copy = usize::from(frame >= SUPER_FRAME + 2);
             if frame::payload(frame, bytes).is_some() || !elector.encode_claim(copy, self.block) {
                 return Ok(());
             }
 
+            // Build the frame in the transfer buffer, and move it to the block buffer, where `scrub` expects
+            // it.
             let length = PAYLOAD_AT + pack(self.block, &mut bytes[PAYLOAD_AT..]).ok_or(DiskError::Failed)?;
             frame::finish(frame, &mut bytes[..length]);
             self.block[..SMALL_FRAME_BYTES].copy_from_slice(bytes);
@@ -195,10 +204,14 @@ impl<M: Bus> MemoryDisk<'_, M> {
         }
     }
 
-    /// Reads the headers, or compares one chunk, or acts on the result.
+    /// Runs one step of the check of the settings. A step must be short, so a check takes many:
     ///
-    /// If only one copy or their splice has the newest record, a further comparison rewrites the chunks that
-    /// differ. A header is written only over data that matches it.
+    /// 1. Read the headers, to find the newest record.
+    /// 2. Hash both copies, one chunk per step, and note the chunks in which they differ.
+    /// 3. If a copy has the record's hash but lacks its header, write the header.
+    /// 4. If neither has that hash, repeat step 2 with their *splice*: the start of one copy, and the other
+    ///    from [`SPLICE_AT`] on.
+    /// 5. If only one has it, go through the chunks again, and rewrite those that have differed.
     pub(super) fn check_settings(
         &mut self,
         clock: &impl Clock,
@@ -211,12 +224,14 @@ impl<M: Bus> MemoryDisk<'_, M> {
             if check.stage != CheckStage::ReadHeaders
                 && let Some(header) = chip.commit.header
             {
+                // The hashes are meaningful only once all chunks were compared.
                 let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
                 let has_source = is_intact[0] || is_intact[1];
                 // The first copy that may lack the header.
                 let copy = usize::from(chip.commit.is_in_copy[0]);
 
                 if check.at < header.length {
+                    // Read the source's chunk into the block buffer, from which a repair would be written.
                     let source = usize::from(check.source % 2);
                     let length = CHUNK_BYTES.min((header.length - check.at) as usize);
                     let chunk = &mut self.block[..length];
@@ -226,6 +241,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                         .await?;
                     chunk.copy_from_slice(&chip.buffer[..length]);
 
+                    // Compare it with the other copy. `other` is what that copy holds after this step.
                     found.offset = chip.area.settings_offset(1 - from) + check.at;
                     let mut other = &*chunk;
                     if chip.differs(clock, operation, found.offset, chunk).await? {
@@ -265,10 +281,12 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     check.at = 0;
                     check.hashes = [FNV_BASIS; _];
                 } else {
+                    // The check ends: both copies are intact, or nothing is left to try.
                     found.is_repaired = check.has_written && is_intact[0] && is_intact[1];
                     return Ok(());
                 }
             } else {
+                // A check begins.
                 chip.read_headers(clock, operation).await?;
                 *check = SettingsCheck {
                     stage: CheckStage::Compare,
@@ -277,6 +295,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
             }
 
             check.has_written |= found.length > 0;
+            // Without a valid header, there is no record to compare.
             found.is_last = chip.commit.header.is_none();
             Ok(())
         }

@@ -38,6 +38,7 @@ pub(super) struct Scrub {
     pub(super) is_paused: bool,
     /// As of the last turn.
     leads: bool,
+    /// The structure to check next: a label, a frame's number, or [`SETTINGS`].
     step: u8,
     /// The last attempt at this step did not fit before the elector's deadline.
     needs_more_time: bool,
@@ -141,6 +142,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 self.scrub.needs_more_time = result == Err(DiskError::TimedOut) && !is_retry;
                 found.is_last &= !self.scrub.needs_more_time;
 
+                // The checks only read. The repair that one has prepared is written here.
                 if found.length > 0 {
                     let operation = &mut Operation::until(clock.now() + self.write_time_max);
                     let bytes = &self.block[..found.length];
@@ -165,6 +167,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 let scrub = &mut self.scrub;
                 if found.is_last {
                     scrub.settings.restart();
+                    // Frame 0 wraps around to `SETTINGS`, after which the next pass begins.
                     scrub.step = scrub.step.wrapping_sub(1);
                     if scrub.step == SETTINGS - 1 {
                         scrub.step = FIRST_LABEL;

@@ -6,6 +6,9 @@
 //!
 //! The record is transferred in chunks, and the elector runs between them, so neither a save nor the peer's
 //! load holds up the heartbeat.
+//!
+//! One stray write can damage both copies. A load therefore also tries their *splice*: the start of the first
+//! copy, and the second from [`SPLICE_AT`] on.
 
 use core::ops::ControlFlow;
 use core::pin::pin;
@@ -36,6 +39,7 @@ struct Newest {
     header: Header,
     /// A copy that holds it, which a save must overwrite last.
     copy: usize,
+    /// Data with the header's hash was found.
     is_intact: bool,
     /// That copy lacks the header, or part of the data. The other one is then damaged too.
     is_incomplete: bool,
@@ -93,10 +97,12 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             if !newest.is_intact {
                 return Err(Error::SettingsCorrupt);
             }
+            // Nothing was ever saved.
             if newest.header.sequence == 0 {
                 return Ok(None);
             }
 
+            // The leader repairs the copies. The load has succeeded, so only the end of the run fails it now.
             if let Some(ballot) = ballot
                 && holds!(RepairChip)
             {
@@ -134,6 +140,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             }
 
             let header = Header::new(newest.header.sequence + 1, settings);
+            // Until the save has succeeded, a copy may have data up to the longer record's end.
             self.disk.used_bytes = self.disk.used_bytes.max(found as u16);
             self.write_copies(elector, ballot, &newest, &header, settings)
                 .await?;
@@ -210,12 +217,16 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             // A flipped address bit can send a chunk onto an earlier one. So the header follows only a pass
             // that has found every chunk right.
             for pass in 0..PASSES_MAX {
+                // A new record is first written without a comparison. Later passes also cover the zeros that
+                // replace the rest of a longer record.
                 let is_first_write = is_new && pass == 0;
                 let length = if is_new && !is_first_write {
                     usize::from(self.disk.used_bytes).min(self.disk.chip.area.settings_bytes())
                 } else {
                     settings.len()
                 };
+                // Stays true while the pass has had nothing to write. The loop then runs once more, for the
+                // header.
                 let mut is_verified = !is_first_write;
 
                 let mut at = 0;
@@ -283,12 +294,15 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         buffer: &mut [u8],
     ) -> impl Future<Output = Result<Newest, Error>> {
         async move {
+            // This call rereads the headers, and a save may follow, so the scrubber's comparison is void.
             self.disk.scrub.skip_settings();
             let area = self.disk.chip.area;
             let mut failures = Streak::NEW;
             for attempt in 0..ATTEMPTS_MAX {
                 self.run_due_turns(elector).await?;
                 let operation = &mut self.new_operation();
+                // A hash of all that this attempt reads. Corruption gives the same one each time, unlike a
+                // save or bus noise.
                 let mut all_reads = self.disk.chip.read_headers(&self.clock, operation).await?;
                 let Commit { header, is_in_copy } = self.disk.chip.commit;
 
@@ -357,9 +371,12 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         }
     }
 
+    /// Lets the elector run between two chunks, until it has no disk request left, or for [`TURNS_MAX`]
+    /// turns.
     fn run_due_turns(&mut self, elector: &mut Elector) -> impl Future<Output = Result<(), Error>> {
         async move {
             for _ in 0..TURNS_MAX {
+                // A blocking driver's request is executed within the poll.
                 if !M::IS_BLOCKING {
                     self.disk.execute(&self.clock).await;
                 }

@@ -158,6 +158,7 @@ impl<M: Bus> Chip<'_, M> {
         length: usize,
         proof: Proof<'_>,
     ) -> Result<bool, DiskError> {
+        // The transfer was either a label or the requested bytes. The bus is dead only if both labels fail.
         match agreement.label.take() {
             Some(_) if self.area.has_label(self.buffer) => {}
             Some(0) => agreement.label = Some(1),

@@ -34,11 +34,14 @@ enum Pace {
 
 pub(super) struct Pacer {
     pace: Pace,
+    /// The turns that have ended since the clock last advanced.
     turns_in_tick: u8,
+    /// The polls during the current pause.
     wakeups: u8,
     turn_ended_at: Instant,
     /// When the next turn is due, or when the catch-up ends.
     due: Instant,
+    /// The start of the busy time, moved forward by each short idle time since.
     busy_since: Instant,
 }
 

@@ -309,6 +309,7 @@ impl Engine {
         // A refusal counts once, because the leader's store may start at any time. A reformat acts on it itself.
         let is_refused =
             self.reformat_peer.is_none() && take(&mut expect_mount(self.mount).service().is_refused);
+        // A node that must not lead has waited in vain for a leader.
         let is_alone = self
             .volume
             .follows_by

@@ -99,9 +99,9 @@ struct JobState {
     not_before: Instant,
     /// Set by the first `tick`, and restarted after each entry of a listing.
     deadline: Option<Instant>,
-    /// The buffer layout is subject, request, queue. The subject is a read's key or prefix. For writes
-    /// and maintenance it is the encoded request itself.
+    /// Where the subject ends in [`Job::buffer`], and the request begins.
     subject_end: usize,
+    /// Where the request ends, and the queue begins.
     request_end: usize,
     /// A listing that starts within its prefix has the first key as its subject. This many bytes of it follow
     /// the prefix.
@@ -110,6 +110,7 @@ struct JobState {
     entries_left: Option<usize>,
     /// The pages that a listing has completed, up to `PAGE_DOUBLINGS_MAX`.
     pages: u8,
+    /// The queue was full once, so the listing keeps to the smallest page.
     has_overflowed: bool,
     queue: ResultQueue,
     /// A listing's snapshot revision, the revision where a watch resumes, or the target of a compaction.
@@ -119,9 +120,12 @@ struct JobState {
     queued: u32,
     /// Number of leading response items to drop, because an earlier request delivered them.
     skip: u32,
-    /// Events without a payload, which `progress` emits in addition to the queue.
+    // The next four are events without a payload, which `progress` emits in addition to the queue.
+    /// A watch has begun to load its keys.
     reset_pending: bool,
+    /// A watch has loaded all its keys.
     synced_pending: bool,
+    /// Corruption was found that could not be queued.
     unlisted_pending: bool,
     /// The last queued change ends a transaction. This becomes a record once another change follows.
     committed_pending: bool,
@@ -136,6 +140,8 @@ pub(super) struct Job {
     state: JobState,
     /// No earlier write of this controller can still be applied, not even one from before its boot.
     is_settled: bool,
+    /// Holds the *subject*, the encoded request, and the queue's records, in this order. The subject is a
+    /// read's key or prefix. For a write or maintenance it is the encoded request itself.
     buffer: &'static mut [u8],
 }
 
@@ -266,6 +272,8 @@ impl Job {
     /// Fails the job with `error`, or with `OutcomeUnknown` if it may already have modified the store.
     pub(super) fn abort(&mut self, error: Error) {
         if self.is_active() {
+            // A reformat is in doubt once it may have erased, unless the error shows the volume's state. A
+            // handover is if it times out, and a write once it was sent.
             let is_in_doubt = match self.state.operation {
                 Operation::ReformatErased => !matches!(
                     error,
@@ -291,11 +299,15 @@ impl Job {
         }
 
         match self.state.operation {
+            // No leader has seen the request yet.
             Operation::Write | Operation::WriteAgain | Operation::Verify | Operation::Rebuild
                 if !self.is_sent() => {}
+            // These send no request.
             Operation::Service | Operation::Handover | Operation::Departure => {}
+            // The write was refused, so it is safe to send it again.
             Operation::FindRevision | Operation::Compact => self.advance_to(Operation::Write),
             Operation::Compare => self.advance_to(Operation::Compare),
+            // A listing comes from one snapshot, so it can restart only before its first response.
             Operation::List if self.state.revision == 0 => self.start_over(),
             Operation::Get
             | Operation::Usage
@@ -360,11 +372,13 @@ impl Job {
 
     /// Encodes the next request if one is due. The caller must then send it.
     pub(super) fn prepare(&mut self, now: Instant) -> bool {
+        // A new request overwrites the queue, so the application must have taken all results.
         let is_due = self.is_active() && matches!(self.state.stage, Stage::Due);
         if !is_due || self.has_progress() || now < self.state.not_before {
             return false;
         }
 
+        // A write may be abandoned and still be applied, until its outcome has arrived.
         self.is_settled &= !self.is_write();
         let is_at_barrier = self.is_at_barrier();
         let state = &mut self.state;
@@ -379,6 +393,8 @@ impl Job {
             from = &cursor[..key.len()];
         }
 
+        // The keys of a read or a watch: one key, the whole prefix, or the rest of the prefix from `first`
+        // on.
         let (subject, rest) = self.buffer.split_at_mut(state.subject_end);
         let prefix = &subject[..subject.len() - state.suffix_bytes];
         let first = if from.is_empty() { &*subject } else { from };
@@ -404,6 +420,7 @@ impl Job {
             ..Range::of(keys)
         })];
 
+        // Only the barrier's place in the order of requests matters. Its result is ignored.
         let barrier: [Compare<'_>; 1] = [Compare {
             keys: Keys::One(if subject.is_empty() { &[0] } else { subject }),
             relation: Relation::Equal,
@@ -428,6 +445,7 @@ impl Job {
                 | Operation::WriteAgain
                 | Operation::Verify
                 | Operation::Rebuild => None,
+                // Any response has the current revision, and shows that the store runs.
                 Operation::Usage
                 | Operation::FindRevision
                 | Operation::Reformat
@@ -442,7 +460,9 @@ impl Job {
             }
         };
 
+        // Without a request of its own, the job sends its subject.
         state.request_end = state.subject_end + request.as_ref().map_or(0, |request| encode(request, rest));
+
         // Skip what was already delivered.
         state.skip = state.queued + repeated;
         state.queue = ResultQueue::default();

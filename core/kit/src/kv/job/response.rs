@@ -25,11 +25,13 @@ impl Job {
         if self.is_at_barrier() {
             return;
         }
+        // Once a write has its outcome, no earlier one can still be applied.
         self.is_settled |=
             self.is_write() && !self.is_maintenance() && matches!(piece, Piece::Outcome { .. });
 
         let state = &mut self.state;
         match (piece, state.operation) {
+            // The key already has the value, so nothing is written.
             (Piece::Outcome { succeeded: true, .. }, Operation::Compare) => {
                 state.stage = Stage::Ended(Ok(false));
             }
@@ -45,6 +47,7 @@ impl Job {
             }
             (_, Operation::Verify | Operation::Rebuild) => self.handle_finding(piece),
             (&Piece::Outcome { revision, .. }, Operation::FindRevision) => state.revision = revision,
+            // The first response fixes the snapshot that all pages read.
             (&Piece::Outcome { revision, .. }, operation) if state.revision == 0 => {
                 state.revision = revision;
                 state.reset_pending = operation == Operation::WatchLoad;
@@ -159,6 +162,7 @@ impl Job {
                 self.state.stage = Stage::Due;
                 return;
             }
+            // A write that finds the store full compacts the history, and is repeated once.
             (Err(Failure::Full), Operation::Write) => return self.advance_to(Operation::FindRevision),
             (Ok(()), Operation::FindRevision) => return self.advance_to(Operation::Compact),
             (_, Operation::FindRevision | Operation::Compact) => {
@@ -235,6 +239,7 @@ impl Job {
             return Ok(Progress::Next(Change::Committed));
         }
 
+        // The end is reported after all other results. A watch then starts over.
         let Stage::Ended(result) = self.state.stage else {
             return Ok(Progress::Pending);
         };

@@ -1,5 +1,6 @@
-//! The state machine that examines an existing volume before a mount or a reformat (V6 to V8 in
-//! docs/internals/maintenance.md).
+//! The state machine that examines an existing volume before a mount or a reformat. It erases only what the
+//! pair cannot serve (V6), spares a volume in use (V7), and checks again after the fence (V8). These rules are
+//! in docs/internals/maintenance.md.
 //!
 //! Before a mount, it reads the superblock and the store's labels, and gives a `Verdict`. For a reformat
 //! of a volume that this pair cannot serve, it continues:
@@ -8,6 +9,9 @@
 //! 2. Fence the peer, and wait for its last write.
 //! 3. Scan once more. Any round that shows the volume in use ends the reformat.
 //! 4. Erase both superblocks. `Opener::erasing` then takes the disk for a corrupt volume.
+//!
+//! A *round* is one pass through the superblock, the labels and the scan. A *control read* rereads the
+//! superblock in between, to prove that reads work.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::{BootId, HostId, Term};
@@ -75,12 +79,18 @@ pub(super) enum Conclusion {
 /// The reading stages and `Erase` count their completed requests.
 #[derive(Clone, Copy)]
 enum Stage {
+    /// Searches for a superblock, cycling through `SUPER_PLACES`.
     Supers(usize),
+    /// Reads the store's labels, cycling through `LABEL_PLACES`.
     Labels(usize),
+    /// Reads the blocks that a user of the volume would write.
     Scan(usize),
     Ring,
     Fence,
-    AwaitFence { until: Instant },
+    AwaitFence {
+        until: Instant,
+    },
+    /// Zeroes the copies of the superblock.
     Erase(usize),
     Done(Conclusion),
 }
@@ -89,7 +99,9 @@ pub(in crate::kv::engine) struct Examiner {
     stage: Stage,
     /// The block of the request in flight, and whether it is a control read.
     issued: Option<(BlockNo, bool)>,
+    /// When the last request began.
     issued_at: Instant,
+    /// Counts the requests, and so is the ID of the last one.
     requests: u32,
     paused_until: Instant,
     capacity: Capacity,
@@ -97,6 +109,7 @@ pub(in crate::kv::engine) struct Examiner {
     /// The ballot that identifies the fence request.
     ballot: Ballot,
     write_time_max: Duration,
+    /// The scans that have found the volume unused.
     rings: u8,
     is_peer_fenced: bool,
     /// The results of the first round, which each later one must repeat.
@@ -111,6 +124,7 @@ struct Round {
     /// The superblock, with its index among `SUPER_PLACES`.
     found: Option<(usize, SuperBlock)>,
     labels: Labels,
+    /// The first failed read of a label. It matters only if no label is found.
     label_error: Option<OpenError>,
     activity: Activity,
 }
@@ -182,9 +196,11 @@ impl Examiner {
             return Step::Wait(Some(self.paused_until));
         }
 
+        // The block to transfer next. A write's content goes into `block`.
         let first = match (self.stage, &self.round.found) {
             (Stage::Supers(step), _) => Some(super_block(step % SUPER_PLACES)),
-            // What is missing or unchanged proves something only if reads work (V5).
+            // What is missing or unchanged proves something only if reads work, so control reads are mixed
+            // in at random (V5). They begin once each of the three labels was read.
             (Stage::Labels(3..) | Stage::Scan(_), &Some((place, _)))
                 if ControlRate::Dense.selects(config.rid, self.requests) =>
             {
@@ -194,6 +210,7 @@ impl Examiner {
                 state.geometry.reserved.0 + LABEL_PLACES[step % LABEL_PLACES.len()],
             )),
             (Stage::Scan(step), Some((_, state))) => self.scanned_block(step, &state.geometry),
+            // This board was frozen, so what it has read no longer justifies a write.
             (Stage::Ring | Stage::Erase(_), _) if now.since(self.issued_at) > EVIDENCE_AGE_MAX => {
                 self.stage = fail(OpenError::Unwritable(SUPER_COPIES[0], DiskError::TimedOut));
                 None
@@ -259,6 +276,7 @@ impl Examiner {
         self.stage = Stage::AwaitFence {
             until: now + voter.fence_time_max,
         };
+        // Only the fence parameter identifies the peer. The ballot serves to match the outcome.
         let victim = LogEntry {
             ballot: self.ballot,
             host: HostId(0),
@@ -312,6 +330,7 @@ impl Examiner {
                 || self.after_write(now),
                 |error| fail(OpenError::Unwritable(at, error)),
             ),
+            // A good control read leaves the stage where it was.
             (stage, Some((place, state)), _) if is_control => {
                 let copy = SUPER_COPIES[place % SUPER_COPIES.len()];
                 if intact_header(bytes, copy, config.checksum) == Some((VERSION, state.volume)) {
@@ -320,6 +339,7 @@ impl Examiner {
                     fail(OpenError::Unreadable(at, error.unwrap_or(DiskError::Failed)))
                 }
             }
+            // A label has several copies, so one failed read is only remembered.
             (Stage::Labels(step), Some((_, state)), _) => {
                 let labels = Labels::of(bytes, at, &state, config.checksum, pool);
                 self.round.labels = self.round.labels.max(labels);
@@ -348,6 +368,8 @@ impl Examiner {
         let place = step % SUPER_PLACES;
         let round = &mut self.round;
         let copy = SUPER_COPIES[place % SUPER_COPIES.len()];
+        // A superblock in a replica's place counts only behind that volume's replica label. Any other intact
+        // block is remembered with the highest version.
         let decoded = SuperBlock::decode(bytes, copy, None, config.checksum);
         if let Ok(state) = decoded {
             if !is_of_replica(place) || round.other_version == Some((REPLICA_VERSION, state.volume)) {
@@ -365,6 +387,7 @@ impl Examiner {
         match (round.found, round.other_version, &self.reformat) {
             // The other copy may be of a newer release.
             (_, _, Some(_)) if step == 0 => Stage::Supers(1),
+            // A reformat never erases a volume of which a newer release has written even one copy.
             (Some((place, _)), Some((version, _)), Some(_)) if !is_of_replica(place) => {
                 fail(OpenError::Version(version))
             }
@@ -383,6 +406,7 @@ impl Examiner {
         }
     }
 
+    /// The length of the store's head, which holds its labels. 0 if it lies beyond the volume or the disk.
     fn head_blocks(&self, geometry: &Geometry) -> u64 {
         let fits =
             geometry.reserved.0 + HeadBlock::COUNT <= geometry.total_blocks().min(self.capacity.disk_blocks);
@@ -413,6 +437,8 @@ impl Examiner {
             return fail(error);
         }
 
+        // A servable volume is erased only if a former leader that cannot be fenced keeps it from electing
+        // one.
         let is_blocked = |(volume, leader): (VolumeId, Ballot)| {
             volume == state.volume && !state.silent_up_to.covers(leader)
         };
@@ -420,10 +446,12 @@ impl Examiner {
         match (self.verdict(state), &self.reformat) {
             (Verdict::Newer(error), None) if is_guest => Stage::Done(Conclusion::Follow(state.volume, error)),
             (Verdict::Newer(error), _) => refuse(error),
+            // The Linux tool can still complete the interrupted layout change.
             (_, Some(_)) if self.round.labels == Labels::Closed => refuse(Error::Damaged),
             (Verdict::Servable, Some(reformat)) if !reformat.unfenceable.is_some_and(is_blocked) => {
                 self.continue_with_opener()
             }
+            // The pair cannot serve the volume. Before it is erased, find out whether others use it.
             (_, Some(_)) => Stage::Scan(0),
             (Verdict::Servable, None) => Stage::Done(Conclusion::Mount(state.volume, None)),
             (Verdict::NoStore(error), None) => Stage::Done(Conclusion::Mount(state.volume, Some(error))),
@@ -435,6 +463,8 @@ impl Examiner {
         }
     }
 
+    /// Ends a round: refuses the reformat if the volume is in use or has changed, and otherwise takes the
+    /// next step.
     fn after_scan(&mut self, now: Instant, place: usize, state: &SuperBlock) -> Stage {
         let verdict = self.verdict(state);
         let activity = self.round.activity;
@@ -465,6 +495,7 @@ impl Examiner {
         } else if self.rings > RINGS + u8::from(is_second) {
             Stage::Fence
         } else if state.geometry.is_for_electors() || is_of_replica(place) {
+            // Electors and replicas keep writing without being asked.
             self.await_answer(now)
         } else {
             Stage::Ring
