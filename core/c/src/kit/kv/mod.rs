@@ -55,6 +55,7 @@ unsafe fn run_call(
         let sleep = body.sleep;
         let context = body.context;
         let engine = engine(body)?;
+        // After a result, the next turn may have work at once, so skip the sleep.
         let sleep = match sleep {
             Some(_) if engine.has_progress(CALL) => None,
             sleep => sleep,
