@@ -238,7 +238,8 @@ pub struct StatusRecord {
     pub own: Option<Rank>,
     /// The highest rank that the host has seen.
     pub newest: Rank,
-    /// Whether its [`seat_history_block`] is valid (C10).
+    /// Whether its [`seat_history_block`] is valid. The histories there decide whether a resync may overwrite
+    /// a replica (C10).
     pub names_histories: bool,
 }
 
@@ -379,6 +380,7 @@ impl Codec {
             return None;
         }
 
+        // An older release leaves these fields zero, and then none of them counts.
         let is_known_version = u16::from(resync_state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
             seq: checked_counter(seq)?,
