@@ -226,8 +226,8 @@ impl SwapGuard {
         self.is_swapped = false;
     }
 
-    /// The anchor with this index has not confirmed the volume. It may be a bad block, so the next probe reads
-    /// another one. A failed request is no miss, because it shows nothing of the disk's content.
+    /// The anchor with this index has not confirmed the volume. It may be a bad block, so the next probe
+    /// reads another one. A failed request is no miss, because it shows nothing of the disk's content.
     fn record_bad_anchor(&mut self, now: Instant, anchor: usize, was_read: bool) {
         self.anchor = ((anchor + 1) % ANCHORS.len()) as u8;
         self.misses = self.misses.saturating_add(was_read.into());

@@ -184,7 +184,8 @@ impl Follower {
         self.reply(io, Reply::Done(leader_ticket, reply_data));
     }
 
-    /// Once the header is durable, gives the consent (C5), accepts the resync (C6), or records the pairing (C8).
+    /// Once the header is durable, gives the consent (C5), accepts the resync (C6), or records the pairing
+    /// (C8).
     pub(crate) fn poll(&mut self, io: &mut Io, replica: &mut Replica, witness: &Witness) {
         let Some(header) = replica.settled_header() else {
             return;

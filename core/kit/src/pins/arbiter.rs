@@ -52,14 +52,14 @@ impl<A, B> Lines<EitherPin<A, B>> {
     }
 }
 
-/// What the peer's resets have shown. `transfers_left` counts this board's transfers until the state ends, and
-/// is never 0.
+/// What the peer's resets have shown. `transfers_left` counts this board's transfers until the state ends,
+/// and is never 0.
 #[derive(Clone, Copy)]
 enum PeerState {
     /// No hang is remembered.
     Trusted,
-    /// The peer runs again after this many hangs in a row. Only those count that a reset has ended, so a stuck
-    /// input suspends nobody.
+    /// The peer runs again after this many hangs in a row. Only those count that a reset has ended, so a
+    /// stuck input suspends nobody.
     OnProbation { hangs: u8, transfers_left: u8 },
     /// The peer is held in reset. A probation follows, in which one more hang suspends it again.
     Suspended { transfers_left: u16 },

@@ -59,8 +59,8 @@ impl BlockKind {
     }
 }
 
-/// A block's kind and its first frame. The numbers are those of the volume's layout: the two superblock copies,
-/// the quorum region, and the two doorbells.
+/// A block's kind and its first frame. The numbers are those of the volume's layout: the two superblock
+/// copies, the quorum region, and the two doorbells.
 const fn locate(block: u64) -> Option<(BlockKind, u8)> {
     Some(match block {
         16 => (BlockKind::Super, SUPER_FRAME),
@@ -243,8 +243,8 @@ impl<M: Bus> Chip<'_, M> {
                 })
             ));
 
-            // A retry may undo a peer's write to a doorbell, on which safety does not depend. It may also undo
-            // one to this region block, because the election allows for each voter's one write in flight
+            // A retry may undo a peer's write to a doorbell, on which safety does not depend. It may also
+            // undo one to this region block, because the election allows for each voter's one write in flight
             // (R2). Only the superblock needs more care.
             let mut claim = swap.claim;
             let mut effect = Effect::Harmless;
@@ -258,9 +258,10 @@ impl<M: Bus> Chip<'_, M> {
                     hash: new,
                 });
 
-                // A write without a claim is a clean stop. Once that is visible, the peer may claim without
-                // a fence (R9), and a retry could undo its claim. So if an earlier attempt has changed what
-                // readers see, nothing more is written: the request succeeds only if they see this block.
+                // A write without a claim may be a clean stop. Once that is visible, the peer may claim
+                // without a fence (R9), and a retry could undo its claim. So if an earlier attempt has
+                // changed what readers see, nothing more is written: the request succeeds only if they see
+                // this block.
                 if claim.is_none() {
                     effect = Effect::Unknown;
                     if *pending.replaces.get_or_insert(old) != old {

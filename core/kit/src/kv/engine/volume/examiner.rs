@@ -1,6 +1,6 @@
 //! The state machine that examines an existing volume before a mount or a reformat. It erases only what the
-//! pair cannot serve (V6), spares a volume in use (V7), and checks again after the fence (V8). These rules are
-//! in docs/internals/maintenance.md.
+//! pair cannot serve (V6), spares a volume in use (V7), and checks again after the fence (V8). These rules
+//! are in docs/internals/maintenance.md.
 //!
 //! Before a mount, it reads the superblock and the store's labels, and gives a `Verdict`. For a reformat
 //! of a volume that this pair cannot serve, it continues:
