@@ -137,7 +137,7 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
         }
 
         self.cursors.confirmed = Some(client);
-        self.cursors.is_drained = outcome == FenceOutcome::Drained;
+        self.cursors.is_confirmed_drained = outcome == FenceOutcome::Drained;
         self.cursors.has_work = true;
         Ok(())
     }
@@ -354,7 +354,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
     }
 
     fn client_gone(&mut self) {
-        self.cursors.is_reclaimed = false;
+        self.cursors.is_search_done = false;
     }
 
     fn handle_membership(&mut self, change: Membership) {
