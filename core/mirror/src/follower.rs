@@ -134,7 +134,8 @@ impl Follower {
                     now,
                     io,
                     local_ticket,
-                    (first, bytes),
+                    first,
+                    bytes,
                     io.rules().is_durable_at_peer(durable),
                 );
                 ReplyKind::Nothing

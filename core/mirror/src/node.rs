@@ -84,12 +84,7 @@ impl Node {
         let (Some(header), Some(own)) = (self.replica.header(), self.replica.history()) else {
             return Verdict::default();
         };
-        (self.witness.view).verdict(
-            self.io.rules(),
-            self.io.settings.seat,
-            (&header, own),
-            self.peer(),
-        )
+        (self.witness.view).verdict(self.io.rules(), self.io.settings.seat, &header, own, self.peer())
     }
 
     /// Whether a resync of the peer loses nothing, as far as its last status shows. The peer checks too.

@@ -71,7 +71,7 @@ impl WitnessView {
     pub fn is_current(&self, seat: SeatNumber, header: &Head, own: Option<&History>) -> bool {
         header.standing != Standing::Behind
             && own.map_or(header.rank() >= self.newest(), |own| {
-                self.verdict(Rules::ALL, seat, (header, own), None) == Verdict::default()
+                self.verdict(Rules::ALL, seat, header, own, None) == Verdict::default()
             })
     }
 
@@ -116,16 +116,16 @@ impl WitnessView {
             .then(|| Rules::ALL.term_floor(&promoted))
     }
 
+    /// The present history of this seat's replica, if that has recorded split brain.
+    fn diverged_history(&self, seat: SeatNumber) -> Option<&History> {
+        let histories = self.of(seat).filter(|histories| histories.has_diverged)?;
+        histories.present.as_ref()
+    }
+
     /// Whether the witness shows split brain that no promotion has resolved.
     pub fn shows_split_brain(&self) -> bool {
         // After a replica has lost writes, its earlier history on the witness covers both, but no disk has it.
-        let diverged = |seat| {
-            self.of(seat)
-                .filter(|histories| histories.has_diverged)?
-                .present
-                .as_ref()
-        };
-        if let [Some(one), Some(two)] = SeatNumber::ALL.map(diverged)
+        if let [Some(one), Some(two)] = SeatNumber::ALL.map(|seat| self.diverged_history(seat))
             && one.relation(Rules::ALL, two) == Relation::Diverged
         {
             return true;
@@ -140,7 +140,7 @@ impl WitnessView {
                 Some(own) => {
                     (has_diverged || is_tied)
                         && self
-                            .verdict(Rules::ALL, seat, (&header, own), None)
+                            .verdict(Rules::ALL, seat, &header, own, None)
                             .is_split_after(has_diverged)
                 }
                 None => is_tied || (has_diverged && header.rank() >= self.newest()),
@@ -153,7 +153,8 @@ impl WitnessView {
         &'a self,
         rules: Rules,
         seat: SeatNumber,
-        (header, own): (&Head, &History),
+        header: &Head,
+        own: &History,
         peer: Option<Peer<'a>>,
     ) -> Verdict<'a> {
         let mut verdict = Verdict::default();

@@ -30,7 +30,7 @@ impl<'a> LocalReplica<'a> {
     /// Whether its voter would report split brain before it reaches its peer.
     pub(super) fn is_split(&self, view: &WitnessView) -> bool {
         match self.label.seat.zip(self.histories.own.as_ref()) {
-            Some((seat, own)) => (view.verdict(Rules::ALL, seat, (&self.label.head, own), None))
+            Some((seat, own)) => (view.verdict(Rules::ALL, seat, &self.label.head, own, None))
                 .is_split_after(self.label.has_diverged),
             None => self.label.has_diverged && self.label.head.rank() >= view.newest(),
         }

@@ -14,6 +14,7 @@ use super::task::{Context, ResyncFailed, Task, TaskKind};
 use crate::io::Io;
 use crate::message::{OperationResult, Ticket};
 use crate::replica::Completion;
+use crate::rules::Rules;
 
 #[derive(Debug, Default)]
 pub(super) struct Tasks(BTreeMap<Ticket, Task>);
@@ -107,21 +108,22 @@ impl Tasks {
         }
 
         let rules = context.io.rules();
-        let waiting = self.0.iter().filter(|(_, task)| task.is_waiting());
-        let may_begin = |(&ticket, task): (&Ticket, &Task)| {
-            let blocks = |(_, earlier): (_, &Task)| {
-                let overlaps =
-                    earlier.blocks.start < task.blocks.end && task.blocks.start < earlier.blocks.end;
-                rules.must_wait(overlaps, earlier.only_reads() && task.only_reads())
-            };
-            // Earlier tasks count even if they still wait, so that no task overtakes one on the same
-            // blocks.
-            (!self.0.range(..ticket).any(blocks)).then_some(ticket)
-        };
-
-        for ticket in waiting.filter_map(may_begin).collect::<Vec<_>>() {
+        let unblocked: Vec<Ticket> = (self.0.iter())
+            .filter(|&(&ticket, task)| task.is_waiting() && !self.must_wait(rules, ticket, task))
+            .map(|(&ticket, _)| ticket)
+            .collect();
+        for ticket in unblocked {
             self.0.entry(ticket).and_modify(|task| task.begin(context));
         }
         outcome
+    }
+
+    /// Whether an earlier task locks the blocks of this one. It counts even if it still waits, so that no
+    /// task overtakes one on the same blocks.
+    fn must_wait(&self, rules: Rules, ticket: Ticket, task: &Task) -> bool {
+        self.0.range(..ticket).any(|(_, earlier)| {
+            let overlaps = earlier.blocks.start < task.blocks.end && task.blocks.start < earlier.blocks.end;
+            rules.must_wait(overlaps, earlier.only_reads() && task.only_reads())
+        })
     }
 }

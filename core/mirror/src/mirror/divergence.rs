@@ -87,7 +87,7 @@ impl Mirror {
         // Heartbeats prove nothing on a witness that the promotion has not watched, such as a clone.
         let has_lease = self.leader().is_some_and(|leader| leader.is_serving())
             && !witness.has_branch_expired(now, own.tip);
-        let on_witness = (witness.view).verdict(io.rules(), io.settings.seat, (header, own), None);
+        let on_witness = (witness.view).verdict(io.rules(), io.settings.seat, header, own, None);
         if !has_lease || on_witness.is_superseded {
             return LateWrites::None;
         }

@@ -571,7 +571,7 @@ impl Mirror {
             replica.history(),
         );
 
-        self.shadow.poll(now, io, (replica, witness, link), is_serving);
+        self.shadow.poll(now, io, replica, witness, link, is_serving);
 
         let status = Status {
             addr: io.settings.addr,

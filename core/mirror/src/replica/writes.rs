@@ -33,7 +33,8 @@ impl Replica {
         now: Instant,
         io: &mut Io,
         ticket: Ticket,
-        (first, bytes): (u64, Vec<u8>),
+        first: u64,
+        bytes: Vec<u8>,
         durable: bool,
     ) {
         let blocks = first..first + u64::from(blocks_in(&bytes));

@@ -245,7 +245,8 @@ impl Shadow {
 
         let is_on_witness = self.witness_state.is_in_use() && self.sharing != Sharing::Closed;
         let transfer = match request {
-            DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
+            DiskRequest::Flush { .. } if is_on_witness => Some(io.flush(Device::Witness)),
+            DiskRequest::Flush { .. } => None,
             DiskRequest::Read { first, count, .. } => {
                 if is_on_witness && !self.may_skip_witness(now, link, first, count == 1) {
                     self.read_at.insert(first.0, now);
@@ -263,7 +264,7 @@ impl Shadow {
                 }
 
                 if self.trusts_peer(link) || (self.sharing == Sharing::Outbound && self.is_sent_to_peer) {
-                    let ticket = (!is_on_witness).then(|| io.ticket());
+                    let ticket = if is_on_witness { None } else { Some(io.ticket()) };
                     io.send(Body::ShadowWrite(ShadowWrite {
                         ticket,
                         first: first.0,
@@ -277,7 +278,12 @@ impl Shadow {
                         return;
                     }
                 }
-                is_on_witness.then(|| io.write(Device::Witness, place(first), bytes.to_vec(), durable))
+
+                if is_on_witness {
+                    Some(io.write(Device::Witness, place(first), bytes.to_vec(), durable))
+                } else {
+                    None
+                }
             }
         };
 
@@ -416,7 +422,9 @@ impl Shadow {
         &mut self,
         now: Instant,
         io: &mut Io,
-        (replica, witness, link): (&mut Replica, &mut Witness, &Link),
+        replica: &mut Replica,
+        witness: &mut Witness,
+        link: &Link,
         is_serving: bool,
     ) {
         let is_overdue = |(_, waiting): &(IoId, WitnessRequest)| now.since(waiting.since) > SLOW_AFTER;

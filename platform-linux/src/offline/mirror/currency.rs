@@ -46,7 +46,7 @@ pub(super) fn has_diverged(label: &CopyLabel, own: Option<&History>, view: &Witn
     let theirs = view.status_record(other(seat)).and_then(|record| record.own);
     label.has_diverged
         || match own {
-            Some(own) => view.verdict(Rules::ALL, seat, (&label.head, own), None).is_split,
+            Some(own) => view.verdict(Rules::ALL, seat, &label.head, own, None).is_split,
             None => label.seat.is_some() && Rules::ALL.is_split(&label.head, theirs),
         }
 }

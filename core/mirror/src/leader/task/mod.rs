@@ -167,7 +167,7 @@ impl Task {
         self.local_pending += 1;
         context
             .replica
-            .write(context.now, context.io, self.ticket, (first, bytes), durable);
+            .write(context.now, context.io, self.ticket, first, bytes, durable);
     }
 
     pub(super) fn begin(&mut self, context: &mut Context<'_>) {
@@ -294,7 +294,9 @@ impl Task {
                 (_, None) => self.stage = Stage::Completing,
                 // A transient read error must not let an out-of-date replica's blocks win.
                 (_, Some(peer)) if self.ours.is_err() && !peer.is_in_sync => {
-                    self.request_id().ok_or(ResyncFailed)?;
+                    if self.request_id().is_none() {
+                        return Err(ResyncFailed);
+                    }
                     self.stage = Stage::Completing;
                 }
                 (Stage::Reading, Some(peer)) => self.compare(context, peer),

@@ -32,7 +32,11 @@ fn mask_of(indices: impl Iterator<Item = usize>) -> Mask {
 /// The runs of consecutive set bits in a mask.
 fn runs(mut mask: Mask) -> impl Iterator<Item = Range<usize>> {
     core::iter::from_fn(move || {
-        let first = (mask != 0).then(|| mask.trailing_zeros())?;
+        if mask == 0 {
+            return None;
+        }
+
+        let first = mask.trailing_zeros();
         let end = first + (mask >> first).trailing_ones();
         mask &= Mask::MAX.checked_shl(end).unwrap_or(0);
         Some(first as usize..end as usize)
@@ -95,6 +99,17 @@ impl Task {
             && (replica.mismatched.contains(&at) || (!peer.is_in_sync && replica.fails_slowly(at)))
     }
 
+    /// Whether the local block replaces the peer's, as far as can be told without fetching that one.
+    fn does_local_win(&self, context: &Context<'_>, peer: Peer, index: usize) -> bool {
+        let theirs = match &self.theirs {
+            OperationResult::Digests(_, versions) => versions[index],
+            _ => None,
+        };
+        self.own_condition(context.io, index) == Condition::Intact
+            && !self.is_rejected(context, index)
+            && self.arbitrate(context, peer, index, theirs) == Repair::Give
+    }
+
     /// Finds the blocks that need repair. Sends them if the local ones clearly win, and otherwise fetches
     /// the peer's.
     pub(super) fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
@@ -121,15 +136,7 @@ impl Task {
             context.replica.mismatched.retain(|at| !is_rechecked(at));
         }
 
-        let does_local_win = |index: usize| {
-            let theirs = match &self.theirs {
-                OperationResult::Digests(_, versions) => versions[index],
-                _ => None,
-            };
-            self.own_condition(io, index) == Condition::Intact
-                && !self.is_rejected(context, index)
-                && self.arbitrate(context, peer, index, theirs) == Repair::Give
-        };
+        let does_local_win = |index| self.does_local_win(context, peer, index);
         // Most comparisons of a resync need none of the peer's bytes.
         if to_repair == 0 || (!peer.is_in_sync && indices(to_repair).all(does_local_win)) {
             self.stage = Stage::Completing;
