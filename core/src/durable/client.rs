@@ -161,22 +161,25 @@ impl Caller for Client {
     }
 
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
-        (self.state == CallState::Unsent && !self.has_reused_rid()).then(|| {
-            self.state = CallState::Sent;
-            let sequence = self.current_sequence();
-            let is_probe = sequence == PROBE;
-            if !is_probe {
-                self.saved_result = SavedResult::Own;
-            }
+        if self.state != CallState::Unsent || self.has_reused_rid() {
+            return None;
+        }
 
-            let head = RequestHead {
-                marker: self.marker,
-                has_session: (self.has_session || is_probe).into(),
-                sequence: sequence.into(),
-                label: self.spec.label,
-            };
-            wire::join(frame, head.as_bytes(), if is_probe { &[] } else { &self.message })
-        })
+        self.state = CallState::Sent;
+        let sequence = self.current_sequence();
+        let is_probe = sequence == PROBE;
+        if !is_probe {
+            self.saved_result = SavedResult::Own;
+        }
+
+        let head = RequestHead {
+            marker: self.marker,
+            has_session: (self.has_session || is_probe).into(),
+            sequence: sequence.into(),
+            label: self.spec.label,
+        };
+        let body: &[u8] = if is_probe { &[] } else { &self.message };
+        Some(wire::join(frame, head.as_bytes(), body))
     }
 
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {

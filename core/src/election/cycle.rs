@@ -24,6 +24,9 @@ use super::region_reader::CollectProgress;
 use super::stages::{Next, Transition, VoterStage};
 use super::voter::Voter;
 
+/// A lone voter pauses for the time that it has waited so far, divided by this.
+const LONE_PAUSE_DIVISOR: u64 = 64;
+
 /// The disk operation that is due or in flight. At most one write is outstanding, and the next one is
 /// based on a collect or probe that began after it completed (R2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -58,6 +61,26 @@ pub(super) enum CycleStep {
     Bell(IoId),
     /// Updates the superblock, for a claim (R8) or a clean stop (R9).
     SuperWrite,
+}
+
+const fn read_request(id: IoId, first: BlockNo, count: u32, limit: Duration) -> DiskRequest {
+    DiskRequest::Read {
+        id,
+        first,
+        count,
+        limit,
+    }
+}
+
+/// A durable write of one block.
+const fn write_request(id: IoId, first: BlockNo, limit: Duration) -> DiskRequest {
+    DiskRequest::Write {
+        id,
+        first,
+        count: 1,
+        durable: true,
+        limit,
+    }
 }
 
 impl Election {
@@ -188,20 +211,6 @@ impl Election {
         }
 
         let limit = self.voter.config.write_time_max;
-        let read = |id, first, count| DiskRequest::Read {
-            id,
-            first,
-            count,
-            limit,
-        };
-        let write = |id, first| DiskRequest::Write {
-            id,
-            first,
-            count: 1,
-            durable: true,
-            limit,
-        };
-
         let request = match self.step {
             CycleStep::Super { .. } => {
                 let id = self.ids.next_id();
@@ -211,12 +220,13 @@ impl Election {
                 let id = self.ids.next_id();
                 let transfer = self.voter.config.transfer_blocks as usize;
                 let (first, count) = self.collect.request(now, id, transfer)?;
-                Some(read(id, self.voter.seen.region_block(first)?, count as u32))
+                let first = self.voter.seen.region_block(first)?;
+                Some(read_request(id, first, count as u32, limit))
             }
             CycleStep::ProbeDue(index) => {
                 let id = self.ids.next_id();
                 self.step = CycleStep::Probe(id, index);
-                Some(read(id, self.voter.seen.region_block(index)?, 1))
+                Some(read_request(id, self.voter.seen.region_block(index)?, 1, limit))
             }
             // This voter was frozen since its collect, and may have lost its voter slot (A5).
             CycleStep::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
@@ -232,19 +242,19 @@ impl Election {
                 let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
                 self.voter.seen.may_write = safety::left_out(Rule::OneWrite);
                 self.step = CycleStep::Write(id);
-                Some(write(id, first))
+                Some(write_request(id, first, limit))
             }
             CycleStep::RingDue => {
                 let id = self.ids.next_id();
                 let first = self.encode_ring(&mut buffer[..BLOCK_BYTES])?;
                 self.step = CycleStep::Ring(id);
-                Some(write(id, first))
+                Some(write_request(id, first, limit))
             }
             CycleStep::BellDue => {
                 let id = self.ids.next_id();
                 let first = self.voter.seen.volume?.doorbell;
                 self.step = CycleStep::Bell(id);
-                Some(read(id, first, 1))
+                Some(read_request(id, first, 1, limit))
             }
             CycleStep::SuperWrite => self.request_super_write(now, supers, buffer),
             _ => None,
@@ -560,7 +570,8 @@ impl Voter {
                 .max(short);
         }
 
-        let lone_pause = |since| Duration(now.since(since).0 / 64).clamp(short, LONE_VOTER_PAUSE_MAX);
+        let lone_pause =
+            |since| Duration(now.since(since).0 / LONE_PAUSE_DIVISOR).clamp(short, LONE_VOTER_PAUSE_MAX);
         match stage {
             VoterStage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
             VoterStage::Seal(_)

@@ -129,10 +129,10 @@ impl Observed {
         cfg!(feature = "store") && self.has_seats
     }
 
-    /// Merges a log entry (R1). `own` says up to which term this node's own ballots are void.
+    /// Merges a log entry (R1). The ballots of this node, `me`, are void up to `own_void_term`.
     /// Returns `false` if the entry does not fit.
-    pub(super) fn merge(&mut self, entry: &PackedEntry, own: (Rid, Term)) -> bool {
-        let void_term = voids(&self.peers, own);
+    pub(super) fn merge(&mut self, entry: &PackedEntry, me: Rid, own_void_term: Term) -> bool {
+        let void_term = voids(&self.peers, me, own_void_term);
         let ballot = entry.ballot();
         let is_new_fence = entry.fence_confirmed() && !self.log.fence_confirmed(ballot);
         let fits = self.log.try_add(entry, self.silent_up_to, &void_term);
@@ -149,8 +149,13 @@ impl Observed {
     }
 
     /// Ends a merge; see [`Log::settle_partial`].
-    pub(super) fn settle(&mut self, entry: Option<&LogEntry>, own: (Rid, Term)) -> Result<(), LogFull> {
-        let void_term = voids(&self.peers, own);
+    pub(super) fn settle(
+        &mut self,
+        entry: Option<&LogEntry>,
+        me: Rid,
+        own_void_term: Term,
+    ) -> Result<(), LogFull> {
+        let void_term = voids(&self.peers, me, own_void_term);
         self.log.settle_partial(self.silent_up_to, &void_term, entry)
     }
 
@@ -206,6 +211,12 @@ impl Observed {
 }
 
 /// The term up to which each rid has declared its ballots void, this node included.
-fn voids(peers: &Peers, (me, own): (Rid, Term)) -> impl Fn(Rid) -> Term + '_ {
-    move |rid| if rid == me { own } else { peers.void_term(rid) }
+fn voids(peers: &Peers, me: Rid, own_void_term: Term) -> impl Fn(Rid) -> Term + '_ {
+    move |rid| {
+        if rid == me {
+            own_void_term
+        } else {
+            peers.void_term(rid)
+        }
+    }
 }

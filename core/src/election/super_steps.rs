@@ -7,6 +7,7 @@ use super::cycle::CycleStep;
 use super::rules::succession;
 use super::stages::lead::Lead;
 use super::stages::{Next, VoterStage};
+use super::voter::Voter;
 use crate::format::{PackedEntry, SUPER_COPIES};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault, GaveUp};
@@ -55,14 +56,7 @@ impl Election {
         after: bool,
     ) {
         let checksum = self.voter.config.checksum;
-        let voter = &mut self.voter;
-        // R1: each copy of the superblock holds the log entry of its server.
-        let mut merge = |entry: &PackedEntry| {
-            voter.note_named(entry);
-            if safety::holds(Rule::SilenceNamed) {
-                voter.merge(entry);
-            }
-        };
+        let mut merge = |entry: &PackedEntry| self.voter.merge_named(entry);
         let result = supers.handle_read(id, outcome, checksum, &mut merge);
 
         if result.is_some() {
@@ -182,6 +176,17 @@ impl Election {
         self.voter.failed_writes.failed(now, copy, quiet_at);
         if matches!(self.stage, VoterStage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
             self.stage.withdraw(now, &mut self.voter, GaveUp::ServerFailed);
+        }
+    }
+}
+
+impl Voter {
+    /// Merges the log entry that a superblock copy holds of its server. That leader is thus silenced even if
+    /// no region block lists it (R1, R7).
+    fn merge_named(&mut self, entry: &PackedEntry) {
+        self.note_named(entry);
+        if safety::holds(Rule::SilenceNamed) {
+            self.merge(entry);
         }
     }
 }

@@ -301,7 +301,7 @@ impl Voter {
             self.is_rid_in_use |=
                 PackedEntry::from(&self.entry(entry.ballot())).as_bytes() != entry.as_bytes();
         }
-        self.seen.merge(entry, (me, void_term))
+        self.seen.merge(entry, me, void_term)
     }
 
     /// Ends the merge of a collect, and adds `own` to the log.
@@ -309,7 +309,7 @@ impl Voter {
         let own = own.map(|own| self.entry(own));
         let me = self.config.rid;
         let void_term = self.published.void_term;
-        self.seen.settle(own.as_ref(), (me, void_term))
+        self.seen.settle(own.as_ref(), me, void_term)
     }
 
     /// How soon this voter becomes a candidate.

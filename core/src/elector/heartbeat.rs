@@ -28,6 +28,10 @@ const SLOW_MISSED_MAX: u32 = 120;
 /// A follower of such a leader reports this many times less often.
 const SLOW_REPORT_FACTOR: u8 = 4;
 
+/// Indices into `Heartbeat::is_failing`.
+const WRITES: usize = 1;
+const SECOND_BELL: usize = 1;
+
 /// The pause between two beats or reads, in microseconds.
 fn interval_us(detection: Detection) -> u32 {
     (detection.micros() / BEATS_MISSED_MIN).min(BEAT_INTERVAL.0 as u32)
@@ -252,7 +256,9 @@ impl Heartbeat {
     /// Whether a leader reads the next doorbell for reports before it overwrites it. It does not while
     /// writes to the second doorbell fail, because a stale report would stay there.
     fn reads_before_beat(&self, now: Instant) -> bool {
-        (self.is_second_bell || self.is_slow(now)) && !self.has_read_bell && !self.is_failing[1][1]
+        (self.is_second_bell || self.is_slow(now))
+            && !self.has_read_bell
+            && !self.is_failing[WRITES][SECOND_BELL]
     }
 
     /// Whether a leader skips the beats that would only replace its own.
@@ -301,10 +307,13 @@ impl Heartbeat {
         &mut self,
         now: Instant,
         id: IoId,
-        (config, volume): (&BaseConfig, &SuperBlock),
+        config: &BaseConfig,
+        volume: &SuperBlock,
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
-        self.next_deadline().filter(|&at| at <= now)?;
+        if self.next_deadline().is_none_or(|at| at > now) {
+            return None;
+        }
 
         let first = self.block(volume);
         let limit = config.write_time_max;
@@ -358,7 +367,8 @@ impl Heartbeat {
         now: Instant,
         id: IoId,
         outcome: DiskOutcome<'_>,
-        (config, volume): (&BaseConfig, &SuperBlock),
+        config: &BaseConfig,
+        volume: &SuperBlock,
     ) -> Option<Fault> {
         let first = self.block(volume);
         let write = self.step == Step::Write(id);

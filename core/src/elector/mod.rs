@@ -219,7 +219,7 @@ impl Elector {
             }
             None => self.supers.view().and_then(|view| {
                 self.heartbeat
-                    .handle_disk(now, id, outcome, (self.election.config(), &view.state))
+                    .handle_disk(now, id, outcome, self.election.config(), &view.state)
             }),
         };
 
@@ -495,11 +495,15 @@ impl Elector {
 
         let id = self.ids.next_id();
         let view = self.supers.view();
-        view.and_then(|view| self.heartbeat.poll_disk(now, id, (&config, &view.state), buffer))
+        view.and_then(|view| self.heartbeat.poll_disk(now, id, &config, &view.state, buffer))
             .or_else(|| self.election.poll_disk(now, &mut self.supers, buffer))
             .or_else(|| {
                 let is_due = self.reads_super_at.is_some_and(|at| at <= now) && self.election.is_off();
-                is_due.then(|| self.supers.poll_read(id, config.write_time_max))?
+                if is_due {
+                    self.supers.poll_read(id, config.write_time_max)
+                } else {
+                    None
+                }
             })
     }
 }

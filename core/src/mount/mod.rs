@@ -164,7 +164,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             now,
             &config,
             &mut Entropy::new(seed),
-            (memory, service),
+            memory,
+            service,
             election_of,
         )
     }
@@ -174,7 +175,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         now: Instant,
         config: &Config,
         entropy: &mut Entropy,
-        (memory, service): (M, S),
+        memory: M,
+        service: S,
         election: impl FnOnce(&Config, &mut Entropy) -> Option<Election>,
     ) -> Self {
         assert!(config.check().is_ok(), "a configuration that works");
@@ -230,7 +232,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             now,
             &config,
             entropy,
-            (M::default(), service),
+            M::default(),
+            service,
             |_, _| None,
         ));
         #[cfg(feature = "voter")]

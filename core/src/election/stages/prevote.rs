@@ -24,6 +24,9 @@ use crate::platform::time::{Duration, Instant};
 /// On a slow disk a pre-candidate rings once per cycle. A gap of this many cycles means that it stalled.
 const CYCLES_PER_RING_MAX: u64 = 4;
 
+/// The pause of a voter that has passed its pre-vote, but finds no space in the log or no term left.
+const CANDIDACY_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// A pre-vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct PreVote {
@@ -146,7 +149,7 @@ impl PreVote {
                     None => (Some(VoterStage::Candidate(candidate)), Next::Vote),
                 },
                 None if voter.seen.blocks_to_purge().is_some() => (None, voter.vote_as_follower(now)),
-                None => (None, Next::Pause(Duration::from_secs(1))),
+                None => (None, Next::Pause(CANDIDACY_RETRY_PAUSE)),
             };
         }
 

@@ -48,9 +48,9 @@ fn is_declared_dead(
                         DiskOutcome::Done
                     }
                 };
-                heartbeat.handle_disk(now, IoId(0), outcome, (config, &volume));
+                heartbeat.handle_disk(now, IoId(0), outcome, config, &volume);
             }
-            if let Some(request) = heartbeat.poll_disk(now, IoId(0), (config, &volume), buffer) {
+            if let Some(request) = heartbeat.poll_disk(now, IoId(0), config, &volume, buffer) {
                 let writes = matches!(request, DiskRequest::Write { .. });
                 let end = if writes {
                     write(now, bell(&request))
