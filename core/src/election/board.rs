@@ -84,6 +84,7 @@ impl Election {
             && (timer.kind == TimerKind::StandsBack || voter.seen.rival().is_some())
         {
             let pause = voter.latency.cycle().times(BUS_PAUSE_CYCLES).min(ACTIVITY_WINDOW);
+            // The pause never gets shorter, and is not extended past the time at which a clock may wrap.
             *until = (now + pause).min(now.wrap_watch_start()).max(*until);
         }
     }
@@ -129,6 +130,7 @@ impl Voter {
         let owner = self.seen.log.highest()?.rid;
         let entries = self.seen.log.entries();
         let entry = entries.iter().find(|entry| entry.ballot().rid == owner)?;
+        // A board that was fenced needs no further fence. One that has written since has not been reset.
         if entry.fence_confirmed() || self.seen.wrote_since(owner, Instant(0)) {
             return None;
         }

@@ -4,6 +4,9 @@
 //! cycles, and while it seals may read only the block that it will overwrite.
 //!
 //! A write that fails may still land for W (`write_time_max`), so no region write follows it until then (R2).
+//!
+//! The steps begin in `begin`, become requests in `poll_disk`, and end in `handle_disk`. `Voter::pause` then
+//! decides when the next cycle begins. A block that lists a ballot is a *carrier* of it.
 
 use crate::bounds::{
     ACTIVITY_WINDOW, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE, HELPERS_MAX,
@@ -95,6 +98,7 @@ impl Election {
         self.step = CycleStep::Pause(now + pause);
     }
 
+    /// Enters the stage that a decision names, if any, and takes its next step.
     pub(super) fn apply_transition(&mut self, now: Instant, (stage, next): &Transition) {
         if let Some(stage) = stage {
             self.stage = *stage;
@@ -123,12 +127,14 @@ impl Election {
                 None => self.pause(now, RETRY_PAUSE),
             },
             Next::Vote if now >= self.no_writes_until => self.begin_collect(now),
+            // Only a leader gets here with a vote. While it may not write, it still polls the doorbell.
             Next::Vote | Next::ReadBell => self.step = CycleStep::BellDue,
             Next::Update => self.step = CycleStep::SuperWrite,
             Next::Claimed => self.pause(now, Duration::ZERO),
         }
     }
 
+    /// Ends a wait that has expired.
     pub(super) fn step_poll(&mut self, now: Instant) {
         match self.step {
             CycleStep::Pause(at) | CycleStep::Hold(at) if at <= now => {
@@ -175,6 +181,7 @@ impl Election {
         self.apply_transition(now, &transition);
     }
 
+    /// Begins a read of the whole region, and resets what the last one has found.
     pub(super) fn begin_collect(&mut self, now: Instant) {
         let seen = &mut self.voter.seen;
         seen.collect_began = now;
@@ -186,6 +193,9 @@ impl Election {
             seen.log.clear();
         }
 
+        // The collect finds the carriers of one ballot, and `choose_block` steers the next write by them.
+        // That is this node's own ballot, or else the void one that it erases, or else the highest, which
+        // it helps to seal.
         let void = self.voter.published.void_to_erase.map(|(ballot, _)| ballot);
         let target = self.stage.ballot_in_log().or(void).or_else(|| seen.log.highest());
         seen.seal.begin(target);
@@ -228,7 +238,8 @@ impl Election {
                 self.step = CycleStep::Probe(id, index);
                 Some(read_request(id, self.voter.seen.region_block(index)?, 1, limit))
             }
-            // This voter was frozen since its collect, and may have lost its voter slot (A5).
+            // This voter was frozen since its collect, and may have lost its voter slot. It collects again,
+            // because only a limited number of voters may write (A5).
             CycleStep::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
                 self.voter.seen.may_write = false;
                 self.voter.seen.seal.fail();
@@ -305,6 +316,7 @@ impl Election {
         voter.latency.cycle_took(now.since(self.cycle_began));
 
         let was_partial = voter.seen.overflow.is_partial;
+        // The log has overflowed, so this collect is discarded. The first repeat begins at once (R12).
         if !voter.end_merge(now, self.stage.ballot_in_log()) {
             return self.pause(now, RETRY_PAUSE.times(was_partial.into()));
         }
@@ -349,6 +361,8 @@ impl Election {
             }
         }
 
+        // The first two cases overwrite a carrier, and a purge overwrites a block that lists a fenced
+        // leader. Any other write spreads the ballot to a block that lacks it.
         let avoided = if spreads_void || is_careful {
             seal.carriers().complement()
         } else {
@@ -364,8 +378,10 @@ impl Election {
         writable.has(index).then_some(index).or(writable.nth(0))
     }
 
+    /// Handles the end of a write to the region, or to the doorbell if `is_ring`, and plans the next step.
     fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, is_ring: bool) {
         let voter = &mut self.voter;
+        // Taken before this write changes the estimate, because other voters know only the published value.
         let published_cycle = voter.latency.cycle();
         voter.latency.io_took(now, took);
 
@@ -427,6 +443,7 @@ impl Election {
     fn write_failed(&mut self, now: Instant, first: BlockNo, error: DiskError) {
         self.disk_fault(first, true, error);
         self.voter.seen.seal.fail();
+        // Only a successful region write resets this time.
         let is_second_failure = self.no_writes_until != Instant(0);
         self.no_writes_until = self.write_expiry(now);
 
@@ -440,6 +457,7 @@ impl Election {
         self.leader_failed(now);
     }
 
+    /// Ends a cycle whose read has failed. `error` is `None` if the caller has already reported the fault.
     pub(super) fn read_failed(&mut self, now: Instant, error: Option<DiskError>) {
         self.voter.seen.seal.fail();
         if let (Some(error), Some(region)) = (error, self.voter.seen.region_block(0)) {
@@ -487,6 +505,7 @@ impl Election {
         let volume = volume.id;
         let bell = match outcome {
             DiskOutcome::Read(bytes) => Doorbell::decode(bytes, at, volume, self.voter.config.checksum),
+            // The disk has responded, so this counts as a corrupt doorbell, and not as a disk fault.
             DiskOutcome::Failed(DiskError::Medium) | DiskOutcome::Done => {
                 Err(BlockError::Length { found: 0 })
             }
@@ -573,7 +592,10 @@ impl Voter {
         let lone_pause =
             |since| Duration(now.since(since).0 / LONE_PAUSE_DIVISOR).clamp(short, LONE_VOTER_PAUSE_MAX);
         match stage {
+            // The claim may have to wait until a failed superblock write can no longer land.
             VoterStage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
+            // The seal is complete, but the candidate may go no further until the leader's death is
+            // confirmed.
             VoterStage::Seal(_)
                 if self.inputs.holds_back
                     && Ballot::same(&self.seen.seal.target(), &stage.ballot())
@@ -585,8 +607,10 @@ impl Voter {
                     ACTIVITY_WINDOW
                 }
             }
+            // A failover waits for these steps.
             VoterStage::Seal(_) | VoterStage::Claim(_) => Duration::ZERO,
             VoterStage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
+            // A blocked fence may last until an operator comes, so write only once per attempt.
             VoterStage::Silence(_) | VoterStage::Withdraw(_) if self.is_blocked_alone(now) => {
                 FENCE_RETRY_PAUSE
             }
@@ -594,6 +618,7 @@ impl Voter {
             VoterStage::Follow(timer) if self.helps_to_seal(now) || self.awaits_hand_over(now, *timer) => {
                 Duration::ZERO
             }
+            // Votes are due, so read them at once, unless so many voters would overload the disk.
             VoterStage::Candidate(_) if self.has_few_peers(now) => Duration::ZERO,
             VoterStage::PreVote(ask) if ask.expects_votes(now, self) && self.has_few_peers(now) => {
                 Duration::ZERO
@@ -608,10 +633,10 @@ impl Voter {
                 } else {
                     lone_pause(ask.since)
                 };
+                // No pause may delay the moment at which the leader counts as dead.
                 pause.min(ask.until_dead(now, self))
             }
-            // A lone follower may wait for a long time. A departing voter hurries to void its
-            // ballot.
+            // A lone follower may wait for a long time. A departing voter hurries to void its ballot.
             VoterStage::Follow(timer) if self.inputs.wanted && !self.has_active_peer(now) => {
                 lone_pause(timer.since)
             }

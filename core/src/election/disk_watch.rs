@@ -33,6 +33,7 @@ pub(super) struct DiskWatch {
     troubled_from: Instant,
     /// When the last read had trouble.
     troubled_at: Instant,
+    /// The worst trouble that was reported since the disk last recovered.
     reported: Option<DiskTrouble>,
 }
 
@@ -90,6 +91,7 @@ impl Election {
         }
     }
 
+    /// Reports trouble once it has lasted for [`RETRY_INTERVAL`], and again only if it gets worse.
     pub(crate) fn note_trouble(&mut self, now: Instant, trouble: DiskTrouble) {
         let watch = &mut self.disk_watch;
         watch.troubled_from = watch.troubled_from.min(now);

@@ -14,6 +14,7 @@ impl Election {
         let at = self.voter.seen.region_block(index)?;
         let volume = self.voter.seen.volume?.id;
 
+        // The number also announces a short failure-detection time to the other voters.
         let write_nr =
             WriteNr((self.voter.published.write_nr.0 + 1) | self.voter.detection.if_short().announcement());
         self.voter.published.write_nr = write_nr;
@@ -25,6 +26,7 @@ impl Election {
         let entries = seen.entries_to_write().copied();
         encode_entries(&head, entries, at, volume, config.checksum, block);
 
+        // Recorded before the write completes. If it fails, `SealCheck::fail` takes that back.
         seen.seal.wrote(index, config.rid, write_nr);
         if matches!(self.stage, VoterStage::Seal(_)) {
             seen.seal.spread_to(index);
@@ -32,6 +34,7 @@ impl Election {
         Some(at)
     }
 
+    /// All that this voter publishes in a region block, apart from the log.
     fn head(&self) -> QuorumHead {
         let (kind, vote_for, round) = self.next_vote();
         let voter = &self.voter;
@@ -82,6 +85,7 @@ impl Election {
         }
     }
 
+    /// Encodes a ring. Its number is new, so that the leader can tell it from the previous one.
     pub(super) fn encode_ring(&mut self, block: &mut [u8]) -> Option<BlockNo> {
         let volume = self.voter.seen.volume?;
         self.voter.published.ring += 1;

@@ -96,7 +96,9 @@ pub enum Eagerness {
 pub struct Election {
     step: CycleStep,
     ids: IoIds,
+    /// When the present cycle began.
     cycle_began: Instant,
+    /// When the latest disk request was issued.
     io_began: Instant,
     /// If the latest write failed, the time until which it may still land (R2). Otherwise zero.
     no_writes_until: Instant,
@@ -215,6 +217,7 @@ impl Election {
         inputs.peer_was_alive |= signal == PeerSignal::Alive;
         let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
 
+        // Alarms are spaced out, so that a loose wire cannot cause one election after another.
         let is_armed = inputs.alarm_until == Instant(0) || now.since(inputs.alarm_until) >= ALARM_INTERVAL;
         let raises = has_fallen && is_armed && !self.stage.has_won();
         if raises {
@@ -329,6 +332,7 @@ impl Election {
 
     /// Whether another host or an earlier start has written under this rid.
     pub(crate) fn is_rid_in_use(&self, supers: &SuperStore) -> bool {
+        // The superblock cannot name this node before its first write to the region.
         let named = supers.view().and_then(|view| view.state.server);
         let is_named = named.is_some_and(|server| server.rid == self.voter.config.rid);
         self.voter.is_rid_in_use || (is_named && self.voter.published.write_nr.0 == 0)

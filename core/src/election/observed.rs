@@ -134,10 +134,12 @@ impl Observed {
     pub(super) fn merge(&mut self, entry: &PackedEntry, me: Rid, own_void_term: Term) -> bool {
         let void_term = voids(&self.peers, me, own_void_term);
         let ballot = entry.ballot();
+        // A confirmation that is new to this voter restarts the wait before a purge (R11).
         let is_new_fence = entry.fence_confirmed() && !self.log.fence_confirmed(ballot);
         let fits = self.log.try_add(entry, self.silent_up_to, &void_term);
         self.purge.has_new_fence |= is_new_fence && self.log.fence_confirmed(ballot);
         if !fits {
+            // This voter's next ballot must also exceed the entries that did not fit (R12).
             self.overflow.highest_term = self.overflow.highest_term.max(ballot.term);
         }
         fits
@@ -188,6 +190,7 @@ impl Observed {
     /// One that this collect saw writing has priority. Otherwise a slow one keeps the support, because it
     /// needs more time to see it.
     pub(super) fn pre_candidate_to_support(&self, term: Term) -> Option<(Rid, u32)> {
+        // The best one so far, and whether this collect saw it writing. Among equals, the highest rid wins.
         let mut chosen: Option<(bool, &Peer)> = None;
         for peer in self.peers.taking_part(self.collect_began) {
             let active = peer.is_active(self.collect_began);

@@ -24,6 +24,7 @@ pub(super) struct Overflow {
     pub(super) evicting: Blocks,
     /// The highest term that did not fit. A new ballot must be above it.
     pub(super) highest_term: Term,
+    /// The earliest time of the next [`Fault::LogFull`].
     report_at: Instant,
 }
 

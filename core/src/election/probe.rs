@@ -27,6 +27,7 @@ impl Election {
         // already written for this seal.
         let collect_pays =
             voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.has_active_peer(now);
+        // Only a collect can confirm the seal, so probes end once enough blocks should carry the ballot.
         let done = voter.seen.seal.expected_carriers(ballot);
         let spreads = done.count() < SEAL_BLOCKS && voter.inputs.wanted && safety::holds(Rule::Seal);
         if !spreads
@@ -38,6 +39,7 @@ impl Election {
             return None;
         }
 
+        // The probe of an invalid block would only lead to a collect, so avoid those too.
         let random = voter.random();
         let seal = &voter.seen.seal;
         Some(block_choice::choose(

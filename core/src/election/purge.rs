@@ -62,6 +62,7 @@ impl Observed {
     /// Starts a collect's search for the blocks that list a fenced leader.
     pub(super) fn begin_purge_scan(&mut self) {
         self.purge.is_on = false;
+        // A collect that does not search must assume that every block lists one.
         self.purge.holders = if self.may_purge() {
             Blocks::NONE
         } else {
@@ -103,6 +104,7 @@ impl Observed {
                 .and(self.seal.refused().complement()),
             (false, false) => Blocks::NONE,
         };
+        // A purge that is due but not on has found no block left to overwrite.
         if evicts || (is_due && !self.purge.is_on) {
             self.log.forget_fenced(self.named_rid());
         }

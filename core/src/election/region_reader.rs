@@ -25,7 +25,9 @@ const MEDIUM_FINGERPRINT: u32 = u32::MAX;
 /// Which blocks are still to be read, and which were invalid.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Collect {
+    /// Blocks that this collect has yet to read, or to read again.
     due: Blocks,
+    /// Blocks that this collect has found invalid.
     bad: Blocks,
     /// Blocks that were invalid when the collect began.
     bad_before: Blocks,
@@ -128,8 +130,8 @@ impl Collect {
         self.suspects = count as u8;
     }
 
-    /// Decides whether to read on, pause or finish. `damaged` blocks count as empty. Up to K other
-    /// invalid blocks may be skipped once they were reread.
+    /// Decides whether to read on, pause or finish. `damaged` blocks count as empty. Up to `LEFT_OUT_MAX`
+    /// other invalid blocks may be skipped once they were reread.
     fn next(&mut self, damaged: Blocks) -> CollectProgress {
         if self.due.count() > 0 {
             return CollectProgress::Read;
@@ -143,6 +145,7 @@ impl Collect {
             return CollectProgress::Complete;
         }
 
+        // The first rereads follow at once, because a concurrent write ends soon. Later ones back off.
         let pauses = self.round.checked_sub(REREADS + 1);
         self.round = self.round.saturating_add(1);
         self.due = unsure;
@@ -219,6 +222,7 @@ impl Collect {
                         voter.seen.peers.note(now, &head);
                     }
                 } else if !voter.published.blocks.has(index) || head.write_nr.0 > voter.published.write_nr.0 {
+                    // This node has not written that block, so another one uses its rid.
                     voter.is_rid_in_use = true;
                 }
 

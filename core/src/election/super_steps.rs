@@ -86,6 +86,7 @@ impl Election {
         };
         self.apply_transition(now, &transition);
 
+        // Both the update and the server's later writes start from the state that this read has found.
         match transition.1 {
             Next::Update => self.begin_update(supers, reading),
             Next::Claimed => _ = supers.write_from(reading),
@@ -129,6 +130,7 @@ impl Election {
         }
 
         if let VoterStage::Claim(claim) = &mut self.stage {
+            // From now on the claim may land, so the ballot can no longer simply be declared void (R3).
             claim.issued = true;
         }
 

@@ -70,6 +70,7 @@ pub(super) struct Inputs {
     pub(super) may_be_fenced: bool,
     /// The client table says that this node was evicted.
     pub(super) is_evicted: bool,
+    /// How this node lost its last server.
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
     /// This node's server is off and has no write outstanding, and its platform has stepped down.
@@ -129,6 +130,7 @@ pub(super) struct Holdoff {
     in_a_row: u8,
     /// Its cause is a failed fence, which the next leader will have made needless.
     is_for_fence: bool,
+    /// When the holdoff ends. [`Instant::NEVER`] if it is permanent.
     until: Instant,
     /// When the turns of the other voters end.
     turns_until: Instant,
@@ -152,6 +154,7 @@ pub(super) struct Voter {
     pub(super) published: Published,
     pub(super) config: BaseConfig,
     rng: Xoshiro128PlusPlus,
+    /// The measured times of this node's disk, from which its timeouts derive.
     pub(super) latency: Pace,
     pub(super) yielded: Yielded,
     pub(super) holdoff: Holdoff,
@@ -170,6 +173,7 @@ pub(super) struct Voter {
     /// How long a predecessor's write may take. At least this node's W.
     pub(super) victims_write_time: Duration,
     pub(super) settings: VoterConfig,
+    /// What this voter has read from the disk.
     pub(super) seen: Observed,
     /// The predecessors of this node's ballot, and how far each is silenced. The stage `Silence`
     /// fills this; the claim, and the server of this node, read it.
@@ -296,6 +300,7 @@ impl Voter {
     pub(super) fn merge(&mut self, entry: &PackedEntry) -> bool {
         let me = self.config.rid;
         let void_term = self.published.void_term;
+        // An entry with this rid that this node would not have written shows that another one uses the rid.
         // A confirmed fence ends the ballot in any case.
         if entry.ballot().rid == me && !entry.fence_confirmed() {
             self.is_rid_in_use |=
@@ -328,7 +333,7 @@ impl Voter {
         self.inputs.is_cut_off || self.yielded.was_alone()
     }
 
-    /// The earliest time that counts as recent.
+    /// The earliest time that counts as recent. On a slow disk, that is eight of this voter's cycles ago.
     pub(super) fn recently(&self, now: Instant) -> Instant {
         let recent = ACTIVITY_WINDOW.max(self.latency.cycle().times(8));
         now.back(recent)
@@ -379,6 +384,7 @@ impl Voter {
 
     /// Gives up a ballot permanently (R5): every later write declares it void.
     pub(super) fn give_up(&mut self, now: Instant, ballot: Ballot, in_log: bool, why: GaveUp) -> VoterStage {
+        // Another voter's fence may work, so each of them gets a turn before this one tries again.
         if matches!(why, GaveUp::FenceRefused(_) | GaveUp::CannotFence(_)) {
             self.holdoff.begin(now);
             let took = now.since(self.holdoff.candidate_at);

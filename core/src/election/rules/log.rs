@@ -26,6 +26,7 @@ pub type Voids<'a> = &'a dyn Fn(Rid) -> Term;
 pub struct Log {
     /// The most entries that this log takes.
     limit: u8,
+    /// An entry did not fit during the present merge.
     overflowed: bool,
     // Packed as in a block, which saves memory and conversions.
     entries: heapless::Vec<PackedEntry, { Limits::CAPACITY.log_entries }>,
@@ -114,7 +115,7 @@ impl Log {
     }
 
     /// Whether a rid may begin a candidacy. A rid without an entry needs a free entry for each
-    /// `active` voter, including itself, up to P.
+    /// `active` voter, including itself, up to P (`VOTERS_MAX`).
     ///
     /// If P free entries were always required, some twenty failed elections would lock out even a
     /// lone voter that could fence them all.

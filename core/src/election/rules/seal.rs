@@ -132,12 +132,15 @@ pub struct SealCheck {
     carries: Blocks,
     /// Blocks with the same writer and write number as when they were last read.
     unchanged: Blocks,
+    /// Blocks that have stayed invalid for longer than a write can take, and so count as empty (R10).
     damaged: Blocks,
+    /// Blocks to which a write of this node has failed.
     refused: Blocks,
     /// Blocks that this node wrote for its seal, and that no collect has found overwritten.
     spread: Blocks,
     /// The previous collect completed, and had the same target.
     is_consecutive: bool,
+    /// This collect has completed, and no read or write has failed since.
     completed: bool,
     /// The newest write of this node: block, writer and write number.
     own: Option<(usize, Rid, WriteNr)>,
@@ -205,6 +208,7 @@ impl SealCheck {
         self.unchanged
             .set(index, self.seen.is_written(index, writer, write_nr));
         self.carries.set(index, carries);
+        // Another voter has overwritten the block, so it no longer holds a write of this node's seal.
         if self.own.is_some_and(|(_, own, _)| own != writer) {
             self.spread.set(index, false);
         }
@@ -256,7 +260,7 @@ impl SealCheck {
         self.begin_spreading();
     }
 
-    /// Records that the newest write failed, so that later writes avoid its block. If more than T
+    /// Records that the newest write failed, so that later writes avoid its block. If more than `TORN_MAX`
     /// blocks failed, the cause is elsewhere, and all blocks are used again. Returns the block.
     pub(crate) const fn refuse(&mut self) -> usize {
         let Some((index, ..)) = self.own else { return 0 };

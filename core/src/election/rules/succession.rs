@@ -40,6 +40,7 @@ pub(crate) fn is_term_taken(view: &SuperView, own: Ballot) -> bool {
 /// R7: the lower ballots of other nodes in the merged log. Each must be silent before `own` is claimed.
 pub fn victims(log: &Log, own: Ballot) -> impl Iterator<Item = &PackedEntry> {
     let lower = move |entry: &&PackedEntry| entry.ballot() < own && entry.ballot().rid != own.rid;
+    // A test can disable the rule, which leaves only the highest of them.
     let only = if safety::holds(Rule::SilenceAll) {
         None
     } else {
@@ -84,6 +85,7 @@ pub fn is_silent(
 /// How long to wait for `quiet_ms` if both clocks may be wrong by `clock_error_ppm`.
 pub const fn quiet_time(quiet_ms: u32, clock_error_ppm: u32) -> Duration {
     let quiet = Duration::from_millis(quiet_ms as u64);
+    // The division rounds down to whole seconds, so the error of one more second is added.
     let error = 2 * clock_error_ppm as u64;
     Duration(quiet.0 + quiet.divided(1_000).divided(1_000).0 * error + error)
 }

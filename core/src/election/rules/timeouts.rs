@@ -21,8 +21,11 @@ pub(crate) const HIGH_LATENCY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Pace {
     write_time_max: Duration,
+    /// The estimated time of a cycle.
     cycle: Duration,
+    /// The longest I/O of the current [`BUCKET`], and that of the previous one.
     longest: [Duration; 2],
+    /// When the current one began.
     bucket: Instant,
 }
 

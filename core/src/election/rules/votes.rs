@@ -38,6 +38,7 @@ pub(crate) struct Peer {
     flags: u8,
 }
 
+// The bits of `Peer::flags`. The first three repeat the fields of its `QuorumHead`.
 const WON: u8 = 1;
 const SEALED: u8 = 2;
 const UNREACHABLE: u8 = 4;
@@ -231,6 +232,7 @@ impl Peers {
         *before = peer;
     }
 
+    /// Adds a new writer. A full list first drops the one that was seen to write least recently.
     fn insert(&mut self, peer: Peer) {
         if self.peers.len() >= self.limit
             && let Some((last, others)) = self.peers.split_last_mut()

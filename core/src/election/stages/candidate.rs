@@ -15,6 +15,7 @@ use crate::platform::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Candidate {
     pub(super) ballot: Ballot,
+    /// The candidate gives up if it has too few votes when this expires.
     timer: ElectionTimer,
 }
 
@@ -45,6 +46,7 @@ impl Candidate {
         let ballot = self.ballot;
         let votes = 1 + voter.seen.peers.votes(ballot.term, ballot.rid);
         let outdone = voter.seen.peers.candidates_term() > ballot.term;
+        // A voter that is already taking over has precedence, however many votes this one has.
         Some(if let Some(rival) = voter.seen.rival() {
             voter.give_up(now, ballot, false, GaveUp::Higher(rival))
         } else if votes >= voter.seen.quorum_count() {
@@ -54,6 +56,7 @@ impl Candidate {
                 voter.emit(Event::Sealed(ballot));
                 VoterStage::Claim(Claim::begin(ballot))
             } else if voter.settings.can_fence && voter.seen.log.is_crowded() {
+                // Fence before sealing, so that the log stops growing while fences are refused.
                 VoterStage::Silence(Silence::begin(now, ballot, false, voter))
             } else {
                 voter.begin_seal(ballot)

@@ -13,7 +13,7 @@ use crate::superblock::Reading;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Claim {
     pub(in crate::election) ballot: Ballot,
-    /// The write was issued, so the ballot cannot simply be declared void (R3).
+    /// The write was issued, so the ballot may be serving, and cannot simply be declared void (R3).
     pub(in crate::election) issued: bool,
 }
 
@@ -55,6 +55,7 @@ impl Claim {
         }
 
         if waits {
+            // Keep writing to the region, so that no voter takes this node for dead.
             return (None, Next::Vote);
         }
         (None, Next::Update)

@@ -19,6 +19,7 @@ const STOP_TIMEOUT_FACTOR: u64 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Stop {
     pub(in crate::election) ballot: Ballot,
+    /// When the stop began.
     since: Instant,
     /// Consecutive reads of both copies that do not name the ballot.
     unnamed: u8,
@@ -91,6 +92,7 @@ impl Stop {
             Stopping::Named => {}
         }
 
+        // The clean stop needs a valid lease. Only a collect and the superblock read after it can renew one.
         match (
             voter.lease_holds(now) || safety::left_out(Rule::StopWithinRight),
             after,
@@ -144,6 +146,7 @@ impl Voter {
         self.drop_own_from_log();
         self.emit(Event::StoppedServing { ballot, clean });
 
+        // A voter that is no longer wanted still takes part until it has published its void ballots.
         let stage = self.stand_back(now);
         if self.inputs.wanted || self.published.void_due {
             stage

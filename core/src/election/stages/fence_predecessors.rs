@@ -22,6 +22,7 @@ use crate::safety::{self, Rule};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Silence {
     pub(super) ballot: Ballot,
+    /// False if this stage runs before the seal, to free a crowded log.
     pub(super) sealed: bool,
     /// When this stage began. The wait for a predecessor's lease counts from here.
     pub(super) since: Instant,
@@ -113,6 +114,7 @@ impl Victim {
 }
 
 impl Silence {
+    /// Lists the victims of `ballot`, and starts their grace periods.
     pub(super) fn begin(now: Instant, ballot: Ballot, sealed: bool, voter: &mut Voter) -> Self {
         voter.victims.clear();
         voter.seen.overflow.evicting = Blocks::NONE;
@@ -189,6 +191,7 @@ impl Silence {
     /// After the seal, proceeds to the claim. Before it, first frees log space for this ballot, by
     /// purging (R11) and by further rounds of fencing (R12), and then seals.
     fn all_are_silent(&self, now: Instant, voter: &mut Voter) -> Transition {
+        // More ballots may fit into the log once the blocks that list the evicted ones are overwritten.
         if voter.seen.overflow.is_evicting() {
             return (None, Next::Vote);
         }
@@ -212,7 +215,7 @@ impl Silence {
         }
 
         if !self.sealed {
-            // R7 runs again after the seal, and finds these confirmed fences in the log.
+            // This stage runs again after the seal (R7), and finds these confirmed fences in the log.
             return (Some(voter.begin_seal(self.ballot)), Next::Vote);
         }
 
@@ -354,6 +357,8 @@ impl Voter {
         sealed_at: Instant,
         victim: &mut Victim,
     ) -> Result<(), GaveUp> {
+        // A silenced victim must be reported, so it waits for the next cycle if the event queue is nearly
+        // full.
         if !self.has_event_space() {
             return Ok(());
         }
@@ -374,6 +379,7 @@ impl Voter {
             self.settings.clock_error_ppm,
         );
         let how = match (victim.state, silent) {
+            // A requested fence may still act, so only its outcome ends the state `Fencing`.
             (VictimState::Silent | VictimState::Fenced | VictimState::Fencing { .. }, _) => return Ok(()),
             (_, Some(how)) => how,
             _ if safety::left_out(Rule::Silence) => Silenced::Fenced,
@@ -382,6 +388,7 @@ impl Voter {
                 victim.due = now;
                 victim.state = match (self.settings.can_fence, victim.quiet_ms) {
                     (true, _) => VictimState::FenceDue { attempt: 1 },
+                    // Without a fence, only the end of a lease can silence the victim.
                     (false, 0) => return Err(GaveUp::CannotFence(ballot)),
                     (false, _) => VictimState::Waiting,
                 };
@@ -392,6 +399,8 @@ impl Voter {
 
         victim.state = match how {
             Silenced::FencedBefore => {
+                // The log does not say when that fence was confirmed, so the wait for a last write starts
+                // now.
                 self.victims_quiet_at = self.victims_quiet_at.max(now + self.victims_write_time);
                 VictimState::Fenced
             }
@@ -409,6 +418,7 @@ impl Voter {
             // This includes a leader between the two writes of its clean stop.
             ASK_TIME.max(self.latency.longest_io().times(4))
         } else {
+            // A candidate gives up by itself once a collect has shown it this higher ballot (R5).
             let slowest = self.seen.peers.slowest_cycle(self.seen.collect_began);
             self.latency.election_timeout(slowest, 0)
         }

@@ -62,16 +62,21 @@ impl VoterStage {
         }
 
         voter.yielded.expire(now);
+        // The first collect fixes the term up to which this voter abstains. It votes only in later ones.
         let on_disk = voter.highest_term();
         voter.published.abstain_up_to.get_or_insert(on_disk);
         let voted = voter.adopt_term_and_vote();
 
+        // A voter that has just voted for another one, or sees one taking over, ends its pre-vote and
+        // restarts its timer.
         let rival = voter.seen.rival();
         let beaten = voted || rival.is_some();
         let is_unwilling = voter.eagerness() == Eagerness::Unwilling;
         let stage = match self {
             Self::Entry(entry) => return entry.advance(now, voter),
             Self::PreVote(_) | Self::BackOff(_) if is_unwilling => voter.become_follower(now),
+            // The named leader looks like a rival until it has answered the doorbell. Its writes only
+            // restart the timeout for that answer.
             Self::PreVote(pre_vote) if !beaten || (!voted && Ballot::same(&rival, &pre_vote.leader)) => {
                 if beaten {
                     pre_vote.leader_wrote(now);
@@ -101,6 +106,8 @@ impl VoterStage {
 }
 
 impl Entry {
+    /// Starts the wait after the first collect. After the second, becomes a follower, unless too many
+    /// others have written in between.
     fn advance(&mut self, now: Instant, voter: &mut Voter) -> Transition {
         let random = voter.random();
         let Some(until) = self.wait_until else {
@@ -123,6 +130,7 @@ impl Entry {
             voter.emit(Event::Fault(Fault::TooManyVoters {
                 active: active as u16,
             }));
+            // Start over, so that only the voters that still write count next time.
             voter.seen.peers.clear();
             self.wait_until = None;
             return (None, Next::Pause(CROWDED_ENTRY_WAIT_MAX));
@@ -216,7 +224,8 @@ impl Voter {
             .is_some_and(|lost| lost.died && lost.server == leader)
     }
 
-    /// Votes, unless P voters with lower rids are active, or as many as this voter can count.
+    /// Votes, unless `VOTERS_MAX` voters with lower rids are active, or as many as this voter can count. A
+    /// seal is safe only against a limited number of writers (A5).
     pub(super) fn vote_as_follower(&mut self, now: Instant) -> Next {
         let active = self.seen.peers.active(self.recently(now));
         let lower_voters = active.filter(|peer| peer.rid < self.config.rid).count();

@@ -36,6 +36,7 @@ const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
 /// Progress in replacing the published disk latencies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Refresh {
+    /// No refresh runs. The next one begins at `Lead::refresh_at`.
     Waits,
     /// This cycle is measured.
     Measures,
@@ -86,6 +87,7 @@ impl Lead {
     pub(in crate::election) fn begin(now: Instant, ballot: Ballot, voter: &mut Voter) -> VoterStage {
         voter.inputs.facts = LeaderFacts::default();
         voter.yielded.has_helped = false;
+        // A leader that is cut off says so at once, so that a reachable voter can take over.
         let refresh_at = if voter.inputs.is_cut_off {
             now
         } else {
@@ -133,6 +135,7 @@ impl Lead {
     /// Begins a full leadership check if one is due, and otherwise polls the doorbell.
     pub(in crate::election) fn next_check(&mut self, now: Instant, voter: &mut Voter) -> Next {
         if self.refresh_at <= now && self.refresh == Refresh::Waits {
+            // The estimate falls only slowly, so it would still reflect the stall.
             voter.latency.forget_cycle();
             self.refresh = Refresh::Measures;
         }
@@ -206,6 +209,8 @@ impl Lead {
             BELL_INTERVAL
         };
 
+        // A starting leader must keep writing while others watch. With seats, voters wait less for an
+        // answer.
         let pause = if !voter.inputs.facts.serving {
             CYCLE_PAUSE.times(2)
         } else if voter.seen.has_seats() {
@@ -256,11 +261,14 @@ impl Lead {
             return (Some(voter.stop_leading(now, ballot, Some(by))), Next::AT_ONCE);
         }
 
+        // `Mount` hands over if this is set. A leader that reads of its own fence stops too, because its
+        // successor already counts it as silent.
         self.has_successor = voter.inputs.is_cut_off && voter.sees_viable_successor();
         if self.yields(now, voter) || voter.seen.log.fence_confirmed(ballot) {
             return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
         }
 
+        // This renews nothing, unless a test has disabled the rule. `finish_check` does.
         voter.renew_lease(safety::left_out(Rule::LookEndsWithSuper));
         if voter.settings.lease.is_some() {
             return (None, Next::ReadSuperAgain);
@@ -293,10 +301,12 @@ impl Lead {
         if facts.remote_seen {
             return self.lacks_a_quorum(now, voter);
         }
+        // No remote client has come yet, but those of the predecessor need time to find this server.
         if now.since(self.since) < UNREACHABLE_AFTER {
             return false;
         }
 
+        // Do not yield to the same voter twice in a row: that has not helped.
         let alone = voter.yielded.was_alone();
         let before = voter.yielded.to;
         let asker = voter.seen.peers.active(voter.seen.collect_began).find(|peer| {
@@ -357,6 +367,7 @@ impl Lead {
         // Repair the region if more than K blocks are damaged. Collects are so slow then that a
         // lease may expire.
         let damaged = voter.seen.seal.damage().count() > voter.damage_tolerated();
+        // The seal is renewed once a collect shows it complete. Until then, `must_write` stays true.
         if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
             self.reseal_at = now + RESEAL_INTERVAL;
         }
@@ -371,6 +382,7 @@ impl Lead {
 
     /// The next step after a write to the region.
     pub(in crate::election) fn wrote(&self, now: Instant, voter: &Voter) -> Next {
+        // A leader that writes in every cycle must still notice new rings.
         if now.since(self.bell_read_at) >= CYCLE_PAUSE.times(4) {
             Next::ReadBell
         } else {
@@ -387,6 +399,7 @@ impl Lead {
     ) -> Next {
         self.reads_failed = 0;
         self.bell_read_at = now;
+        // A long silence of the doorbell shows that every voter reaches this leader.
         voter.yielded.has_helped |= now.since(self.ringing_until) >= YIELD_MEMORY_TIME;
         self.check_due |= matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
 

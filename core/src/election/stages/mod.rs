@@ -183,6 +183,7 @@ impl VoterStage {
             return (Some(voter.stop_leading(now, own, by)), Next::AT_ONCE);
         }
 
+        // A running power fence cannot be recalled, so its ballot stays even if the server is reached again.
         let why = if fenced {
             Some(GaveUp::Overtaken)
         } else {
@@ -201,7 +202,10 @@ impl VoterStage {
 
         match self {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
+            // The leader's death is not confirmed yet, so no fence may follow the seal.
             Self::Seal(_) if voter.inputs.holds_back => (None, Next::Vote),
+            // Before it fences anyone, a sealed candidate checks in the superblock that it was not
+            // overtaken (R6).
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
                 (None, Next::ReadSuperAgain)
             }
@@ -269,6 +273,7 @@ impl VoterStage {
         voter: &mut Voter,
     ) -> Transition {
         match self {
+            // With seats, predecessors are not silenced, so the claim follows the seal directly.
             Self::Seal(ballot) if voter.seen.has_seats() => {
                 let ballot = *ballot;
                 let claim = Claim::begin(ballot);

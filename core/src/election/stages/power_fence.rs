@@ -39,7 +39,8 @@ impl Election {
         // A platform that never answers must not keep the other voters from trying.
         let is_running = |victim: &Victim| victim.is_being_fenced() && now < victim.due + timeout.times(2);
         let has_attempt = voter.victims.iter().any(is_running);
-        // That leader must stop for this ballot anyway, and a withdrawal would make its successor wait.
+        // A leader that responds again must stop for this sealed ballot anyway, and a withdrawal would make
+        // its successor wait.
         silence.is_committed = silence.sealed && has_attempt;
 
         if waits {
@@ -122,6 +123,7 @@ impl Election {
             Duration::ZERO,
             0,
         );
+        // An attempt needs a complete collect from a cycle that began shortly before it, or later.
         let is_checked = seen.seal.has_completed()
             && start.back(CHECK_AGE_MAX) <= self.cycle_began
             && self.cycle_began <= seen.collect_began;

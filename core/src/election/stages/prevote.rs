@@ -34,7 +34,8 @@ pub(in crate::election) struct PreVote {
     pub(in crate::election) since: Instant,
     /// The leader that the superblock names.
     pub(in crate::election) leader: Option<Ballot>,
-    /// The times of the first and the last ring.
+    /// When the first unanswered ring was written, and when the last one. The leader's timeout counts from
+    /// the first.
     rang: Option<(Instant, Instant)>,
     /// The leader has answered the last ring, and owes no write before the next one.
     is_answered: bool,
@@ -44,7 +45,7 @@ pub(in crate::election) struct PreVote {
     outvoted: Option<Instant>,
     /// When the pre-vote first passed.
     pub(in crate::election) passed: Option<Instant>,
-    /// Pause after being outvoted.
+    /// The length of the [`BackOff`] that follows if this voter stays outvoted.
     backoff: Duration,
     /// The voters that would vote for this one, including itself.
     pub(in crate::election) votes: u16,
@@ -54,12 +55,15 @@ pub(in crate::election) struct PreVote {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct BackOff {
     until: Instant,
+    /// The length of this backoff. The next one is twice as long.
     backoff: Duration,
+    /// The leader that has answered.
     leader: Ballot,
 }
 
 impl PreVote {
     pub(super) fn begin(now: Instant, backoff: Duration, voter: &mut Voter) -> Self {
+        // Supporters echo this number, so their blocks from an earlier pre-vote do not count.
         voter.published.round = voter.published.round.wrapping_add(1);
         Self::new(now, voter.seen.live_server(), backoff, 0)
     }
@@ -106,6 +110,7 @@ impl PreVote {
     /// Counts supporters and checks the leader. Then becomes a candidate, backs off, or keeps asking.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn advance(&mut self, now: Instant, voter: &mut Voter) -> Transition {
+        // The rings and timeouts so far apply only to the leader for which they began.
         let leader = voter.seen.live_server();
         if !Ballot::same(&self.leader, &leader) {
             *self = Self::new(now, leader, BACKOFF_MIN, self.votes);
@@ -127,6 +132,8 @@ impl PreVote {
         self.votes = votes;
 
         let seen = self.check_leader(now, voter);
+        // To depose a live leader, this voter must expect to keep more voters than that one has. A voter
+        // that is cut off would keep only itself.
         let likely = if voter.inputs.is_cut_off {
             1
         } else {
@@ -148,6 +155,7 @@ impl PreVote {
                     Some(stage) => (Some(*stage), Next::Vote),
                     None => (Some(VoterStage::Candidate(candidate)), Next::Vote),
                 },
+                // The log has no space for this ballot. Each write advances the purge that frees some.
                 None if voter.seen.blocks_to_purge().is_some() => (None, voter.vote_as_follower(now)),
                 None => (None, Next::Pause(CANDIDACY_RETRY_PAUSE)),
             };
@@ -181,6 +189,7 @@ impl PreVote {
         let own_cycle = voter.latency.cycle();
         let slowest = voter.seen.peers.slowest_cycle(recently);
         let timeout = voter.latency.election_timeout(slowest, 0);
+        // Among boards that were powered on together, the last leader has precedence over the order below.
         if let Some(waits) = voter.awaits_last_leader(now, now.since(self.since), timeout) {
             return waits;
         }
@@ -217,7 +226,8 @@ impl PreVote {
             return LeaderSeen::Dead;
         }
 
-        // This counts only once, because a full peer table may drop a dead leader and add it again.
+        // The first block that this voter finds of the leader restarts the timeout. This counts only once,
+        // because a full peer table may drop a dead leader and add it again.
         if voter.seen.peers.owner(leader).is_some_and(Peer::is_new)
             && !core::mem::replace(&mut self.has_appeared, true)
         {
@@ -225,9 +235,12 @@ impl PreVote {
         }
 
         let (answer, timeout) = voter.answer_and_timeout(leader, self.since);
+        // A standby that rings for as long as its network is down gets only one write per ring. So after an
+        // answer, the timeout waits for the next ring.
         self.is_answered |= answer.is_some()
             && voter.one_voter_fences()
             && voter.seen.wrote_since(leader.rid, voter.seen.collect_began);
+        // Blocks outlive their writers, so an answer counts only if the leader was recently seen to write.
         let lately = self.since.max(now.back(timeout));
         if let (Some(answer), true) = (answer, voter.seen.wrote_since(leader.rid, lately)) {
             voter.dead = None;
@@ -256,6 +269,7 @@ impl PreVote {
     pub(in crate::election) fn until_dead(&self, now: Instant, voter: &Voter) -> Duration {
         let dead_at = self.leader.zip(self.rang).map(|(leader, (first, _))| {
             let (_, timeout) = voter.answer_and_timeout(leader, self.since);
+            // `check_leader` requires that more than the timeout has passed.
             first + timeout + Duration(1)
         });
         match dead_at.map_or(Duration::ZERO, |dead_at| dead_at.since(now)) {
@@ -280,6 +294,7 @@ impl PreVote {
         since.is_some_and(|since| since >= voter.recently(now))
     }
 
+    /// Whether a ring is due. A leader that is known to have died needs none.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         self.leader.is_some_and(|leader| !voter.has_died(leader))
             && self
@@ -295,6 +310,7 @@ impl PreVote {
         }
     }
 
+    /// Records a ring. It starts the leader's timeout, unless an earlier ring is still unanswered.
     pub(super) fn has_rung(&mut self, now: Instant) {
         if core::mem::take(&mut self.is_answered) {
             self.rang = None;
@@ -331,6 +347,8 @@ impl Voter {
         let peer = self.seen.peers.owner(leader);
         let answer = peer.and_then(Peer::answer);
         let wrote = peer.and_then(Peer::advanced);
+        // The leader polls the doorbell according to its own setting, so the longer of the two settings
+        // applies.
         let announced = Detection::announced_in(peer.map_or(0, |peer| peer.write_nr.0));
         let detection = self.detection.for_leader(announced);
         // Only an interval above the minimum indicates a slow disk.
@@ -350,6 +368,8 @@ impl Voter {
             (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN)
         };
 
+        // With seats nobody is fenced, so a false suspicion costs only an election. Where a single voter
+        // can fence, a leader that was answering gets time for one stalled write.
         let least = if self.seen.has_seats() {
             detection.scale(usual).min(with_seats)
         } else if is_answering && self.one_voter_fences() {
