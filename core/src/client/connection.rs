@@ -39,6 +39,7 @@ pub(super) struct Connection {
     pub(super) check_at: Instant,
     /// The peer has sent a challenge.
     pub(super) is_challenged: bool,
+    /// The control messages that wait to be sent.
     greeting_due: bool,
     ping_due: bool,
     pong_due: bool,
@@ -68,7 +69,7 @@ impl Connection {
         }
     }
 
-    /// Starts a new connection. The greeting is sent after the handshake.
+    /// Starts a new connection. The greeting is sent after the handshake, which a `local` one does not need.
     pub(super) fn begin(&mut self, now: Instant, local: bool) {
         *self = Self {
             greeting_due: true,
@@ -90,7 +91,8 @@ impl Client {
     /// `remote` server can have a successor.
     pub(super) fn keep_alive(&mut self, now: Instant, remote: bool) {
         let late = now.since(self.due_at(Timer::Ping).min(self.due_at(Timer::Suspect)));
-        // Only one pause counts, or a host that is always late would never find its server dead.
+        // A poll that comes late means that this host was paused, which must not count as the server's
+        // silence. Only one pause counts, or a host that is always late would never find its server dead.
         if late > self.discovery.detection.scale(PAUSE_MIN)
             && !self.connection.is_suspected
             && self.connection.paused == Duration::ZERO
@@ -172,6 +174,7 @@ impl Client {
         self.reconnect.not_admitted(now);
     }
 
+    /// Handles a decrypted message. The match is on the phase, the command, and whether it is a response.
     fn handle_message(
         &mut self,
         now: Instant,
@@ -209,6 +212,7 @@ impl Client {
         Ok(())
     }
 
+    /// Handles the response to the greeting: an eviction, a refusal or a welcome.
     fn handle_welcome(
         &mut self,
         now: Instant,
@@ -242,6 +246,8 @@ impl Client {
                 self.request_close();
 
                 let fault = self.reconnect.refused(status);
+                // Any other server would refuse too, so these do not count as failures, which could start
+                // an election.
                 if no_record || status == Status::WrongVersion {
                     self.reset_connection();
                     self.reconnect.not_admitted(now);
@@ -265,6 +271,7 @@ impl Client {
         }
 
         self.admission.greeting_pending = false;
+        // This node came only to have its record deleted, and the server has none.
         if self.connection.greeted_leaving && !welcome.known {
             self.end_without_record();
             return Ok(());
@@ -272,6 +279,7 @@ impl Client {
 
         self.connection.last_response_at = now;
         self.phase = ConnPhase::Connected { to };
+        // The requests without a response may have been lost with the previous connection.
         self.requests.send_again();
         self.emit(Event::Connected {
             server: welcome.server,
@@ -298,7 +306,8 @@ impl Client {
         if let Some(length) = self.requests.store_response(message.id, message.body) {
             self.emit(Event::Answered {
                 id: message.id,
-                // A leader before 0.8.0 may send more than the session can hold.
+                // A truncated response must not pass for a success. Only a leader before 0.8.0 sends more
+                // than the session can hold.
                 status: if length < message.body.len() {
                     Status::ServiceError
                 } else {
@@ -309,7 +318,7 @@ impl Client {
         }
     }
 
-    /// Writes the next message.
+    /// Writes the next message: one of the handshake, or else an encrypted frame.
     pub(super) fn transmit(&mut self, now: Instant, view: &SuperView, buffer: &mut [u8]) -> Option<usize> {
         let connected = matches!(
             self.phase,
@@ -365,6 +374,7 @@ impl Client {
             .encode(buffer)
     }
 
+    /// Encodes the next frame for a server that has welcomed this client: a request, a pong or a ping.
     fn send_next(&mut self, buffer: &mut [u8]) -> Option<usize> {
         let released = self.requests.released();
         if let Some((id, command, body)) = self.requests.next_to_send(self.farewell_held) {
@@ -383,6 +393,7 @@ impl Client {
             return self.frame(Command::PING, true, RequestId(0), &[]).encode(buffer);
         }
         if core::mem::take(&mut self.connection.ping_due) {
+            // The leader counts its standbys from what voters report here.
             let body: &[u8] = if self.config.voter.is_some() {
                 self.readiness.encode()
             } else {

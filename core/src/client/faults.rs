@@ -11,7 +11,9 @@ const AUTH_FAILURES_MAX: u8 = 3;
 /// The faults since the client started, or lost its server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Faults {
+    /// The superblock error that was reported last, until a read succeeds.
     error: Option<SuperError>,
+    /// The refusal that was reported last.
     refusal: Option<Status>,
     /// Failed handshakes so far. Stays at the maximum once the fault was reported.
     auth_failures: u8,

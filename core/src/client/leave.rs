@@ -98,6 +98,7 @@ impl Client {
 
     /// Handles the server's notice of eviction. The node then only releases its voter slot, if it has one.
     pub(super) fn handle_eviction(&mut self, now: Instant) {
+        // The server may repeat the notice, which must not restart the time for leaving.
         if self.leaving.is_some_and(|leaving| leaving.evicted) {
             return;
         }
@@ -105,6 +106,7 @@ impl Client {
         self.emit(Event::Evicted);
         self.requests.abandon();
         self.leave(now, true);
+        // The voter slot is released over a new connection.
         self.reconnect.retry_now(now);
     }
 

@@ -315,10 +315,12 @@ impl Client {
             ConnId::LOCAL => &mut self.pending_net.close_local,
             _ => &mut self.pending_net.close_remote,
         };
+        // The client has already given this connection up, and the platform need not close it any more.
         if core::mem::take(closing) {
             return;
         }
 
+        // While the platform has not taken the connect request, this is the end of an earlier connection.
         if self.target().is_some_and(|to| to.conn == conn) && !self.pending_net.connect {
             self.connection_lost(now, Parting::Broke);
         }
@@ -352,6 +354,7 @@ impl Client {
                 self.phase,
                 ConnPhase::Greeting { .. } | ConnPhase::Connected { .. }
             );
+            // Discard the bytes of a connection that has ended, perhaps because of the previous message.
             if !listening || self.target().is_none_or(|to| to.conn != conn) {
                 return bytes.len();
             }
@@ -435,6 +438,7 @@ impl Client {
             return;
         };
 
+        // These checks need the state of the handshake, so they precede the reset.
         self.note_auth_failure(false);
         let greeting = matches!(self.phase, ConnPhase::Greeting { .. });
         self.admission.handshake_rejected =
@@ -443,6 +447,7 @@ impl Client {
         let was_connected = matches!(self.phase, ConnPhase::Connected { .. });
         self.reset_connection();
         if was_connected {
+            // This node's own server has no address, and does not count as lost.
             self.reconnect.lost(
                 now,
                 addr.map(|_| server),
@@ -470,6 +475,7 @@ impl Client {
         let is_join_overdue = self.is_due(Timer::Join, now);
         match self.phase {
             ConnPhase::Seeking => self.poll_seeking(now, view),
+            // Keep the connection to a busy server, because a new one would queue behind all other clients.
             ConnPhase::Greeting {
                 to,
                 checks: checks_done,
@@ -485,6 +491,7 @@ impl Client {
         }
     }
 
+    /// How long the client waits for the welcome before each check for another server.
     fn welcome_check_interval(&self) -> Duration {
         self.config.silence_max.clamp(DISCONNECT_MIN, WELCOME_TIMEOUT)
     }
@@ -503,6 +510,7 @@ impl Client {
             return None;
         }
         let to = self.target()?;
+        // The local server's target has no address, but the request needs one.
         let own = self.config.voter.as_ref().map(|voter| &voter.server_addr);
         let request = NetRequest::Connect(to.conn, *to.addr.as_ref().or(own)?);
         self.pending_net.connect = false;
@@ -530,6 +538,7 @@ impl Client {
 
     /// The next event.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
+        // The farewell overwrites a stored response, so it waits until each one was reported.
         if let Some(&Event::Answered { id, .. }) = self.events.front() {
             self.requests.mark_reported(id);
         }

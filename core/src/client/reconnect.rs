@@ -32,8 +32,9 @@ pub(super) struct Reconnect {
     /// When the lost server last responded.
     pub(super) last_response_at: Instant,
     failures: u32,
-    /// When the next attempt is due, and the shortest delay after that.
+    /// When the next attempt is due.
     pub(super) next_try: Instant,
+    /// The shortest delay after that attempt.
     wait: Duration,
     /// When the client lost its server, or last learned of a change. A server is likely to appear
     /// soon after that.
@@ -122,6 +123,7 @@ impl Reconnect {
         self.lost == Some(server) && now < self.retry_lost_at
     }
 
+    /// Plans the next attempt. The jitter takes up to a quarter off the delay.
     // Not inlined: it has many callers, and 64-bit arithmetic is long code on 32-bit processors.
     #[inline(never)]
     fn schedule_retry(&mut self, now: Instant) {
@@ -130,6 +132,8 @@ impl Reconnect {
         let wait = self.wait.max(self.retry_delay(now));
         self.next_try = now + (wait - Duration(wait.0 / 4).drawn(self.jitter));
         self.jitter = next_random(self.jitter);
+
+        // Unless a successor is expected soon, the delay grows by half with each attempt.
         if !self.has_just_lost(now) {
             self.wait = wait.max(Duration(wait.0 / 2 * 3).min(RECONNECT_WAIT_MAX));
         }
@@ -237,6 +241,8 @@ impl Client {
             return;
         }
 
+        // An attempt needs a recent view of the superblock, unless the server is local. Without one, ask
+        // for a read, whose completion continues the attempt.
         let fresh =
             self.discovery.is_fresh(now) || self.reconnect.has_read() || self.reconnect.trusts_old_view();
         let view = match view {
@@ -249,6 +255,7 @@ impl Client {
             }
         };
 
+        // An attempt with a read of its own has begun with that read.
         if !self.reconnect.has_read() {
             self.reconnect.begin(now);
         }

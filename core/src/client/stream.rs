@@ -36,6 +36,7 @@ impl Client {
 
         let encrypted = self.connection.channel.encrypt(buffer, length);
         if encrypted.is_none() {
+            // The keys of this connection are used up. A new connection has new keys.
             self.disconnect(now, Parting::Broke);
         }
         encrypted

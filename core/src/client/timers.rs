@@ -30,7 +30,8 @@ impl Client {
     pub(super) fn due_at(&self, timer: Timer) -> Instant {
         let connection = &self.connection;
         let ping_ms = self.admission.ping_ms();
-        // A voter's ping interval shows the server's setting. The longer of the two counts.
+        // A voter's ping interval shows the server's `silence_max`. The longer of that and this node's own
+        // counts. For a plain client, `server_limit_us` is zero.
         let is_voter = self.leaving.is_none()
             && self
                 .admission
@@ -52,6 +53,7 @@ impl Client {
             }
             (ConnPhase::Connected { .. }, Timer::Suspect) => {
                 let detection = self.discovery.detection;
+                // A plain client follows a short failure-detection time, which it learns from the pongs.
                 let setting = if detection.is_short() && !is_voter {
                     Duration(detection.micros().into())
                 } else {
