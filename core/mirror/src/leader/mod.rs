@@ -120,6 +120,7 @@ pub(crate) struct Leader {
     invitation_backoff: Duration,
     /// When the store made its last request.
     requested_at: Instant,
+    /// The store has submitted a write in this role.
     has_written: bool,
     /// Until its first checkpoint record is durable, the store cannot tolerate a delayed one from its own
     /// host. The peer may hold such a record, and a resync would copy it back, so invitations wait for
@@ -208,6 +209,7 @@ impl Leader {
         }
     }
 
+    /// The peer, once it has accepted a resync.
     fn peer(&self) -> Option<Peer> {
         let session = self.session.as_ref()?;
         let (invitation, is_in_sync) = match session.stage {
@@ -266,6 +268,7 @@ impl Leader {
         match session.stage {
             SessionStage::AwaitingConsent => self.request_consent_at = now + ATTEMPT_TIMEOUT,
             SessionStage::Consented => {}
+            // A session that has lasted this long shows that the peer works again.
             _ if now.since(session.since) > INVITATION_BACKOFF_MAX.times(2) => {
                 self.invitation_backoff = Duration::ZERO;
             }
@@ -473,6 +476,7 @@ impl Leader {
                 self.go_standalone(node, header);
                 self.close(now, &mut node.io);
             }
+            // The peer is slow to consent, and the witness can decide instead.
             SessionStage::AwaitingConsent if age > ATTEMPT_TIMEOUT && node.could_claim(&header) => {
                 self.drop_peer(now, &mut node.io, Duration::ZERO);
             }

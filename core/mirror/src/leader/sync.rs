@@ -226,6 +226,7 @@ impl Synchronizer {
             self.batch.due.append(&mut batch);
         }
 
+        // Alternate, unless one of the two has nothing to compare.
         self.is_batch_next = !self.batch.is_empty() && (!self.is_batch_next || self.scrub.is_empty());
         let scan = if self.is_batch_next {
             &mut self.batch

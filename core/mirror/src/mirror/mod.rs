@@ -422,7 +422,8 @@ impl Mirror {
         }
     }
 
-    /// Refuses the peer's session request, or ends the current role and becomes its follower (C5, C6).
+    /// Refuses the peer's request for consent (C5) or its invitation to a resync (C6), or else ends the
+    /// current role and becomes its follower.
     fn open_session(&mut self, now: Instant) {
         let header = self.node.replica.settled_header();
         let rules = self.node.io.rules();
@@ -519,6 +520,8 @@ impl Mirror {
         self.leader()?.resync_percent()
     }
 
+    /// Passes the role's state to the replica, the witness and the shadow, and then sends the status to the
+    /// peer.
     fn poll_components(&mut self, now: Instant) {
         let is_serving = self.leader().is_some_and(|leader| leader.is_serving());
         let resync_percent = self.resync_percent();

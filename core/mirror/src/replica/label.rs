@@ -22,13 +22,16 @@ use crate::regions::RegionMap;
 use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
 
-/// Periodic reads of the label detect a wiped replica. Less often, the label is also rewritten.
+/// Periodic reads of the label detect a wiped replica.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An unchanged label is rewritten this often.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
 
 const BLOCKS_READ_MAX: usize = 7;
 
-/// The bitmap and the histories are read only when the replica is opened.
+/// Both copies of the label, the bitmap, and two copies each of the histories of even and of odd labels. The
+/// bitmap and the histories are read only when the replica is opened.
 fn blocks_read() -> [BlockNo; BLOCKS_READ_MAX] {
     let [even, odd] = [0, 1].map(history_blocks);
     [LABELS[0], LABELS[1], BITMAP, even[0], even[1], odd[0], odd[1]]
@@ -57,6 +60,7 @@ enum Step {
 #[derive(Debug)]
 pub(super) struct LabelUpdate {
     step: Step,
+    /// The transfers of this step that have not completed.
     in_flight: usize,
     /// The bytes of [`blocks_read`]. An unreadable block has none.
     found: [Vec<u8>; BLOCKS_READ_MAX],
@@ -146,6 +150,8 @@ impl Replica {
         }
     }
 
+    /// Ends a step whose transfers have completed. If no other follows, begins a pending update, or a
+    /// probe.
     pub(super) fn poll_label(&mut self, now: Instant, io: &mut Io) {
         if let Some(update) = self.update.take_if(|update| update.in_flight == 0) {
             self.end_step(now, io, &update);
@@ -163,6 +169,7 @@ impl Replica {
         }
 
         let step = match self.pending_label {
+            // A role begins only when the writes of the previous one have ended (C1).
             Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_writes_in_flight()) => return,
             // The removal in flight could delete the new undo file.
             Some((next, _)) if next.undo.is_some() && self.is_removing_undo() => return,
@@ -174,14 +181,18 @@ impl Replica {
         self.begin_step(now, io, step);
     }
 
+    /// Prepares the undo file if the next label names one that this process cannot rely on yet.
     fn step_after_flush(&self) -> Step {
         match self.pending_label.map(|(next, reason)| (next.undo, reason)) {
+            // The file is new, or an earlier process has left it.
             Some((next @ Some(_), _)) if next != self.undo_id() || !self.is_ready() => Step::PrepareUndo,
+            // It has failed in the previous session, and this one tries it again.
             Some((Some(_), Occasion::Role)) if self.undo.is_blocking => Step::PrepareUndo,
             _ => Step::Check,
         }
     }
 
+    /// Issues the transfers of a step.
     fn begin_step(&mut self, now: Instant, io: &mut Io, step: Step) {
         debug_assert!(
             self.update.is_none(),
@@ -218,6 +229,7 @@ impl Replica {
                     self.track(now, io.write(Device::Copy, at, block, true), IoPurpose::LabelStep);
                 }
             }
+            // `Probe` and `Check` read.
             _ => {
                 let blocks: &[BlockNo] = if self.label.is_none() {
                     &blocks_read()
@@ -237,6 +249,8 @@ impl Replica {
         });
     }
 
+    /// Acts on a completed step, and begins the next one of its update. The match is on the step, the label
+    /// that this process knows, and the one that the step has read.
     fn end_step(&mut self, now: Instant, io: &mut Io, update: &LabelUpdate) {
         let [first, second, bitmap, histories @ ..] = &update.found;
         match (
@@ -248,6 +262,7 @@ impl Replica {
             // The replica refuses the invitation, and so stays consistent (C21).
             (Step::PrepareUndo, ..) if self.undo.is_blocking => self.pending_label = None,
             (Step::PrepareUndo, ..) => {
+                // The resync may go on without the file, so the label must not name it.
                 if let Some((next, _)) = &mut self.pending_label
                     && self.undo.has_failed
                 {
@@ -258,6 +273,9 @@ impl Replica {
             (Step::WriteHistories, ..) => self.begin_step(now, io, Step::Write),
             (Step::Write, before, _) => {
                 self.label = self.pending_label.take().map(|(label, _)| label);
+
+                // The replica has accepted an invitation. The resync overwrites its log, so the known end of
+                // that log no longer applies.
                 if let Some((before, CopyLabel { head, .. })) = before.zip(self.label)
                     && head.standing == Standing::Behind
                     && head.pair.is_some()
@@ -267,6 +285,7 @@ impl Replica {
                     self.durable_end = self.log.end;
                 }
 
+                // A resync has ended, and has restored any writes that the disk had lost.
                 if let Some((before, after)) = before.zip(self.label)
                     && before.head.standing != Standing::Paired
                     && after.head.standing == Standing::Paired
@@ -275,6 +294,7 @@ impl Replica {
                     self.has_lost_writes = false;
                 }
 
+                // Both copies are durable, so the new state takes effect.
                 self.histories = core::mem::take(&mut self.pending_histories);
                 self.update_position();
                 self.device = DeviceState::Ready;
@@ -303,6 +323,7 @@ impl Replica {
                     _ => IntentBitmap::empty(io.random_id()),
                 };
                 if io.rules().hold(Rule::Ancestry) {
+                    // Even and odd labels use different blocks for their histories: see `blocks_read`.
                     let copies = [0, 1].map(|copy| &histories[found.seq as usize % 2 * 2 + copy][..]);
                     let random = io.random_id();
                     self.histories = io.settings.codec.read_replica_histories(&found, copies, random);
@@ -316,6 +337,7 @@ impl Replica {
                 self.diverged_peer = self.histories.rival.clone();
                 self.scan = Some(Scan::default());
             }
+            // The first read has found neither a label of this replica nor a blank device.
             (_, None, None) => self.fail(io, ReplicaTrouble::Foreign),
             // A new label would hide that the replica was wiped or replaced.
             (_, known, found) if known != found => self.fail(io, ReplicaTrouble::Foreign),

@@ -61,7 +61,8 @@ enum IoPurpose {
     /// A write of these blocks, or a flush if the range is empty.
     Write(Ticket, Range<u64>),
     Read(Read),
-    /// This and `LabelStep` belong to the label update in progress.
+    /// This and `LabelStep` belong to the label update in progress. The number is the block's position among
+    /// those that it reads.
     LabelRead(usize),
     LabelStep,
     Bitmap,
@@ -109,7 +110,9 @@ pub(crate) struct Replica {
     /// When the label was last probed, and last written.
     probed_at: Option<Instant>,
     written_at: Option<Instant>,
+    /// The I/O in flight, and when each began.
     transfers: BTreeMap<IoId, (IoPurpose, Instant)>,
+    /// The writes that wait for their bitmap marks, or for the undo file.
     queue: BTreeMap<Ticket, QueuedWrite>,
     completions: VecDeque<Completion>,
     pub(crate) intent: IntentBitmap,
@@ -324,6 +327,7 @@ impl Replica {
         };
 
         let is_slow = now.since(begun) > SLOW_AFTER;
+        // Neither a bad block that a read expects nor the undo file says how fast the replica's disk is.
         let shows_disk_speed = match &purpose {
             IoPurpose::Read(read) => bytes.is_ok() || !read.tolerates_bad_blocks(),
             IoPurpose::Undo(_) => false,

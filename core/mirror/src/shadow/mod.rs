@@ -230,6 +230,8 @@ impl Shadow {
         }
     }
 
+    /// Executes a request of the election: on the witness while that is in use, and otherwise on the
+    /// shadow.
     pub(crate) fn submit(
         &mut self,
         now: Instant,
@@ -427,6 +429,7 @@ impl Shadow {
         link: &Link,
         is_serving: bool,
     ) {
+        // The election must not wait for a slow witness, so complete its overdue requests from the shadow.
         let is_overdue = |(_, waiting): &(IoId, WitnessRequest)| now.since(waiting.since) > SLOW_AFTER;
         let overdue: BTreeMap<_, _>;
         (overdue, self.awaiting_witness) = core::mem::take(&mut self.awaiting_witness)
@@ -442,6 +445,7 @@ impl Shadow {
         }
         self.catch_up(io, witness, link, is_serving);
 
+        // Both hosts must be able to use the witness, or they would not see each other's writes there.
         let is_usable = witness.is_usable(now)
             && link.peer().is_none_or(|peer| peer.can_use_witness)
             && self.sharing != Sharing::Closed

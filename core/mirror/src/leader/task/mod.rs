@@ -77,10 +77,14 @@ pub(super) struct Task {
     stage: Stage,
     /// When the task was created, entered its stage, or last completed a local I/O.
     pub(super) since: Instant,
+    /// The operations in flight on the local replica, and on the peer. The stage ends when both are zero.
     local_pending: u32,
     peer_pending: u32,
+    /// Whether the peer has acknowledged the store's request.
     confirmation: Confirmation,
+    /// The result of the last local read.
     ours: Result<Blocks, DiskError>,
+    /// The peer's last response.
     theirs: OperationResult,
 }
 
@@ -238,6 +242,7 @@ impl Task {
     pub(super) fn handle_local_completion(&mut self, now: Instant, result: Result<Blocks, DiskError>) {
         self.local_pending -= 1;
         self.since = now;
+        // A write or flush completes without blocks, and must not replace those that were read.
         if !result.as_ref().is_ok_and(|blocks| blocks.bytes.is_empty()) {
             self.ours = result;
         }

@@ -130,6 +130,7 @@ impl Task {
             _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
         };
 
+        // Forget the recorded mismatches of these blocks. `repair` records those again that remain.
         if let (true, Ok(ours)) = (self.is_comparison(), &self.ours) {
             let is_rechecked =
                 |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
