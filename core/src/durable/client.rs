@@ -38,8 +38,10 @@ pub struct Client {
     spec: Spec,
     state: CallState,
     sequence: u64,
+    /// An earlier request has succeeded, so a leader without a session of this client has evicted it.
     has_session: bool,
     saved_result: SavedResult,
+    /// Whether the request is for the application (`MARKER`), or for the table of fenced clients.
     marker: [u8; 2],
     problem: Option<Problem>,
     /// The request, and later its response.
@@ -190,6 +192,8 @@ impl Caller for Client {
 
         let result = decode_result(head.result.get()).ok_or(BadFrame)?;
         let sequence = head.sequence.get();
+        // A probe precedes the first request, and asks whether the leader has a session under this node's
+        // ID. If it has, that is an earlier node's.
         if sequence == PROBE && result.is_ok() {
             self.saved_result = SavedResult::Inherited;
         }
@@ -198,10 +202,13 @@ impl Caller for Client {
         }
 
         match result {
+            // The leader has no such session, so the request itself can be sent.
             Err(Error::Evicted) if sequence == PROBE => {
                 self.saved_result = SavedResult::Own;
                 self.state = CallState::Unsent;
             }
+            // Another leader may be able to serve, so the request stays, and is resent on the next
+            // connection.
             Err(Error::Unavailable(problem)) if problem.is_local() => self.problem = Some(problem),
             result => {
                 self.has_session = result.is_ok() || (self.has_session && result != Err(Error::Evicted));

@@ -36,8 +36,11 @@ pub struct Server<A, M> {
     standby_problem: Option<Problem>,
     /// `None` unless this node leads.
     storage: Option<Storage>,
+    /// The bytes of `memory` that the image fills.
     image_length: usize,
+    /// The slots in `memory` that are initialized.
     slots_used: usize,
+    /// The changes of the image since the last commit began.
     changes: u8,
     cursors: Cursors,
     deadlines: Deadlines,
@@ -181,6 +184,8 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
         }
     }
 
+    /// Divides the memory into the image, the application's two buffers and the slots. `None` if it is too
+    /// small.
     fn split(&mut self, clients: u32) -> Option<(Batch<'_>, Slots<'_>, &mut Cursors, Option<&mut Storage>)> {
         let spec = &self.spec;
         let mut memory = self.memory.as_mut();
@@ -285,6 +290,8 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             parts.refuse_requests(problem);
         } else if parts.storage.is_idle() {
             if let Err(problem) = parts.advance(now, is_mounted) {
+                // The image may hold uncommitted changes, so discard it. This leader does not load it
+                // again.
                 *parts.storage = Storage::new(parts.storage.site, Instant::NEVER);
                 parts.refuse_requests(problem);
                 self.report(problem);
@@ -445,6 +452,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             return storage.begin_commit(&batch.image);
         };
 
+        // Reading again cannot help if this node itself is at fault.
         let retry_at = if problem.is_local() {
             Instant::NEVER
         } else {

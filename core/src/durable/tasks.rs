@@ -1,10 +1,10 @@
 //! Chooses and runs a leader's next change of the image.
 //!
-//! Each poll runs one [`Task`] on the image in memory. The changes since the last commit form a *batch*, which
-//! is committed when it is full, or no task is left. Responses wait for that commit.
+//! Each poll runs one [`Task`] on the image in memory. The changes since the last commit form a *batch*,
+//! which is committed when it is full, or no task is left. Responses wait for that commit.
 //!
-//! A *fenced client* has an entry in the image's table. When it is lost, it is *quarantined*, and keeps what it
-//! holds. It is *confirmed* once it issues no more writes, and reclaimed once the last one has *drained*.
+//! A *fenced client* has an entry in the image's table. When it is lost, it is *quarantined*, and keeps what
+//! it holds. It is *confirmed* once it issues no more writes, and reclaimed once the last one has *drained*.
 //! `deadlines` has the waits between these steps, and the *hold* during which no missing client is reclaimed.
 
 use super::batch::{Batch, is_confirmation};

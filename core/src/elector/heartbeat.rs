@@ -3,6 +3,10 @@
 //! The leader writes a counter (a *beat*) to the two doorbell blocks alternately, and followers read them
 //! alternately. A follower also *rings* (writes) a doorbell, to report its presence, and to test that
 //! writes work before it declares the leader dead. One I/O is in flight at a time.
+//!
+//! Reports go to the second doorbell, so the leader reads that one before it writes there. While a hardware
+//! *peer signal* shows each board that the other runs, the leader may use a *slow* heartbeat, and skip most
+//! writes. If a follower's signal falls, that is an *alarm*, which shortens its wait.
 
 use core::num::NonZeroU64;
 
@@ -66,8 +70,9 @@ struct Watch {
     missed: u32,
     /// The number of rings to write before the next read.
     rings_due: u8,
-    /// The failure-detection time in the newest beat, and whether that beat was a slow one.
+    /// The failure-detection time in the newest beat.
     announced: Detection,
+    /// That beat has announced a slow heartbeat.
     is_slow: bool,
     /// The peer signal says that the leader is down, and the disk has not decided yet.
     is_alarmed: bool,
@@ -101,8 +106,9 @@ pub(super) struct Heartbeat {
     began: Instant,
     /// How long the leader's last read took. The pause before the next one is that much shorter.
     read_took: Duration,
-    /// A write has waited for the platform, which reads a block to check its disk. The pause before the next check is
-    /// shorter too. Evenly spaced beats keep a follower on a shared bus right behind them, so it sees a failure sooner.
+    /// A write has waited for the platform, which reads a block to check its disk. The pause before the next
+    /// check is shorter too. Evenly spaced beats keep a follower on a shared bus right behind them, so it
+    /// sees a failure sooner.
     pub(super) has_awaited_check: bool,
     /// The leader has read a doorbell, and writes it next.
     has_read_bell: bool,
@@ -127,8 +133,8 @@ pub(super) struct Heartbeat {
     slow_beat_at: Instant,
     /// Microseconds of beat intervals since the follower table was last aged.
     round_us: u32,
-    /// For reads and for writes, and for each doorbell: the last request has failed, and that was
-    /// reported.
+    /// The last request has failed, and that was reported. The first index is 0 for reads and 1 for writes,
+    /// and the second is the doorbell.
     is_failing: [[bool; 2]; 2],
     /// A beat was missed, so the superblock may name another leader, or none.
     missed_beat: bool,
@@ -160,6 +166,7 @@ impl Heartbeat {
         }
     }
 
+    /// Changes the role. All that was learned in the previous one is forgotten.
     pub(super) fn set_role(&mut self, role: Role) {
         if core::mem::replace(&mut self.role, role) != role {
             (self.watch, self.followers, self.has_read_bell) = Default::default();
@@ -188,6 +195,7 @@ impl Heartbeat {
 
     /// Makes a follower tell its leader that it leaves. The leader would otherwise count it for 20 s.
     pub(super) const fn begin_farewell(&mut self) {
+        // The leader does not know of a follower that has never reported.
         if self.written > 0 {
             self.watch.farewell = Farewell::BEGUN;
         }
@@ -269,6 +277,7 @@ impl Heartbeat {
             && self.is_failing == [[false; 2]; 2]
     }
 
+    /// The pause between two requests. A follower does not read faster than its leader writes.
     fn interval(&self) -> Duration {
         match self.role {
             Role::Watches(_) if self.watch.is_slow => BEAT_INTERVAL,
@@ -282,7 +291,8 @@ impl Heartbeat {
         let detection = self.detection.for_leader(self.watch.announced);
         let usual = detection.micros() / interval_us(detection);
         match (self.watch.is_alarmed, self.watch.is_slow) {
-            // At least three. A healthy leader rewrites both doorbells in the time of two.
+            // An alarm halves the wait, unless the leader has announced a longer setting, or none. That
+            // leaves at least three reads, and a healthy leader rewrites both doorbells in the time of two.
             (true, _) if detection == self.detection && self.watch.announced != Detection::default() => {
                 usual / 2
             }
@@ -319,6 +329,8 @@ impl Heartbeat {
         let limit = config.write_time_max;
         self.began = now;
         let written = self.written + 1;
+        // A leader writes a beat, and a follower a farewell or a report. If none is due, the doorbell is
+        // read.
         let (term, ring) = match self.role {
             Role::Beats(own) if !self.reads_before_beat(now) => {
                 let slow = if self.is_slow(now) { SLOW } else { 0 };
@@ -392,6 +404,7 @@ impl Heartbeat {
             _ => None,
         };
 
+        // Each role handles the result, and may move the time from which the next pause counts.
         self.has_read_bell = false;
         let mut pause_from = now;
         match self.role {
@@ -415,6 +428,8 @@ impl Heartbeat {
                 if !self.is_second_bell {
                     self.slow_beat_at = now + SLOW_INTERVAL;
                 }
+                // The next beat follows a read. Shorten the pause by its time, to keep the beats evenly
+                // spaced.
                 if !self.is_second_bell || core::mem::take(&mut self.has_awaited_check) {
                     pause_from = now.back(self.read_took.min(self.interval()));
                 }
@@ -422,6 +437,7 @@ impl Heartbeat {
             Role::Watches(_) | Role::Idle => {}
         }
 
+        // A write that is due follows without a pause. After a read, it goes to the same doorbell.
         let was_failing = core::mem::replace(&mut self.is_failing[usize::from(write)][bell], error.is_some());
         let writes_next = self.watch.rings_due > 0 || self.has_read_bell;
         self.step = Step::Pause(if writes_next {
@@ -453,12 +469,15 @@ impl Heartbeat {
 
     /// Handles the leader's read of a doorbell. Returns whether a beat is due there.
     fn handle_leader_read(&mut self, now: Instant, own: Ballot, found: Option<Doorbell>) -> bool {
+        // Overwrite a block that is invalid, or that belongs to another term.
         let Some(Doorbell {
             rid: Some(rid), ring, ..
         }) = found.filter(|found| found.term == own.term)
         else {
             return true;
         };
+        // A slow leader replaces its own beat only to announce that it is slow, or when the next slow beat
+        // is due.
         if rid == own.rid {
             return !self.is_slow(now)
                 || ring & SLOW == 0
@@ -491,6 +510,8 @@ impl Heartbeat {
         let new_beat = ring.filter(|&ring| Some(ring) != watch.beats[bell]);
 
         if let Some(ring) = new_beat {
+            // The first beat that is found in a doorbell may be old. Only a change shows that the leader
+            // writes.
             let has_changed = watch.beats[bell].replace(ring).is_some();
             watch.verdict = match (watch.verdict, has_changed) {
                 (Verdict::Alive | Verdict::Confirmed, true) => Verdict::Confirmed,
@@ -506,6 +527,7 @@ impl Heartbeat {
             watch.is_slow = ring.get() & SLOW != 0;
         }
 
+        // Decide whether a report follows this read. It always goes to the second doorbell.
         if watch.farewell.is_running() {
             watch.rings_due = watch
                 .farewell
@@ -530,23 +552,28 @@ impl Heartbeat {
         if new_beat.is_some() {
             return;
         }
+        // The leader may have stopped cleanly, which only the superblock shows.
         self.missed_beat = true;
         if watch.verdict == Verdict::Dead {
             return;
         }
 
         watch.missed += 1;
-        // One more read is allowed, because the last one may be of a bad doorbell.
+        // The match is on the reads that are left. One more is allowed, because the last one may be of a bad
+        // doorbell.
         match (missed_max + 1).saturating_sub(watch.missed) {
+            // This doorbell has taken a ring and is readable, so a live leader could have written it too.
             0 | 1 if found.is_some() && watch.rung[bell] => {
                 watch.verdict = Verdict::Dead;
                 watch.is_alarmed = false;
             }
+            // Neither doorbell works, so the missing beats prove nothing. Count again.
             0 => {
                 watch.missed = 0;
                 watch.verdict = Verdict::Unknown;
                 watch.is_alarmed = false;
             }
+            // Ring each doorbell before its last read. An alarm has already rung both.
             3 | 4 if !watch.is_alarmed => watch.rings_due = 1,
             _ => {}
         }

@@ -160,6 +160,8 @@ impl Elector {
             leading.role.request_step_down(by, AfterStepDown::Stop);
         }
 
+        // The election writes the clean stop once the server is off, so that must wait for the platform
+        // (R9).
         if leading.ends && (!leading.role.is_active() || safety::left_out(Rule::StopAfterPlatform)) {
             self.leading = None;
             election.set_server_off(now, true);

@@ -200,6 +200,7 @@ impl Elector {
             return self.election.leave_bus_to_peer(now);
         }
 
+        // Any other request is this elector's own read of the superblock, or else belongs to the heartbeat.
         let checksum = self.election.config().checksum;
         let mut note_named = |entry: &PackedEntry| self.election.note_named(entry);
         let fault = match self.supers.handle_read(id, outcome, checksum, &mut note_named) {
@@ -419,6 +420,7 @@ impl Elector {
         };
         self.heartbeat.set_role(role);
 
+        // The leader may have stopped cleanly or been replaced, which only the superblock shows.
         if self.heartbeat.take_missed_beat() {
             self.reads_super_at = Some(now);
         }
@@ -434,6 +436,7 @@ impl Elector {
             heard: Instant(0),
             died: true,
         });
+        // An elector takes part only while it leads, or knows of no other live leader.
         let has_claimed = self.election.claimed().is_some();
         let wanted = !self.is_leaving() && (has_claimed || other_leader.is_none() || dead.is_some());
         self.election.set_wanted(now, wanted, lost);
@@ -498,6 +501,7 @@ impl Elector {
         view.and_then(|view| self.heartbeat.poll_disk(now, id, &config, &view.state, buffer))
             .or_else(|| self.election.poll_disk(now, &mut self.supers, buffer))
             .or_else(|| {
+                // While the election runs, it reads the superblock itself.
                 let is_due = self.reads_super_at.is_some_and(|at| at <= now) && self.election.is_off();
                 if is_due {
                     self.supers.poll_read(id, config.write_time_max)

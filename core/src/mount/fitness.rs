@@ -192,6 +192,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.standbys.reported()
     }
 
+    /// What this voter could do if its leader failed, as it reports in its pings.
     fn readiness(&self, now: Instant) -> Readiness {
         let Some(election) = &self.election else {
             return Readiness::Unfit;
@@ -304,6 +305,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             fitness.is_backend_unfit = backend.is_unfit();
         }
 
+        // Since when this leader should hand over. That is never, if it is fit and reachable.
         let unfit_at = if fitness.is_backend_unfit() || lacks_backend {
             Instant(0)
         } else {

@@ -365,6 +365,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Acts on inputs, and on the deadlines that have passed. Does a bounded amount of work.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(crate) fn poll(&mut self, now: Instant) {
+        // A node needs a server to join, so it would keep deposing the leader of a volume for electors.
         if !self.has_ended()
             && self
                 .supers
@@ -434,7 +435,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .poll_read(self.reader_ids.next_id(), config.write_time_max)
     }
 
-    /// The next network request.
+    /// The next network request. Those for the local connection are executed here, and never reach the
+    /// platform.
     pub(crate) fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
         while let request @ Some(_) = self.server.poll_net() {
             // The last close turns a stopping server off. That is an input for the other machines.
@@ -478,6 +480,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
 
             self.has_input = true;
+            // A local message goes straight to the other half of this node.
             let message = &mut buffer[..length];
             match from_client {
                 Some(_) => self.server.handle_bytes(now, conn, message),
