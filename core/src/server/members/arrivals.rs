@@ -294,7 +294,11 @@ impl<S: Service> Parts<'_, S> {
                     self.run.farewells.changed = true;
                 } else {
                     let stays = client.is_voter() && client.farewell == RequestId(0);
-                    conn.readiness = Readiness::decode(if stays { message.body } else { &[0] });
+                    conn.readiness = if stays {
+                        Readiness::decode(message.body)
+                    } else {
+                        Readiness::Unfit
+                    };
                     self.run.has_backend_offer |= conn.readiness == Readiness::Serves;
                     self.conns.mark(self.slots, slot, |due| due.pong = true);
                     #[cfg(feature = "store")]

@@ -39,6 +39,14 @@ enum Step {
     },
 }
 
+/// Adjacent logical blocks, of which one request writes the same copy.
+#[derive(Clone, Copy)]
+struct BlockRun {
+    first: u32,
+    count: u32,
+    copy: usize,
+}
+
 /// The request in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Issued {
@@ -161,9 +169,8 @@ impl Committer {
         }
 
         if let Step::Writing { pass, next } = self.step {
-            if let Some((first, count, copy)) = self.next_run(pass, next, buffer.len() / BLOCK_BYTES, clients)
-            {
-                return Some(self.write(id, limit, (first, count, copy), clients, buffer));
+            if let Some(run) = self.next_run(pass, next, buffer.len() / BLOCK_BYTES, clients) {
+                return Some(self.write(id, limit, run, clients, buffer));
             }
             self.step = Step::Flushing { pass };
         }
@@ -213,14 +220,14 @@ impl Committer {
         any
     }
 
-    /// The next adjacent blocks to write in this pass: first block, count and copy.
+    /// The next adjacent blocks to write in this pass.
     fn next_run(
         &self,
         pass: u8,
         next: u32,
         count_max: usize,
         clients: &mut [ClientSlot],
-    ) -> Option<(u32, u32, usize)> {
+    ) -> Option<BlockRun> {
         let mut copy_of = |block: u32| {
             let marks = self.layout.first_slot(clients, block).block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
@@ -231,30 +238,30 @@ impl Committer {
         let (first, copy) = (next..blocks).find_map(|block| Some((block, copy_of(block)?)))?;
         let count_max = if first < self.single_before { 1 } else { count_max };
         let run = (first..blocks).take(count_max.max(1));
-        let count = run.take_while(|&block| copy_of(block) == Some(copy)).count();
-        Some((first, count as u32, copy))
+        let count = run.take_while(|&block| copy_of(block) == Some(copy)).count() as u32;
+        Some(BlockRun { first, count, copy })
     }
 
     fn write(
         &mut self,
         id: IoId,
         limit: Duration,
-        (block, count, copy): (u32, u32, usize),
+        BlockRun { first, count, copy }: BlockRun,
         clients: &mut [ClientSlot],
         buffer: &mut [u8],
     ) -> DiskRequest {
         let layout = &self.layout;
-        for (block, bytes) in (block..block + count).zip(buffer.chunks_exact_mut(BLOCK_BYTES)) {
+        for (block, bytes) in (first..first + count).zip(buffer.chunks_exact_mut(BLOCK_BYTES)) {
             let records = layout.slots(clients, block).iter().map(ClientSlot::durable);
             let at = layout.at(block, copy);
             encode_table_block(self.seq, records, at, layout.volume, layout.checksum, bytes);
         }
 
-        let at = layout.at(block, copy);
+        let at = layout.at(first, copy);
         self.issued = Some(Issued {
             id,
             at,
-            blocks: block..block + count,
+            blocks: first..first + count,
         });
         DiskRequest::Write {
             id,

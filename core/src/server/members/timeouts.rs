@@ -189,7 +189,8 @@ impl<S: Service> Parts<'_, S> {
 
             let since = client.disconnected_at.max(self.run.recovery.absence_counts_from);
             let lost_here = client.disconnected_at >= self.run.recovery.absence_counts_from;
-            if now.since(since) < if lost_here { absence_max } else { reconnect_timeout } {
+            let timeout = if lost_here { absence_max } else { reconnect_timeout };
+            if now.since(since) < timeout {
                 continue;
             }
             if self.events.len() + EVENTS_RESERVED >= EVENTS_MAX {
