@@ -384,8 +384,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
         let sharing = &mut self.fitness.shared_disk;
         if let (true, Some(view)) = (sharing.awaits(id), self.supers.view())
-            && let Some(event) =
-                sharing.handle_disk(now, outcome, (self.client.config(), &view.state), server)
+            && let Some(event) = sharing.handle_disk(now, outcome, self.client.config(), &view.state, server)
         {
             match event {
                 // A connected node learns of its eviction from the server, and a leaving one ends anyway.

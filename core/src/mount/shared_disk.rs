@@ -47,7 +47,10 @@ impl SharedDiskCheck {
         if self.first_seq == 0 {
             self.first_seq = state.seq;
         }
-        (state.seq != self.first_seq && state.server?.rid != own).then(|| self.mark_shared())?
+        if state.seq == self.first_seq || state.server?.rid == own {
+            return None;
+        }
+        self.mark_shared()
     }
 
     fn mark_shared(&mut self) -> Option<Event> {
@@ -91,7 +94,8 @@ impl SharedDiskCheck {
         &mut self,
         now: Instant,
         outcome: DiskOutcome<'_>,
-        (config, state): (&Config, &SuperBlock),
+        config: &Config,
+        state: &SuperBlock,
         server: Option<Ballot>,
     ) -> Option<Event> {
         self.issued = None;

@@ -15,18 +15,7 @@ use crate::session::Violation;
 impl<M: Memory, S: Service> Mount<M, S> {
     pub(super) fn give_to_client(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         let service = self.server.service();
-        let mut stream = |message: &Message<'_>| {
-            let caller = service.caller().ok_or(Violation)?;
-            if !message.answer {
-                return Err(Violation);
-            }
-            if message.status != Status::Ok {
-                caller.refused();
-                return Ok(());
-            }
-            caller.take(message.body).map_err(|BadFrame| Violation)
-        };
-
+        let mut stream = |message: &Message<'_>| give_to_caller(service, message);
         self.client
             .handle_bytes_with_stream(now, self.supers.view(), conn, bytes, &mut stream)
     }
@@ -88,6 +77,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         Some(())
     }
+}
+
+/// Passes the leader's stream frame, or its refusal of the stream, to the service's caller.
+fn give_to_caller(service: &mut impl Service, message: &Message<'_>) -> Result<(), Violation> {
+    let caller = service.caller().ok_or(Violation)?;
+    if !message.answer {
+        return Err(Violation);
+    }
+    if message.status != Status::Ok {
+        caller.refused();
+        return Ok(());
+    }
+    caller.take(message.body).map_err(|BadFrame| Violation)
 }
 
 fn is_writable(platform: &mut impl Platform, conn: ConnId) -> bool {
