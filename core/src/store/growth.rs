@@ -117,9 +117,11 @@ impl Growth {
 impl<M: StoreMemory> Store<M> {
     /// `None` unless the store is serving and not growing. Needs the feature `store-large`.
     pub fn dimensions(&mut self) -> Option<Dimensions> {
-        self.growth
-            .get()
-            .filter(|growth| matches!(growth.step, Step::Idle) && growth.label.is_none())?;
+        let growth = self.growth.get()?;
+        if !matches!(growth.step, Step::Idle) || growth.label.is_some() {
+            return None;
+        }
+
         let engine = self.engine().filter(|parts| parts.is_serving())?;
         Some(Dimensions {
             layout: engine.disk.context.layout,
@@ -251,11 +253,12 @@ impl<M: StoreMemory> Store<M> {
             }
             (Step::Commit(..) | Step::Reopen, ..) => None,
             // The layout is final only once this generation's first checkpoint is confirmed.
-            (_, Some(label), None) if engine.is_serving() => {
-                growth.issued = engine
-                    .disk
-                    .context
-                    .label_transfer(label, growth.site.blocks, &mut out[0]);
+            (_, Some((copy, action)), None) if engine.is_serving() => {
+                growth.issued =
+                    engine
+                        .disk
+                        .context
+                        .label_transfer(copy, action, growth.site.blocks, &mut out[0]);
                 growth.label = growth.issued.and(growth.label);
                 growth.issued.or_else(|| engine.poll_disk(now, out))
             }
@@ -291,7 +294,7 @@ impl<M: StoreMemory> Store<M> {
         } else if let Some((copy, action)) = growth.label {
             let mut expected: Block = [0; _];
             run.context()
-                .label_transfer((copy, action), growth.site.blocks, &mut expected);
+                .label_transfer(copy, action, growth.site.blocks, &mut expected);
             growth.label = match action {
                 Action::Read if outcome != DiskOutcome::Read(&expected) => Some((copy, Action::WriteDurably)),
                 // Stop, so that the other copies stay valid, even if outdated. The next leader retries.

@@ -277,14 +277,16 @@ impl Rules {
     /// Whether one valid checkpoint record is newer than another (S3). The generation comes first, because
     /// a deposed leader's delayed record may have a sequence number as high as its successor's.
     pub fn is_newer(self, one: RootName, other: RootName) -> bool {
-        let order = |checkpoint: RootName| {
-            (
-                self.hold(Rule::GenerationFirst)
-                    .then_some(checkpoint.generation.number),
-                checkpoint.seq,
-            )
-        };
-        order(one) > order(other)
+        self.sort_key(one) > self.sort_key(other)
+    }
+
+    /// A checkpoint record's generation, if that counts, and its sequence number.
+    fn sort_key(self, checkpoint: RootName) -> (Option<u64>, u64) {
+        let generation = checkpoint.generation.number;
+        (
+            self.hold(Rule::GenerationFirst).then_some(generation),
+            checkpoint.seq,
+        )
     }
 
     /// Whether a valid block is the log's next one, and not a leftover in the ring (S3).

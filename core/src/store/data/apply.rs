@@ -278,19 +278,25 @@ impl Applier {
                 Stage::Result
             }
             (Parsed::Extension(Extension::SetPrivate { slot, value }), _) => {
-                self.set_private(data, (slot, value, header.index))?
+                self.set_private(data, slot, value, header.index)?
             }
             (Parsed::Extension(Extension::Guard(is_guarded)), _) => {
                 data.counters.is_guarded = is_guarded;
-                self.set_private(data, (GUARD_SLOT, &[1][..is_guarded.into()], header.index))?
+                self.set_private(data, GUARD_SLOT, &[1][..is_guarded.into()], header.index)?
             }
             _ => Stage::Result,
         };
         Ok(false)
     }
 
-    fn set_private(&mut self, data: &mut Data<'_, '_>, value: (u8, &[u8], u64)) -> Result<Stage, Stall> {
-        let is_done = data.set_private(value, (&mut self.offset, &mut self.cursor))?;
+    fn set_private(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        slot: u8,
+        value: &[u8],
+        record: u64,
+    ) -> Result<Stage, Stall> {
+        let is_done = data.set_private(slot, value, record, &mut self.offset, &mut self.cursor)?;
         Ok(if is_done { Stage::Result } else { Stage::Begin })
     }
 

@@ -6,7 +6,7 @@
 use core::cmp::Ordering;
 
 use super::Data;
-use super::rows::{self, Stamp, Table, Version};
+use super::rows::{self, StoredValue, Table, Version};
 use crate::store::limits::CHUNK_BYTES;
 use crate::store::protocol::request::{Compare, Field};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, skip_row};
@@ -18,9 +18,8 @@ pub(super) enum Comparer {
     Begin,
     /// The condition holds for the keys before the cursor.
     Scan { has_seen_a_key: bool },
-    /// The chunks before `chunk` equal the operand. `value` is the stamp and length of the value at the
-    /// cursor.
-    Value { value: (Stamp, u32), chunk: u16 },
+    /// The chunks before `chunk` equal the operand. `value` belongs to the key at the cursor.
+    Value { value: StoredValue, chunk: u16 },
 }
 
 /// Compares a field with its operand. `None` for a chunked value, which takes further steps.
@@ -48,14 +47,14 @@ impl Comparer {
             (Self::Value { value, chunk }, Field::Value(operand)) => {
                 let part = operand.chunks(CHUNK_BYTES).nth(chunk.into()).unwrap_or_default();
                 let order = data.chunk(value, chunk, |stored| stored.cmp(part))?;
-                if order.is_eq() && chunk + 1 < rows::chunks(value.1) {
+                if order.is_eq() && chunk + 1 < rows::chunks(value.bytes) {
                     *self = Self::Value {
                         value,
                         chunk: chunk + 1,
                     };
                 } else if compare
                     .relation
-                    .holds(order.then((value.1 as usize).cmp(&operand.len())))
+                    .holds(order.then((value.bytes as usize).cmp(&operand.len())))
                 {
                     skip_row(cursor);
                     *self = Self::Scan { has_seen_a_key: true };
@@ -85,12 +84,14 @@ impl Comparer {
         let mut long_value = None;
         let scanned = data.scan_keys(compare.keys, cursor, |_, version| {
             has_seen_a_key |= version.exists();
-            match version.exists().then(|| holds(&version)) {
-                // A tombstone, or a key for which the condition holds.
-                None | Some(Some(true)) => return Flow::Next,
-                Some(Some(false)) => {}
+            if !version.exists() {
+                return Flow::Next;
+            }
+            match holds(&version) {
+                Some(true) => return Flow::Next,
+                Some(false) => {}
                 // The value is in chunks, which later steps compare.
-                Some(None) => long_value = Some((version.stamp, version.value_bytes)),
+                None => long_value = Some(version.stored_value()),
             }
             Flow::Stop
         })?;

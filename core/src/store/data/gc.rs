@@ -41,6 +41,17 @@ struct OldestChange {
     bytes: u64,
 }
 
+impl OldestChange {
+    const fn of(change: &Change<'_>) -> Self {
+        Self {
+            stamp: change.new.stamp,
+            is_deletion: !change.new.exists(),
+            replaced: (change.old.stamp, change.old.chunks()),
+            bytes: change.history_bytes(),
+        }
+    }
+}
+
 impl HistoryGc {
     /// Whether the history may have a change below this revision.
     pub(in crate::store) const fn has_work_below(&self, revision: u64) -> bool {
@@ -104,7 +115,7 @@ impl HistoryGc {
         data.with_row(row, |data, full_row| {
             let key = &full_row[change.stamp.history(&[]).len()..];
             if removed < chunks {
-                remove_chunk(data, change.replaced, removed)?;
+                remove_chunk(data, value, chunks, removed)?;
                 self.removed = (value, removed + 1);
             } else if change.is_deletion
                 && ignore_corrupt(data.newest(key, |version| version.stamp))? == Some(change.stamp)
@@ -128,7 +139,7 @@ impl HistoryGc {
     }
 }
 
-fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u16) -> Result<bool, Stall> {
+fn remove_chunk(data: &mut Data<'_, '_>, value: Stamp, chunks: u16, index: u16) -> Result<bool, Stall> {
     let result = data.tree.remove(&value.chunk(index));
     if data.context.layout.is_large() && result == Err(Stall::Wait) {
         let end = value.chunk(chunks);
@@ -176,13 +187,7 @@ fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, 
 fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<OldestChange>, Stall> {
     let mut found = None;
     let mut visit = |row: &[u8], value: &[u8]| {
-        let change = Change::decode(row, value)?;
-        found = Some(OldestChange {
-            stamp: change.new.stamp,
-            is_deletion: !change.new.exists(),
-            replaced: (change.old.stamp, change.old.chunks()),
-            bytes: change.history_bytes(),
-        });
+        found = Some(OldestChange::of(&Change::decode(row, value)?));
         Some(Flow::Stop)
     };
 
@@ -204,5 +209,8 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<OldestC
 
 /// Ignores a row in a corrupt page, so that the rest of the history can still be collected.
 fn ignore_corrupt<T: Default>(result: Result<T, Stall>) -> Result<T, Stall> {
-    result.or_else(|stall| (stall != Stall::Wait).then(T::default).ok_or(stall))
+    match result {
+        Err(Stall::Corrupt(_)) => Ok(T::default()),
+        other => other,
+    }
 }

@@ -55,7 +55,7 @@ use super::protocol::request::{Keys, LeaseId};
 use super::protocol::response::Failure;
 use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
 use long::names::{Tail, branch_bytes};
-use rows::{Stamp, Table, Version};
+use rows::{StoredValue, Table, Version};
 
 /// The borrowed state that a step works on.
 pub(super) struct Data<'a, 'b> {
@@ -153,16 +153,19 @@ impl<'a, 'b> Data<'a, 'b> {
         })
     }
 
-    /// Visits one chunk of the value that was put at this stamp (revision and operation index).
+    /// Visits one chunk of a long value.
     fn chunk<T>(
         &mut self,
-        (stamp, value_bytes): (Stamp, u32),
+        value: StoredValue,
         index: u16,
         visit: impl FnOnce(&[u8]) -> T,
     ) -> Result<T, Stall> {
-        let is_complete = |chunk: &[u8]| chunk.len() == rows::chunk_bytes(value_bytes, index);
-        self.needed_row(&stamp.chunk(index), |chunk| {
-            is_complete(chunk).then(|| visit(chunk))
+        let is_complete = |chunk: &[u8]| chunk.len() == rows::chunk_bytes(value.bytes, index);
+        self.needed_row(&value.stamp.chunk(index), |chunk| {
+            if !is_complete(chunk) {
+                return None;
+            }
+            Some(visit(chunk))
         })
     }
 

@@ -12,6 +12,9 @@ use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 /// flag without a checkpoint record.
 pub const GUARD_SLOT: u8 = PRIVATE_SLOTS;
 
+/// The encoded size of a part's `record` and `value_bytes`.
+const PART_HEADER_BYTES: usize = size_of::<u64>() + size_of::<u32>();
+
 /// A row of a private value. An empty value has none.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -60,8 +63,11 @@ impl Data<'_, '_> {
     /// update is complete. The cursor must start empty.
     pub(super) fn set_private(
         &mut self,
-        (slot, value, record): (u8, &[u8], u64),
-        (index, cursor): (&mut u32, &mut RowKey),
+        slot: u8,
+        value: &[u8],
+        record: u64,
+        index: &mut u32,
+        cursor: &mut RowKey,
     ) -> Result<bool, Stall> {
         // Bump the version first, so that an open response fails instead of reading the new rows.
         self.counters.private_version = record;
@@ -70,7 +76,7 @@ impl Data<'_, '_> {
         // A checkpoint may capture parts of both values. After a crash, replay rewrites all parts from the
         // log record before any request is served.
         if let Some(part) = value.chunks(CHUNK_BYTES).nth(*index as usize) {
-            let mut row = [0; 12 + CHUNK_BYTES];
+            let mut row = [0; PART_HEADER_BYTES + CHUNK_BYTES];
             let mut out = Output::new(&mut row);
             let length = out.u64(record).u32(value.len() as u32).bytes(part).length;
             self.tree.put(&key, &row[..length])?;

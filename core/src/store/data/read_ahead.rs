@@ -5,7 +5,7 @@
 //! no error, so it may stop anywhere. Its budgets keep it from evicting pages before they are sent.
 
 use super::Data;
-use super::rows::{self, Change, Stamp, Table};
+use super::rows::{self, Change, Stamp, StoredValue, Table};
 use super::shortcut::Snapshot;
 use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::request::{Detail, Keys, Range, Watch};
@@ -17,8 +17,8 @@ const KEYS_PER_LEAF: u64 = 16;
 /// Several values can share a leaf, so a scan gets this many steps per leaf of its window.
 const STEPS_PER_LEAF: usize = 8;
 
-/// A value, as its stamp and its length, and the index of one of its chunks.
-pub(super) type ChunkOf = ((Stamp, u32), u16);
+/// A value, and the index of one of its chunks.
+pub(super) type ChunkOf = (StoredValue, u16);
 
 /// One scan for uncached pages. It saves no position, so the next scan revisits the same leaves.
 pub(super) struct ReadAheadScan<'d, 'a, 'b> {
@@ -46,13 +46,14 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
     /// the stamp. Returns whether a later scan may find more to read.
     pub(super) fn search(
         mut self,
-        query: (&Range<'_>, Stamp),
+        range: &Range<'_>,
+        before: Stamp,
         rest: Option<ChunkOf>,
         cursor: RowKey,
         keys_left: u64,
     ) -> bool {
-        if rest.is_none_or(|rest| self.prefetch_value(rest).is_some()) {
-            self.prefetch_keys(query, cursor, keys_left);
+        if rest.is_none_or(|(value, first)| self.prefetch_value(value, first).is_some()) {
+            self.prefetch_keys(range, before, cursor, keys_left);
         }
         self.has_missed
     }
@@ -71,7 +72,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         rest: Option<ChunkOf>,
         mut cursor: RowKey,
     ) -> bool {
-        if rest.is_some_and(|rest| self.prefetch_value(rest).is_some()) {
+        if rest.is_some_and(|(value, first)| self.prefetch_value(value, first).is_some()) {
             self.prefetch_changes(watch, &mut cursor);
         }
 
@@ -93,7 +94,8 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
 
     fn prefetch_keys(
         &mut self,
-        (range, before): (&Range<'_>, Stamp),
+        range: &Range<'_>,
+        before: Stamp,
         mut cursor: RowKey,
         mut keys_left: u64,
     ) -> Option<()> {
@@ -104,18 +106,20 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
                 keys_left = keys_left.saturating_sub(version.exists().into());
                 let has_chunks = range.detail == Detail::Values && version.chunks() > 0;
                 let stops = has_chunks || (SERVES_LARGE && version.stamp >= before);
-                value = stops.then_some((version.stamp, version.value_bytes));
+                value = stops.then_some(version.stored_value());
                 if stops { Flow::Stop } else { Flow::Next }
             });
 
             match (scanned, value) {
-                (Ok(Scanned::Stopped), Some((stamp, _))) if SERVES_LARGE && stamp >= before => {
-                    self.prefetch_old_version((range, before), &cursor, stamp)?;
+                (Ok(Scanned::Stopped), Some(StoredValue { stamp, .. }))
+                    if SERVES_LARGE && stamp >= before =>
+                {
+                    self.prefetch_old_version(range, before, &cursor, stamp)?;
                     skip_row(&mut cursor);
                 }
                 (Ok(Scanned::Stopped), Some(value)) => {
                     skip_row(&mut cursor);
-                    self.prefetch_value((value, 0))?;
+                    self.prefetch_value(value, 0)?;
                 }
                 (Ok(Scanned::More), _) => self.leaves_left -= 1,
                 (Err(Stall::Wait), _) => {
@@ -132,7 +136,8 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
 
     fn prefetch_old_version(
         &mut self,
-        (range, before): (&Range<'_>, Stamp),
+        range: &Range<'_>,
+        before: Stamp,
         row: &[u8],
         mut stamp: Stamp,
     ) -> Option<()> {
@@ -140,7 +145,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         self.leaves_left -= 1;
         while let Ok(reached) = self.data.shortcut(Snapshot { keys, before }, row, stamp) {
             match reached.replaced {
-                Some(value) if range.detail == Detail::Values => return self.prefetch_value((value, 0)),
+                Some(value) if range.detail == Detail::Values => return self.prefetch_value(value, 0),
                 None if reached.stamp < stamp => stamp = reached.stamp,
                 _ => return Some(()),
             }
@@ -157,15 +162,14 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         cursor.push(0).ok()?;
         loop {
             self.step()?;
-            let mut values: [Option<(Stamp, u32)>; 2] = [None; 2];
+            let mut values: [Option<StoredValue>; 2] = [None; 2];
             let scanned = self.data.tree.scan(cursor, &mut |row, value| {
                 if let Some(change) =
                     Change::decode(row, value).filter(|change| watch.keys.contains(change.key))
                 {
                     values =
                         [(watch.previous, change.old), (true, change.new)].map(|(is_wanted, version)| {
-                            (is_wanted && version.chunks() > 0)
-                                .then_some((version.stamp, version.value_bytes))
+                            (is_wanted && version.chunks() > 0).then_some(version.stored_value())
                         });
                 }
                 Some(if values == [None; 2] {
@@ -181,14 +185,14 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
                 Scanned::End => return None,
             }
             for value in values.into_iter().flatten() {
-                self.prefetch_value((value, 0))?;
+                self.prefetch_value(value, 0)?;
             }
         }
     }
 
-    fn prefetch_value(&mut self, ((stamp, value_bytes), first): ChunkOf) -> Option<()> {
-        let mut cursor = stamp.chunk(first);
-        let end = stamp.chunk(rows::chunks(value_bytes));
+    fn prefetch_value(&mut self, value: StoredValue, first: u16) -> Option<()> {
+        let mut cursor = value.stamp.chunk(first);
+        let end = value.stamp.chunk(rows::chunks(value.bytes));
         while cursor < end {
             self.step()?;
             if self.prefetch_leaf(&mut cursor)? == Scanned::End {

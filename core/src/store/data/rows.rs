@@ -143,6 +143,15 @@ pub(super) struct Version<'a> {
     pub(super) inline: &'a [u8],
 }
 
+/// Locates the chunks of a value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct StoredValue {
+    /// The stamp at which the value was put.
+    pub(super) stamp: Stamp,
+    /// The length of the whole value.
+    pub(super) bytes: u32,
+}
+
 /// The encoded size of a version without its value, given a one-byte operation index.
 pub(super) const FIELDS_BYTES: usize = 37;
 pub(super) const VERSION_BYTES_MAX: usize = FIELDS_BYTES + SERVES_LARGE as usize + INLINE_BYTES_MAX;
@@ -171,6 +180,13 @@ impl<'a> Version<'a> {
 
     pub(super) const fn chunks(&self) -> u16 {
         chunks(self.value_bytes)
+    }
+
+    pub(super) const fn stored_value(&self) -> StoredValue {
+        StoredValue {
+            stamp: self.stamp,
+            bytes: self.value_bytes,
+        }
     }
 
     pub(super) fn encode(&self, out: &mut Output<'_>) {

@@ -6,7 +6,7 @@
 //! a little forward scanning, and both leave their findings in the cache's hints.
 
 use super::Data;
-use super::rows::{Change, Stamp, Table};
+use super::rows::{Change, Stamp, StoredValue, Table};
 use crate::store::limits::KEY_BYTES_MAX;
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::request::Keys;
@@ -30,8 +30,8 @@ pub(super) struct Snapshot<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct FoundChange {
     pub(super) stamp: Stamp,
-    /// If it is known to be the first such change: the stamp and length of the value that it replaced.
-    pub(super) replaced: Option<(Stamp, u32)>,
+    /// If it is known to be the first such change: the value that it replaced.
+    pub(super) replaced: Option<StoredValue>,
 }
 
 impl Snapshot<'_> {
@@ -83,10 +83,10 @@ impl Data<'_, '_> {
 
         let row = nearest.history(key);
         let replaced = self.row(&row, |value| {
-            Change::decode(&row, value).map(|Change { old, .. }| (old.stamp, old.value_bytes))
+            Change::decode(&row, value).map(|Change { old, .. }| old.stored_value())
         });
         match replaced {
-            Ok(Some((earlier, _))) if earlier >= past.before => {
+            Ok(Some(StoredValue { stamp: earlier, .. })) if earlier >= past.before => {
                 self.set_hint(hash, earlier);
                 self.scan_forward(past);
                 Ok(unknown(earlier))

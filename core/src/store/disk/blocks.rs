@@ -178,7 +178,8 @@ impl Headers {
     pub(super) fn read<'a, T>(
         &self,
         bytes: &'a [u8],
-        (kind, at): (Kind, u64),
+        kind: Kind,
+        at: u64,
         fields: impl FnOnce(&mut Input<'a>) -> Option<T>,
     ) -> Option<T> {
         let mut input = Input(&self.verify(bytes, kind, at)?[HEADER_BYTES..]);
@@ -207,7 +208,7 @@ impl Headers {
     }
 
     pub(super) fn read_any_label(&self, bytes: &[u8], at: u64) -> Option<Label> {
-        self.read(bytes, (Kind::StoreLabel, at), Label::decode)
+        self.read(bytes, Kind::StoreLabel, at, Label::decode)
     }
 
     /// The bytes depend only on the generation number. So if two leaders take the same number, a delayed
@@ -217,7 +218,7 @@ impl Headers {
     }
 
     pub(super) fn read_epoch_record(&self, bytes: &[u8], at: u64) -> Option<u64> {
-        self.read(bytes, (Kind::StoreMarker, at), counter)
+        self.read(bytes, Kind::StoreMarker, at, counter)
     }
 
     pub(super) fn write_checkpoint(&self, block: &mut Block, at: u64, checkpoint: &Root) {
@@ -260,7 +261,7 @@ impl Headers {
     }
 
     pub(super) fn read_checkpoint(&self, bytes: &[u8], at: u64) -> Option<Root> {
-        self.read(bytes, (Kind::StoreRoot, at), |input| {
+        self.read(bytes, Kind::StoreRoot, at, |input| {
             let mut checkpoint = Root {
                 name: read_name(input)?,
                 tree: Link {
@@ -311,7 +312,7 @@ impl Headers {
 
     /// Returns the checkpoint that a map block belongs to, and its part of the map.
     pub(super) fn read_map<'a>(&self, bytes: &'a [u8], at: u64) -> Option<(RootName, &'a [u8])> {
-        self.read(bytes, (Kind::StoreMap, at), |input| {
+        self.read(bytes, Kind::StoreMap, at, |input| {
             Some((read_name(input)?, input.bytes(MAP_BYTES)?))
         })
     }

@@ -227,13 +227,6 @@ impl Disk<'_> {
 
     /// The next transfer of steps 2 to 4.
     pub(super) fn poll_checkpoint(&mut self, out: &mut [Block]) -> Option<Transfer> {
-        let may_write_record = |pages_are_durable| {
-            let log_until = self.checkpoint.record.log_until;
-            self.context
-                .rules
-                .may_write_root(pages_are_durable, self.log.state.durable, log_until)
-        };
-
         let is_idle = self.checkpoint.writes == 0;
         let log_end = self.log.writing().end;
         let log_has_begun = replace(&mut self.checkpoint.log_seen, log_end) != log_end;
@@ -246,7 +239,7 @@ impl Disk<'_> {
                 self.write_in_batch(map_next, out)?
             }
             // Skips the flush. Only a test that disables `RootAfterPages` gets here.
-            Stage::Pages { .. } if is_idle && may_write_record(false) => {
+            Stage::Pages { .. } if is_idle && self.may_write_record(false) => {
                 self.tree.cache.thaw();
                 self.write_record(0, out)
             }
@@ -258,13 +251,21 @@ impl Disk<'_> {
             }
             // The log must be durable first. Otherwise a crash could leave half a transaction in the tree,
             // without the log record from which recovery would finish it (S4).
-            Stage::Record { copy } if is_idle && may_write_record(true) => self.write_record(copy, out),
+            Stage::Record { copy } if is_idle && self.may_write_record(true) => self.write_record(copy, out),
             _ => return None,
         };
 
         self.checkpoint.writes += 1;
         self.checkpoint.last_at = transfer.first;
         Some(transfer)
+    }
+
+    /// Step 3: whether everything that the checkpoint record refers to is durable.
+    fn may_write_record(&self, pages_are_durable: bool) -> bool {
+        let log_until = self.checkpoint.record.log_until;
+        self.context
+            .rules
+            .may_write_root(pages_are_durable, self.log.state.durable, log_until)
     }
 
     /// Paces the checkpoint. A durable log write also waits for any batch issued before its flush. So

@@ -167,7 +167,8 @@ impl LossScan {
         &mut self,
         context: &Context,
         newest: &Root,
-        (at, bytes): (u64, &[u8]),
+        at: u64,
+        bytes: &[u8],
     ) -> Option<Result<(), LostRoot>> {
         if at != self.next_read(context).0 {
             return None;

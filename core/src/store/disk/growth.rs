@@ -49,7 +49,8 @@ impl Context {
     /// Reads or writes one label copy, and puts its expected content in `out`. `None` after the last copy.
     pub(in crate::store) fn label_transfer(
         &self,
-        (copy, action): (usize, Action),
+        copy: usize,
+        action: Action,
         reserved_blocks: u64,
         out: &mut Block,
     ) -> Option<Transfer> {

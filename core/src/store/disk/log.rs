@@ -157,7 +157,8 @@ impl Log<'_> {
     pub(in crate::store) fn append(
         &mut self,
         context: &Context,
-        (header, request): (RecordHeader, &[u8]),
+        header: RecordHeader,
+        request: &[u8],
         done: &mut usize,
     ) -> bool {
         let header = &header.to_bytes()[..RecordHeader::bytes(context.layout.format)];

@@ -260,7 +260,8 @@ impl Disk<'_> {
     pub(super) fn handle_disk(
         &mut self,
         now: Instant,
-        (tag, outcome): (u8, DiskOutcome<'_>),
+        tag: u8,
+        outcome: DiskOutcome<'_>,
         counters: &mut Counters,
     ) -> Option<DiskEvent> {
         let Some(purpose) = Tag::ALL.into_iter().find(|&purpose| purpose as u8 == tag) else {
@@ -271,7 +272,7 @@ impl Disk<'_> {
         let at = match purpose {
             Tag::LeadershipCheck => {
                 return match &self.context.seat {
-                    Some(seat) => self.handle_seat_check(now, (seat, outcome), counters),
+                    Some(seat) => self.handle_seat_check(now, seat, outcome, counters),
                     None => self.handle_check(now, outcome),
                 };
             }

@@ -85,28 +85,31 @@ impl Opening {
             return Some(self.headers.block(seat_epoch_block(block_set as u64, 0)));
         }
 
-        let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
-        // From format 3 on, recovery itself checks for unreadable checkpoint records.
-        let adjacent = self.layout.filter(|layout| !layout.has_distant_copies());
-        let lacks_checkpoint = |block_set, slot| {
-            adjacent.is_some_and(|layout| {
-                layout
-                    .checkpoint_copies(block_set * SLOTS + slot)
-                    .into_iter()
-                    .all(is_unreadable)
-            })
-        };
-        let block_sets =
-            (0..TURNS).filter(|&block_set| (0..SLOTS).any(|slot| lacks_checkpoint(block_set, slot)));
-
         let missing = if self.layout.is_none() {
             let mut labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
-            labels.find(|&at| is_unreadable(at))
+            labels.find(|&at| self.is_unreadable(at))
         } else {
+            let block_sets = (0..TURNS).filter(|&block_set| self.lacks_checkpoint(block_set));
             let mut records = block_sets.map(|block_set| EPOCH_RECORDS + block_set);
-            records.find(|&at| is_unreadable(at))
+            records.find(|&at| self.is_unreadable(at))
         };
         missing.map(|at| self.headers.block(at))
+    }
+
+    const fn is_unreadable(&self, at: u64) -> bool {
+        self.unreadable >> at & 1 == 1
+    }
+
+    /// Whether both copies of a checkpoint record in this block set are unreadable.
+    fn lacks_checkpoint(&self, block_set: u64) -> bool {
+        // From format 3 on, recovery itself checks for unreadable checkpoint records.
+        let Some(layout) = self.layout.filter(|layout| !layout.has_distant_copies()) else {
+            return false;
+        };
+        (0..SLOTS).any(|slot| {
+            let copies = layout.checkpoint_copies(block_set * SLOTS + slot);
+            copies.into_iter().all(|at| self.is_unreadable(at))
+        })
     }
 
     /// Supplies a fallback layout, so that a store without a usable label can be factory-reset.
@@ -188,7 +191,7 @@ impl Opening {
 
     pub(in crate::store) fn handle_disk(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
         if let Some(seat) = self.seat_to_read() {
-            self.seat_records = self.seat_reader.handle(now, outcome, (&self.headers, &seat));
+            self.seat_records = self.seat_reader.handle(now, outcome, &self.headers, &seat);
             return;
         }
 
@@ -207,17 +210,16 @@ impl Opening {
             }
 
             self.unreadable |= u32::from(bytes.is_empty()) << at;
-            let label =
-                (at < EPOCH_RECORDS || at == LAST_LABEL).then(|| self.headers.read_any_label(bytes, at));
-            if let Some(label @ Some(_)) = label {
-                let layout = label
-                    .map(|label| label.layout)
+            if (at < EPOCH_RECORDS || at == LAST_LABEL)
+                && let Some(label) = self.headers.read_any_label(bytes, at)
+            {
+                let layout = Some(label.layout)
                     .filter(|layout| layout.fits(self.site.blocks))
                     .filter(|layout| layout.has_seats == self.seat.is_some());
                 // A tool that crashed may have left only some copies closed. One is enough to stay off: if
                 // the open ones were lost later, a tool would take the log for empty, and drop what this
                 // leader wrote.
-                self.is_closed |= label.is_some_and(|label| label.is_closed);
+                self.is_closed |= label.is_closed;
                 self.layout = if self.is_closed {
                     None
                 } else {

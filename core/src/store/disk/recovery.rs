@@ -283,7 +283,7 @@ impl Disk<'_> {
                         true
                     }
                     RecoveryStage::LostCheckpoint(ref mut scan) => {
-                        let verdict = scan.handle_block(context, &self.checkpoint.record, (at, bytes));
+                        let verdict = scan.handle_block(context, &self.checkpoint.record, at, bytes);
                         match verdict {
                             Some(Ok(())) => self.recovery.stage = RecoveryStage::Map { next: 0 },
                             // The older checkpoint is intact, but lacks what was acknowledged since (S9).

@@ -166,7 +166,11 @@ impl Disk<'_> {
             0
         };
 
-        let suspect = is_corrupt.then(|| self.reads.checks.require());
+        let suspect = if is_corrupt {
+            Some(self.reads.checks.require())
+        } else {
+            None
+        };
         self.reads.scrub.stage = Stage::Read { link, suspect };
     }
 }

@@ -84,7 +84,7 @@ impl Headers {
     }
 
     pub(super) fn read_seat_epoch_record(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
-        self.read(bytes, (Kind::StoreMarker, at), |input| {
+        self.read(bytes, Kind::StoreMarker, at, |input| {
             let number = counter(input)?;
             let host = HostId(input.u64()?);
             let addr = AddrBytes::ref_from_bytes(input.bytes(size_of::<AddrBytes>())?).ok()?;

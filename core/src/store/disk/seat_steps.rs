@@ -50,7 +50,8 @@ impl EpochRecordReader {
         &mut self,
         now: Instant,
         outcome: DiskOutcome<'_>,
-        (headers, seat): (&Headers, &OwnSeat),
+        headers: &Headers,
+        seat: &OwnSeat,
     ) -> Option<EpochRecords> {
         for (at, bytes) in self.reader.blocks(now, outcome) {
             let seen = headers.read_seat_epoch_record(bytes, at).map(|record| Marker {
@@ -162,7 +163,8 @@ impl Disk<'_> {
     pub(super) fn handle_seat_check(
         &mut self,
         now: Instant,
-        (seat, outcome): (&OwnSeat, DiskOutcome<'_>),
+        seat: &OwnSeat,
+        outcome: DiskOutcome<'_>,
         counters: &Counters,
     ) -> Option<DiskEvent> {
         let context = self.context;
@@ -170,7 +172,7 @@ impl Disk<'_> {
         let records = self
             .reads
             .epoch_records
-            .handle(now, outcome, (&context.headers, seat))?;
+            .handle(now, outcome, &context.headers, seat)?;
 
         // A handover keeps the numbers, so only the holder shows that another host now has the seat (F1).
         if !rules.seat_look_succeeds(context.generation.number, &records) || !seat.is_held(rules, &records) {

@@ -209,7 +209,7 @@ impl Codec {
         let mut losses = LossScan::new(&checkpoints);
         loop {
             let (at, _) = losses.next_read(&context);
-            if let Some(verdict) = losses.handle_block(&context, &newest, (at, read(at)?.as_ref())) {
+            if let Some(verdict) = losses.handle_block(&context, &newest, at, read(at)?.as_ref()) {
                 return Ok(Some((newest, verdict.err())));
             }
         }

@@ -110,7 +110,7 @@ impl Engine<'_> {
         let request = Parsed::read(bytes).expect("the request was checked");
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
         let verdict = loop {
-            if let Some(verdict) = decider.step(&mut data, (call_id, &request), response).transpose() {
+            if let Some(verdict) = decider.step(&mut data, call_id, &request, response).transpose() {
                 break verdict;
             }
         };
@@ -168,7 +168,7 @@ impl Engine<'_> {
             clock,
         };
 
-        let is_appended = self.disk.log.append(self.disk.context, (header, request), &mut 0);
+        let is_appended = self.disk.log.append(self.disk.context, header, request, &mut 0);
         assert!(is_appended, "a keep-alive checks the room of the log first");
         Ok(())
     }

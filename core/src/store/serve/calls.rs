@@ -298,7 +298,11 @@ impl Calls<'_> {
     /// The call on a lane.
     pub(super) fn find(&self, client_no: u32, lane: u8) -> Option<u32> {
         let SeatSlot { busy, first, .. } = self.clients[client_no as usize];
-        let mut call = (busy >> lane & 1 == 1).then_some(first)?;
+        if busy >> lane & 1 == 0 {
+            return None;
+        }
+
+        let mut call = first;
         while let Some(slot) = self
             .slots
             .get(call as usize)
@@ -311,9 +315,11 @@ impl Calls<'_> {
 
     /// Allocates a call slot, unless none is free or others are waiting. The client then resends later.
     pub(super) fn open(&mut self, client_no: u32, lane: u8) -> Option<u32> {
-        let call = (self.state.refused == 0)
-            .then(|| self.assign(client_no, lane))
-            .flatten();
+        let call = if self.state.refused == 0 {
+            self.assign(client_no, lane)
+        } else {
+            None
+        };
         self.set_refused(client_no, lane, call.is_none());
         call
     }
@@ -368,7 +374,9 @@ impl Calls<'_> {
             let client_no = client_no as u32;
             let lane =
                 (next_lane.wrapping_add(refused.rotate_right(next_lane).trailing_zeros()) % u64::BITS) as u8;
-            if let Some(call) = (refused != 0).then(|| self.assign(client_no, lane)).flatten() {
+            if refused != 0
+                && let Some(call) = self.assign(client_no, lane)
+            {
                 self.clients[client_no as usize].next_lane = u32::from(lane) + 1;
                 self.set_refused(client_no, lane, false);
                 self.request_resend(call);
@@ -409,9 +417,8 @@ impl Calls<'_> {
         let call_id = self.slot(call).call_id;
         self.detach(call);
 
-        if let Some(other) = (client_no != NONE)
-            .then(|| self.open(client_no, call_id.lane))
-            .flatten()
+        if client_no != NONE
+            && let Some(other) = self.open(client_no, call_id.lane)
         {
             let slot = self.slot(other);
             slot.call_id = call_id;

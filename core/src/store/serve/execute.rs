@@ -135,7 +135,7 @@ impl Engine<'_> {
             .with_list_buffer(list);
 
         let request = Parsed::read(bytes).expect("the request was checked");
-        let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (call_id, &request), response));
+        let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, call_id, &request, response));
         let decided = steps.find_map(Result::transpose);
 
         match decided {
@@ -199,7 +199,7 @@ impl Engine<'_> {
         let is_appended = self
             .disk
             .log
-            .append(self.disk.context, (record.header, request), done);
+            .append(self.disk.context, record.header, request, done);
 
         // No row changes before the whole record is in the log. A checkpoint may start at any step, and
         // waits only for the log blocks that exist by then (S4).

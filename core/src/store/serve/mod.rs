@@ -564,7 +564,7 @@ impl Engine<'_> {
     pub(super) fn handle_frame(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         self.work.is_busy = true;
         self.calls
-            .handle_frame((seat.0, client), frame, &self.disk.context.layout)
+            .handle_frame(seat.0, client, frame, &self.disk.context.layout)
     }
 
     pub(super) fn end_stream(&mut self, seat: Seat) {
@@ -590,7 +590,7 @@ impl Engine<'_> {
         self.work.is_busy = true;
         self.calls.move_all(Queue::Stalled, Queue::Ready);
 
-        let event = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
+        let event = self.disk.handle_disk(now, tag, outcome, self.counters)?;
         match event {
             DiskEvent::StillLeader => {
                 self.confirm();

@@ -51,9 +51,11 @@ impl Engine<'_> {
         if self.work.mode == Mode::Serving && matches!(self.work.job, Job::None) {
             return Ok(true);
         }
-        (self.execute() || self.follow_recovery())
-            .then_some(false)
-            .ok_or(Stall::Wait)
+        if self.execute() || self.follow_recovery() {
+            Ok(false)
+        } else {
+            Err(Stall::Wait)
+        }
     }
 
     /// One step of packing, if the tree exceeds its capacity. Returns whether more may be gained.

@@ -97,7 +97,8 @@ impl Calls<'_> {
     /// Handles a client frame. `layout` supplies the request limits.
     pub(super) fn handle_frame(
         &mut self,
-        (client_no, client): (u32, Rid),
+        client_no: u32,
+        client: Rid,
         frame: &[u8],
         layout: &Layout,
     ) -> Result<(), BadFrame> {
@@ -125,7 +126,7 @@ impl Calls<'_> {
                     length: length as usize,
                     mark,
                 };
-                if let Some(call) = self.slot_for((client_no, lane), old, (ticket, is_requested_resend)) {
+                if let Some(call) = self.slot_for(client_no, lane, old, ticket, is_requested_resend) {
                     self.begin(call, begin, layout.request_bytes());
                     return self.receive(call, 0, bytes, layout);
                 }
@@ -147,9 +148,11 @@ impl Calls<'_> {
     /// The call slot for a `Begin` frame. `None` if the frame is a duplicate, or must wait for a slot.
     fn slot_for(
         &mut self,
-        (client_no, lane): (u32, u8),
+        client_no: u32,
+        lane: u8,
         old: Option<u32>,
-        (ticket, is_requested_resend): (u64, bool),
+        ticket: u64,
+        is_requested_resend: bool,
     ) -> Option<u32> {
         match old {
             Some(call) if self.slot(call).awaits_resend => return Some(call),

@@ -205,7 +205,7 @@ impl Engine<'_> {
             .with_list_buffer(list);
         // A watch stops at `confirmed`. The tree may hold later revisions, which a failover could undo.
         let read = (0..STEPS_PER_FRAME)
-            .map(|_| response.step(&mut data, (&request, self.work.confirmed), out))
+            .map(|_| response.step(&mut data, &request, self.work.confirmed, out))
             .find(|read| !matches!(read, Ok(Progress::More)))
             .unwrap_or(Ok(Progress::More));
         if response.is_refused() {

@@ -106,22 +106,23 @@ impl Decider {
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,
-        (call_id, request): (CallId, &Parsed<'_>),
+        call_id: CallId,
+        request: &Parsed<'_>,
         response: &mut ResponseCursor,
     ) -> Decided {
         let decided = match (self.stage, request) {
             // Deduplication comes before the precondition and the compares, because a retry's first
             // execution may have changed what they test.
-            (Stage::Result, _) => return self.find_result(data, (call_id, request), response),
+            (Stage::Result, _) => return self.find_result(data, call_id, request, response),
             (Stage::Space, _) => self.check_space(data, call_id),
             (Stage::Attached(lease), _) => self.find_attached(data, lease),
             (Stage::Attachment(lease), _) => self.check_attachment(data, lease),
             (Stage::Compare(offset, comparer), Parsed::Txn(txn)) => self.compare(data, txn, offset, comparer),
-            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, (call_id, txn), offset),
+            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, call_id, txn, offset),
             (_, Parsed::Txn(_)) => self.go_to(Stage::Compare(0, Comparer::Begin)),
             (_, Parsed::Watch(watch)) => return begin_watch(data, watch, response),
             (_, &Parsed::Control(control)) => self.control(data, control, response),
-            (_, &Parsed::Extension(extension)) => self.extension(data, (call_id, extension), response),
+            (_, &Parsed::Extension(extension)) => self.extension(data, call_id, extension, response),
             (_, Parsed::Open) => self.open_session(data, call_id, response),
             (_, Parsed::Internal(InternalRequest::Tick)) => Ok(Some(Verdict::Record)),
             (_, &Parsed::Internal(internal)) => self.internal(data, internal, request),
@@ -147,7 +148,8 @@ impl Decider {
     fn find_result(
         &mut self,
         data: &mut Data<'_, '_>,
-        (call_id, request): (CallId, &Parsed<'_>),
+        call_id: CallId,
+        request: &Parsed<'_>,
         response: &mut ResponseCursor,
     ) -> Decided {
         self.succeeded = true;
@@ -206,12 +208,7 @@ impl Decider {
         self.go_to(Stage::Op(0))
     }
 
-    fn check_op(
-        &mut self,
-        data: &mut Data<'_, '_>,
-        (call_id, txn): (CallId, &Txn<'_>),
-        offset: u32,
-    ) -> Decided {
+    fn check_op(&mut self, data: &mut Data<'_, '_>, call_id: CallId, txn: &Txn<'_>, offset: u32) -> Decided {
         let Some((op, next)) = txn.ops(self.succeeded).at(offset) else {
             return if self.changes {
                 self.go_to(Stage::Space)
@@ -355,7 +352,8 @@ impl Decider {
     fn extension(
         &mut self,
         data: &mut Data<'_, '_>,
-        (call_id, extension): (CallId, Extension<'_>),
+        call_id: CallId,
+        extension: Extension<'_>,
         response: &mut ResponseCursor,
     ) -> Decided {
         match extension {
@@ -440,7 +438,10 @@ impl Decider {
             0,
         ));
         self.adds_result = found.is_none();
-        found.map_or_else(|| self.go_to(Stage::Space), |_| Ok(Some(Verdict::Respond)))
+        if found.is_some() {
+            return Ok(Some(Verdict::Respond));
+        }
+        self.go_to(Stage::Space)
     }
 
     /// Decides an expiry or a mount cleanup. A lease may have been renewed or revoked since the scan.

@@ -101,7 +101,11 @@ impl<'a> Tail<'a> {
 /// A branch is a full head or segment and a zero. So it sorts where the keys below it belong.
 #[inline]
 pub fn branch_bytes(row: &[u8]) -> Option<&[u8]> {
-    let row = super::is_long(row).then_some(row)?.strip_suffix(&[0])?;
+    if !super::is_long(row) {
+        return None;
+    }
+
+    let row = row.strip_suffix(&[0])?;
     match Tail::of(row) {
         Some(Tail { segment, level, .. }) => {
             (segment.len() == SEGMENT_BYTES && usize::from(level) + 1 < LEVELS_MAX).then_some(segment)

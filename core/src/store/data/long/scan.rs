@@ -29,7 +29,10 @@ impl<'a> Data<'a, '_> {
 
     /// Parses a cursor that is inside a trie node. `None` elsewhere, or without a key buffer.
     pub(in crate::store::data) fn tail_at<'c>(&self, cursor: &'c [u8]) -> Option<Tail<'c>> {
-        self.follows_branches().then(|| Tail::of(cursor))?
+        if !self.follows_branches() {
+            return None;
+        }
+        Tail::of(cursor)
     }
 
     /// Sets a cursor to a key.

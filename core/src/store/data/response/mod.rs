@@ -12,7 +12,7 @@ mod read_ahead;
 mod watch;
 
 use super::long::is_long;
-use super::rows::{self, Change, Stamp, Table, Version};
+use super::rows::{self, Change, Stamp, StoredValue, Table, Version};
 use super::shortcut::Snapshot;
 use super::{Data, StepError};
 use crate::store::limits::SERVES_LARGE;
@@ -27,6 +27,9 @@ use long_key::LongKeys;
 
 /// Bytes of a [`Piece::Done`].
 const DONE_BYTES: usize = 10;
+
+/// Space for the longest piece of a short response.
+const BUFFERED_PIECE_BYTES_MAX: usize = 80;
 
 /// This many items fit in one frame, provided that their keys fit in the cursor buffer.
 const LISTED_KEYS_MAX: u64 = 7;
@@ -52,7 +55,7 @@ enum ResponseStage {
     /// Undoes the change at this stamp, to reach an older version of the cursor's key.
     Before(Stamp),
     /// Emits this chunk of a value.
-    Chunk((Stamp, u32), u16),
+    Chunk(StoredValue, u16),
     /// Ends the operation. More keys follow if its limit has cut it short.
     Done {
         more: bool,
@@ -244,7 +247,7 @@ impl ResponseCursor {
 
     /// Buffers a piece of a short response, if that leaves space for the final `Done`.
     pub(super) fn add(&mut self, piece: &Piece<'_>) -> bool {
-        let mut bytes = [0; 80];
+        let mut bytes = [0; BUFFERED_PIECE_BYTES_MAX];
         let mut out = Output::new(&mut bytes);
         piece.encode(&mut out);
         let length = out.length;
@@ -300,7 +303,8 @@ impl ResponseCursor {
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,
-        (request, confirmed): (&Parsed<'_>, u64),
+        request: &Parsed<'_>,
+        confirmed: u64,
         out: &mut Output<'_>,
     ) -> Result<Progress, StepError> {
         let Outcome {
@@ -313,7 +317,7 @@ impl ResponseCursor {
             }
             (Parsed::Txn(txn), _) => match txn.ops(succeeded).at(self.offset) {
                 None => Ok(Progress::Ended),
-                Some((op, next)) => self.operation(data, (op, next), out),
+                Some((op, next)) => self.operation(data, op, next, out),
             },
             (&Parsed::Extension(Extension::KeysOf { lease, .. }), _) => {
                 Ok(match data.tail_at(&self.cursor) {
@@ -379,7 +383,8 @@ impl ResponseCursor {
     fn operation(
         &mut self,
         data: &mut Data<'_, '_>,
-        (op, next): (Op<'_>, u32),
+        op: Op<'_>,
+        next: u32,
         out: &mut Output<'_>,
     ) -> Result<Progress, StepError> {
         let query = match (self.stage, self.query(op)) {
@@ -473,7 +478,7 @@ impl ResponseCursor {
         let emitter = &mut self.emitter;
         let count = &mut self.count;
         let scanned = data.scan_keys(query.range.keys, &mut self.cursor, |key, version| {
-            stop = query.visit(key, &version, (emitter, count), out);
+            stop = query.visit(key, &version, emitter, count, out);
             stop.map_or(Flow::Next, |_| Flow::Stop)
         })?;
 
@@ -501,11 +506,12 @@ impl ResponseCursor {
             stamp
         };
 
-        let state = (&mut self.emitter, &mut self.count);
+        let emitter = &mut self.emitter;
+        let count = &mut self.count;
         let stop = data.with_row(&self.cursor, |data, row| {
             let key = &row[1..];
             data.needed_row(&stamp.history(key), |value| {
-                Some(query.visit(key, &Change::at(stamp, key, value)?.old, state, out))
+                Some(query.visit(key, &Change::at(stamp, key, value)?.old, emitter, count, out))
             })
         })?;
         Ok(self.stop_at(stop.unwrap_or(Stop::At(ResponseStage::Scan))))
@@ -524,11 +530,11 @@ impl ResponseCursor {
     fn chunk(
         &mut self,
         data: &mut Data<'_, '_>,
-        value: (Stamp, u32),
+        value: StoredValue,
         index: u16,
         out: &mut Output<'_>,
     ) -> Result<Progress, Stall> {
-        let is_last = index + 1 == rows::chunks(value.1);
+        let is_last = index + 1 == rows::chunks(value.bytes);
         let then = if is_last {
             ResponseStage::Scan
         } else {
@@ -538,7 +544,7 @@ impl ResponseCursor {
         if self.emitter.skip > 0 {
             return Ok(self.emit(out, &Piece::Value(&[]), then));
         }
-        if out.remaining() < rows::chunk_bytes(value.1, index) {
+        if out.remaining() < rows::chunk_bytes(value.bytes, index) {
             // Avoid the tree lookup for a chunk that cannot fit.
             return Ok(Progress::Full);
         }
@@ -555,10 +561,7 @@ enum Stop {
 
 /// Stops at the chunks of a value, if it has any.
 fn chunks_of(version: &Version<'_>) -> Option<Stop> {
-    (version.chunks() > 0).then_some(Stop::At(ResponseStage::Chunk(
-        (version.stamp, version.value_bytes),
-        0,
-    )))
+    (version.chunks() > 0).then_some(Stop::At(ResponseStage::Chunk(version.stored_value(), 0)))
 }
 
 impl Query<'_> {
@@ -567,7 +570,8 @@ impl Query<'_> {
         &self,
         key: &[u8],
         version: &Version<'_>,
-        (emitter, count): (&mut Emitter, &mut u64),
+        emitter: &mut Emitter,
+        count: &mut u64,
         out: &mut Output<'_>,
     ) -> Option<Stop> {
         let Range { limit, detail, .. } = self.range;

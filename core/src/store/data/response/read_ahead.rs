@@ -55,7 +55,7 @@ impl ResponseCursor {
                 frames_if(range.detail == Detail::Keys)
                     * u8::from(scan.search_leaves(range.keys, cursor, keys_left))
             } else {
-                frames * u8::from(scan.search((&range, before), rest, cursor, keys_left))
+                frames * u8::from(scan.search(&range, before, rest, cursor, keys_left))
             };
         }
     }

@@ -50,7 +50,7 @@ impl ResponseCursor {
             if watch.keys.contains(key) {
                 let change = Change::decode(row, value)?;
                 self.count += 1;
-                stop = report(&change, watch.previous, (emitter, items), out);
+                stop = report(&change, watch.previous, emitter, items, out);
             }
             Some(stop.map_or(Flow::Next, |_| Flow::Stop))
         })?;
@@ -94,7 +94,8 @@ impl ResponseCursor {
 fn report(
     change: &Change<'_>,
     previous: bool,
-    (emitter, items): (&mut Emitter, &mut u8),
+    emitter: &mut Emitter,
+    items: &mut u8,
     out: &mut Output<'_>,
 ) -> Option<Stop> {
     let role = if change.new.exists() {

@@ -59,7 +59,7 @@ impl Fixture {
             request_bytes: request.len() as u32,
             ..RecordHeader::default()
         };
-        self.log().append(&context, (header, request), &mut 0)
+        self.log().append(&context, header, request, &mut 0)
     }
 
     /// Puts the next write on the device, without reporting its completion. Returns whether there was one.
