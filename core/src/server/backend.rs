@@ -25,6 +25,7 @@ use crate::session::Violation;
 /// Marks a write or flush. From the top, an I/O id holds its owner, this bit, a 15-bit serial number and
 /// the backend's tag.
 const WRITE_FLAG: u32 = 1 << 23;
+/// The 15 bits of the serial number.
 const SERIAL_MASK: u16 = 0x7fff;
 
 /// The time limit for a backend's final writes. It must end before a successor that has requested the
@@ -37,7 +38,9 @@ const _: () = assert!(FINISH_TIME.0 < crate::bounds::DEPOSED_TIME.0);
 enum BackendState {
     #[default]
     Off,
+    /// The backend cannot accept frames yet, so the server does not listen.
     Starting,
+    /// The backend cannot start, and will retry. The server refuses streams meanwhile.
     Unavailable,
     Running,
     /// The backend may make its last writes until this time.
@@ -53,7 +56,9 @@ pub(super) struct BackendRun {
     /// The first block of the backend's disk area, which is `blocks` long.
     first: u64,
     blocks: u64,
+    /// The serial number in the last I/O id.
     serial: u16,
+    /// Disk requests in flight. They may outlast the backend, and keep the server from counting as off.
     outstanding: u32,
 }
 
@@ -77,6 +82,7 @@ impl BackendRun {
         }
     }
 
+    /// The service's backend, if it has one that was started and has not stopped.
     pub(super) fn active<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
         let backend = service.backend()?;
         (self.state != BackendState::Off).then_some(backend)
@@ -94,6 +100,7 @@ impl BackendRun {
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
+    /// Starts the service's backend, if it has one, on the volume's reserved blocks.
     pub(super) fn start_backend(&mut self, now: Instant, state: &SuperBlock, ballot: Ballot) {
         let Some(parts) = self.parts() else { return };
         let Some(backend) = parts.service.backend() else {
@@ -143,6 +150,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         parts.run.backend.state = BackendState::Off;
     }
 
+    /// Lets the backend work while the leader may act, and follows the phase that it reports.
     pub(super) fn poll_backend(&mut self, now: Instant, may_act: bool) {
         let Some(mut parts) = self.parts() else { return };
         parts.run.backend.may_act = may_act;
@@ -151,7 +159,8 @@ impl<M: Memory, S: Service> Server<M, S> {
             return self.stop_backend();
         }
 
-        // A client whose record was lost may still return.
+        // The backend frees the resources of clients that are not mounted. So it gets no answer while the
+        // server is starting, or while a client whose record was lost may still return.
         let knows_clients = parts.state == State::Serving && !parts.readmits_unknown(now);
         let Some(backend) = parts.run.backend.active(parts.service) else {
             return;
@@ -171,6 +180,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
         match phase {
             Phase::Starting => {}
+            // The state `Finishing` must stay, because it holds the time limit.
             Phase::Running | Phase::Unavailable if finishes_by.is_some() => {}
             Phase::Running => parts.run.backend.state = BackendState::Running,
             Phase::Unavailable => parts.run.backend.state = BackendState::Unavailable,
@@ -199,6 +209,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let backend = run.active(parts.service)?;
         let transfer = backend.poll_disk(now, buffer)?;
 
+        // An online growth extends the backend's area during a leadership.
         if cfg!(feature = "store-large") {
             run.blocks = run.blocks.max(backend.grown_blocks());
         }
@@ -237,15 +248,18 @@ impl<M: Memory, S: Service> Server<M, S> {
         run.outstanding = run.outstanding.saturating_sub(1);
 
         if let Some(backend) = run.active(parts.service) {
+            // The lowest byte of the id is the backend's tag.
             backend.handle_disk(now, id.0 as u8, outcome);
         }
 
+        // A failed write may still land, so the server does not count as off before that time has passed.
         if id.0 & WRITE_FLAG != 0 && outcome != DiskOutcome::Done {
             let quiet_at = now + parts.config.write_time_max;
             parts.run.timers.set(Timer::Quiet, quiet_at);
         }
     }
 
+    /// Whether this client has an open connection to the server.
     #[cfg(feature = "voter")]
     pub(crate) fn is_connected(&mut self, client: Rid) -> bool {
         self.parts().is_some_and(|parts| {
@@ -274,6 +288,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
         let slot = slots::slot(conn, parts.slots.len())?;
         let encrypted = parts.slots[slot as usize].crypto.encrypt(buffer, length);
+        // The keys have reached their frame limit. The client reconnects, and gets new ones.
         if encrypted.is_none() {
             parts.close(now, slot);
         }
@@ -333,7 +348,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Notifies the backend that this client has left or was evicted.
+    /// Notifies the backend that this client has left or was evicted. An evicted one has no `farewell`.
     pub(super) fn leave_backend(&mut self, client: u32, rid: Rid, farewell: RequestId) {
         if let Some(backend) = self.run.backend.active(self.service) {
             backend.end_stream(Seat(client));

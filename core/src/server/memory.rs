@@ -34,11 +34,14 @@ pub(super) enum MemberState {
 /// The server's memory for one client. Slot `i` holds record `i` of the client table.
 #[derive(Clone, Debug, Default)]
 pub struct ClientSlot {
+    /// `None` in a free slot. `durable` says whether it belongs on the device.
     pub(super) record: Option<ClientRecord>,
+    /// The session's pending requests and cached responses.
     pub(super) window: Window,
-    /// The request id of the client's farewell, or 0 before the farewell.
+    /// The request id of the client's farewell, or 0 before the farewell. A free slot may hold a
+    /// departed client's rid here: see `defer_departure`.
     pub(super) farewell: RequestId,
-    /// When the client lost its connection.
+    /// When the client lost its connection. While the table is being read, `load` borrows this field.
     pub(super) disconnected_at: Instant,
     /// The slot of the client's connection, or [`NONE`].
     pub(super) conn: u32,
@@ -90,6 +93,7 @@ impl Default for Links {
 /// What happens to the other copy of a table block, after a write to one copy has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OtherCopy {
+    /// It is written as usual.
     Written,
     /// It is not written, because the block has no change.
     Skipped,
@@ -168,6 +172,7 @@ impl ClientSlot {
         self.has_voter_slot() && !(changing && self.state == MemberState::Mounted)
     }
 
+    /// Whether the client has a voter slot, which need not be durable yet.
     pub(super) fn has_voter_slot(&self) -> bool {
         self.record.is_some_and(|record| record.voter)
     }
@@ -209,16 +214,23 @@ pub(super) enum Queue {
 /// The messages to send on a connection. Each kind is a flag, so a peer cannot exhaust memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Due {
+    /// The handshake's first message.
     pub(super) challenge: bool,
     /// The handshake's reply, which needs the key exchange.
     pub(super) reply: bool,
+    /// The negative response to a greeting.
     pub(super) refusal: bool,
     pub(super) welcome: bool,
+    /// The acknowledgement of a farewell.
     pub(super) farewell: bool,
+    /// The client's window may have a response to send, or a request to execute.
     pub(super) responses: bool,
     pub(super) ping: bool,
+    /// The response to the peer's ping.
     pub(super) pong: bool,
+    /// The notice that this leader stops.
     pub(super) resigning: bool,
+    /// The refusal of a stream frame that no backend can serve.
     #[cfg(feature = "store")]
     pub(super) no_backend: bool,
 }

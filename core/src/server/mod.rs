@@ -80,6 +80,8 @@ pub struct Server<M, S> {
     conns: Conns,
     config: BaseConfig,
     entropy: Entropy,
+    /// The state of the current or last leadership. It stays after a stop, because its disk requests may
+    /// still be outstanding.
     run: Option<Run>,
     events: Events,
     service: S,
@@ -107,6 +109,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
+    /// Borrows the fields separately. `None` if the server was never started.
     #[cfg_attr(all(feature = "voter", not(target_pointer_width = "64")), inline(never))]
     fn parts(&mut self) -> Option<Parts<'_, S>> {
         if cfg!(not(feature = "voter")) {
@@ -116,6 +119,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
         let run = self.run.as_mut()?;
         let (clients, slots) = self.memory.slots();
+        // The memory may have more slots than the volume's table.
         let client_count = clients.len().min(run.layout.clients() as usize);
         Some(Parts {
             config: &self.config,
@@ -144,8 +148,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         let _ = self.events.push_back(event);
     }
 
-    /// Starts the server once this node has claimed the superblock (R8), so that `state` names `ballot` as
-    /// the leader.
+    /// Starts the server once this node has claimed the superblock, so that `state` names `ballot` as
+    /// the leader. Only then may it write outside the quorum region (R8).
     ///
     /// # Panics
     /// If the server is not off.
@@ -161,6 +165,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         #[cfg(feature = "store")]
         self.start_backend(now, state, ballot);
 
+        // Every record of the table needs a slot. A failed allocation may succeed later, so it does not
+        // mark this node as too small.
         let memory = u32::try_from(self.memory.slots().0.len()).unwrap_or(u32::MAX);
         if memory < volume {
             self.too_small = !self.memory.is_allocation_pending();
@@ -184,6 +190,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(parts) = self.parts() else { return };
         let stop_by = if announce { now + RESIGNING_TIME } else { now };
         parts.run.timers.set(Timer::Stop, stop_by);
+        // Drop all pending messages. Only the notice is still sent, and `Timer::Stop` closes what remains.
         for slot in 0..parts.slots.len() {
             parts.slots[slot].due = memory::Due::default();
             if parts.slots[slot].role == Role::Client && announce {
@@ -215,6 +222,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.abort();
     }
 
+    /// Stops the service, if it was started. Call this before the state changes.
     fn end_service(&mut self) {
         let is_delayed = self.run.as_ref().is_some_and(|run| run.delays(&self.service));
         if self.state == State::Serving && !is_delayed {
@@ -242,6 +250,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(parts) = &mut self.parts() else { return };
         let completed = parts.handle_disk(now, writer, id, outcome);
 
+        // A failed write may still land, so the server does not count as off before that time has passed.
         if matches!(
             completed,
             DiskCompletion::WriteFailed(_) | DiskCompletion::OneCopyFailed
@@ -325,6 +334,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Handles received bytes, starting at the first unconsumed one, and returns how many it consumed. It
     /// consumes only complete messages, and decrypts them in place.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
+        // Bytes that nobody will handle count as consumed, so that the platform discards them.
         if !matches!(self.state, State::Starting | State::Serving) {
             return bytes.len();
         }
@@ -337,6 +347,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
         let mut used = 0;
         loop {
+            // The connection may already be closing, possibly because of the previous message.
             if matches!(parts.slots[slot as usize].role, Role::Free | Role::Closing) {
                 return bytes.len();
             }
@@ -365,6 +376,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             State::Serving => {
                 parts.close_unauthenticated(now);
                 parts.scan_if_due(now, may_act);
+                // `is_drained` tests whether this timer is still set.
                 parts.run.timers.expire(Timer::Drain, now);
                 if may_act {
                     parts.start_delayed_service(now);
@@ -401,6 +413,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             // The process may have been frozen since it published, so wait until it may act again.
             Listener::Open if published && !may_act => {}
             Listener::Open if published => self.begin_service(now),
+            // Clients learn the address only now, when they can connect to it.
             Listener::Open => {
                 if let Some(run) = &mut self.run {
                     run.publisher.begin(Update::Publish);
@@ -427,6 +440,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Turns a stopping server off when its last connection has closed.
     fn stop_if_done(&mut self) {
+        // The backend may still be making its final writes.
         #[cfg(feature = "store")]
         if self
             .run
@@ -580,6 +594,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             .map(|&client| parts.clients[client as usize].conn);
         for slot in conns.filter(|&conn| conn != NONE) {
             let conn = &mut parts.slots[slot as usize];
+            // Each connection is tried once. The local one has no keys, and so no proof.
             if !core::mem::replace(&mut conn.has_proof, true)
                 && let Some(proof) = conn.crypto.proof_of_death()
             {

@@ -9,6 +9,8 @@ use crate::session::handshake::Entropy;
 
 /// Separate borrows of a started server's fields. `clients` holds the client slots, and `slots` the
 /// connection slots.
+///
+/// It also erases the type of the memory, so that the steps are generic over the service alone.
 pub(super) struct Parts<'a, S> {
     pub(super) config: &'a BaseConfig,
     pub(super) service: &'a mut S,

@@ -33,11 +33,13 @@ pub(super) struct Publisher {
     pub(super) quorum_count: u16,
     /// The barrier that new records carry. It is ahead of the device while it is being raised.
     pub(super) barrier: u64,
+    /// The update that is requested or in progress.
     update: Option<Update>,
     /// The writer was given the update.
     begun: bool,
     /// The write in flight.
     pub(super) issued: Option<IoId>,
+    /// At least one update has completed, so the superblock has this server's address.
     pub(super) is_published: bool,
 }
 
@@ -78,10 +80,12 @@ impl Publisher {
 
     /// Gives a new update to the writer. Returns whether one of its writes is due.
     pub(super) fn is_due(&mut self, writer: &mut SuperWriter) -> bool {
+        // A former leader's late write has undone the last update, so repeat it.
         if self.is_published && writer.is_undone() {
             self.begin(Update::Publish);
         }
 
+        // Every update writes all three fields. So a repetition also restores a raised barrier.
         if self.update.is_some() && !core::mem::replace(&mut self.begun, true) {
             writer.start(|state| {
                 state.server_addr = Some(self.addr);

@@ -48,13 +48,17 @@ pub enum State {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Listener {
     Closed,
+    /// The platform has yet to fetch the request to listen.
     OpenDue,
+    /// The platform has yet to report the result.
     Opening,
     Open,
+    /// The platform has yet to fetch the request to stop listening.
     CloseDue,
 }
 
 impl Listener {
+    /// Requests the close, unless the platform was never asked to listen.
     pub(super) const fn close(&mut self) {
         *self = match self {
             Self::Closed | Self::OpenDue => Self::Closed,
@@ -88,6 +92,7 @@ impl From<DiskFault> for Fault {
 /// What a disk completion means for the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum DiskCompletion {
+    /// The server does not wait for this request.
     NotMine,
     Fine,
     ReadFailed(DiskFault),
@@ -111,6 +116,7 @@ pub(super) struct Run {
     pub(super) has_lost_standby: bool,
     /// No slot below this one is free.
     pub(super) free_from: usize,
+    /// Failed attempts to listen.
     pub(super) listen_tries: u32,
     #[cfg(feature = "store")]
     pub(super) backend: super::backend::BackendRun,
@@ -211,6 +217,7 @@ impl Run {
 }
 
 impl<S: Service> Parts<'_, S> {
+    /// Passes a completion to the superblock's writer if it is the publisher's, and otherwise to the table.
     pub(super) fn handle_disk(
         &mut self,
         now: Instant,
@@ -265,6 +272,8 @@ impl<S: Service> Parts<'_, S> {
                 None => DiskCompletion::NotMine,
                 Some(CommitProgress::More) => DiskCompletion::Fine,
                 Some(CommitProgress::OneCopyFailed(fault)) => {
+                    // The server continues on the other copy, and rewrites the table some time after the
+                    // failed write can no longer land.
                     let timers = &mut self.run.timers;
                     let quiet_at = now + self.config.write_time_max;
                     timers.set(Timer::TableQuiet, quiet_at);
@@ -286,6 +295,7 @@ impl<S: Service> Parts<'_, S> {
 
     /// Acknowledges the joins and departures in a group commit that has become durable.
     fn committed(&mut self, now: Instant) {
+        // `close_abandoned` visits every connection, so skip it if there is none that it could close.
         let greetings_due = self.slots.iter().any(|conn| conn.role == Role::Authenticated);
         for slot in 0..self.clients.len() {
             let client = &mut self.clients[slot];
@@ -335,6 +345,7 @@ impl<S: Service> Parts<'_, S> {
         let repair = repair | self.delete_duplicates();
         self.run.table = Table::Ready(Committer::new(layout, seq, repair));
 
+        // A fenced predecessor's write may still land on the table that was just read.
         if self.run.timers.is_set(Timer::PredecessorQuiet)
             && let Table::Ready(committer) = &mut self.run.table
         {
@@ -382,6 +393,8 @@ impl<S: Service> Parts<'_, S> {
     /// Starts the timers once the address is published, because only now can clients reconnect.
     pub(super) fn begin_to_serve(&mut self, now: Instant) {
         self.run.recovery.absence_counts_from = now;
+        // Rewrite the table once no former leader's write can land, because one may have changed it since
+        // it was read.
         let expected = self.run.timers.due_at(Timer::PredecessorQuiet).if_ever();
         let predecessors_quiet_at = expected.unwrap_or(now).max(now + self.config.write_time_max);
         self.run.timers.set(Timer::TableRenewal, predecessors_quiet_at);
@@ -406,6 +419,7 @@ impl<S: Service> Parts<'_, S> {
         if self.state == State::Stopping {
             return None;
         }
+        // Loading only reads, so it need not wait for the right to act.
         if let Table::Loading(loader) = &mut self.run.table {
             return loader.poll_disk(now, id, limit);
         }
@@ -425,6 +439,8 @@ impl<S: Service> Parts<'_, S> {
         if self.run.timers.expire(Timer::TableQuiet, now) {
             committer.forget_failed_writes(self.clients);
         }
+        // This changes only between groups. A group that began earlier may be overwritten by the
+        // predecessor.
         if committer.is_idle() && self.run.timers.expire(Timer::PredecessorQuiet, now) {
             committer.predecessor_writes = false;
         }
@@ -433,6 +449,7 @@ impl<S: Service> Parts<'_, S> {
         committer.poll_disk(id, limit, self.clients, &mut buffer[..blocks * BLOCK_BYTES])
     }
 
+    /// See `Server::is_drained`.
     pub(super) fn is_drained(&self) -> bool {
         let waiting = |conn: &super::ConnSlot| matches!(conn.role, Role::Client | Role::Departing);
         self.run.released_all && (!self.run.timers.is_set(Timer::Drain) || !self.slots.iter().any(waiting))

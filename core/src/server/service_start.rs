@@ -13,7 +13,8 @@ use crate::format::wire::RequestId;
 use crate::platform::time::Instant;
 
 impl Run {
-    /// Asks the service first, so that the compiler drops the delay for one that never needs it.
+    /// Whether the service still waits for its start. It asks the service first, so that the compiler
+    /// drops the delay for one that never needs it.
     #[inline(always)]
     pub(super) fn delays(&self, service: &impl Service) -> bool {
         !service.tolerates_late_writes() && self.timers.is_set(Timer::ServiceStart)
@@ -27,6 +28,7 @@ impl ClientSlot {
         self.farewell = RequestId(client.value());
     }
 
+    /// The departed client of which the service has yet to be notified.
     pub(super) fn deferred_departure(&self) -> Option<Rid> {
         match self.state {
             MemberState::Free => Rid::new(self.farewell.0),
@@ -48,6 +50,7 @@ impl<S: Service> Parts<'_, S> {
         }
 
         self.service.started(self.run.ballot);
+        // `free_slot` has skipped the slots with a deferred departure, which become usable below.
         self.run.free_from = 0;
         for slot in 0..self.clients.len() {
             let client = &mut self.clients[slot];
@@ -56,6 +59,7 @@ impl<S: Service> Parts<'_, S> {
                 client.farewell = RequestId(0);
                 self.service.client_gone(rid);
             } else if client.state == MemberState::EvictedVoter && is_durable {
+                // An eviction that is not durable yet is reported when its commit completes.
                 self.notify_client_gone(slot as u32);
             }
         }

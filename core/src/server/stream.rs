@@ -141,7 +141,8 @@ pub struct Timeouts {
 /// The server's end of all streams.
 ///
 /// The server polls the backend, and fetches its frames and transfers, only while the election lets the
-/// leader act. A clean stop waits for the backend's writes (R9).
+/// leader act. A clean stop waits for the backend's writes, because no successor fences a leader that
+/// has stopped cleanly (R9).
 pub trait Backend {
     /// This node was elected, and all former leaders have stopped issuing writes. On a volume with seats,
     /// they may still run.

@@ -53,7 +53,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 impl Timer {
     const COUNT: usize = Self::TableRenewal as usize + 1;
 
-    /// The timers that wake a server in this state.
+    /// The timers that wake a server in this state. The others are checked when it runs anyway.
     const fn waking(state: State) -> &'static [Self] {
         match state {
             State::Starting => &[Self::Quiet, Self::Listen],

@@ -15,6 +15,7 @@ use crate::server::service::{RESPONSE_BYTES_MAX, Reply, Request, Service};
 use crate::server::{Parts, State};
 use crate::session;
 
+/// A message that the server sends unasked. It has no body.
 const fn frame(command: Command) -> Message<'static> {
     Message {
         command,
@@ -47,6 +48,7 @@ impl<S: Service> Parts<'_, S> {
         // Each round either sends a message or takes a connection out of the queue.
         while let Some(slot) = self.conns.first_ready() {
             let sent = self.send_from(now, slot, buffer);
+            // A connection that failed has already moved to the closing queue, and must stay there.
             if self.slots[slot as usize].role == Role::Closing {
                 continue;
             }
@@ -86,6 +88,7 @@ impl<S: Service> Parts<'_, S> {
         encrypted
     }
 
+    /// Runs the key exchange, and writes its reply. A peer with an incompatible protocol is reported.
     fn send_handshake_reply(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let crypto = &mut self.slots[slot as usize].crypto;
         let secret = self.run.publisher.secret();
@@ -103,6 +106,7 @@ impl<S: Service> Parts<'_, S> {
         Some(length)
     }
 
+    /// Encodes the most urgent due message, unencrypted, and clears its flag.
     fn next_message(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let conn = &mut self.slots[slot as usize];
         let due = &mut conn.due;
@@ -117,6 +121,7 @@ impl<S: Service> Parts<'_, S> {
             return response(Command::FAREWELL, Status::Ok, conn.farewell, &[]).encode(buffer);
         }
 
+        // This flag stands for any number of responses, so it stays set until none is left to send.
         if due.responses {
             let sent = self.send_response(slot, buffer);
             if sent.is_some() {
@@ -146,6 +151,7 @@ impl<S: Service> Parts<'_, S> {
     fn send_welcome(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let ping_ms = self.next_ping(slot);
         let conn = &self.slots[slot as usize];
+        // A client that only returns to say farewell has no record.
         let (record, voter) = match conn.client {
             NONE => (None, false),
             client => {
@@ -167,6 +173,7 @@ impl<S: Service> Parts<'_, S> {
         response(Command::GREETING, Status::Ok, RequestId(0), &body).encode(buffer)
     }
 
+    /// Encodes the client's next response: a cached one, or the result of executing a request now.
     fn send_response(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let may_execute = self.state == State::Serving && !self.is_service_delayed();
         let client = match self.slots[slot as usize].client {
@@ -199,6 +206,7 @@ impl<S: Service> Parts<'_, S> {
                     // nothing.
                     (Status::Evicted, 0)
                 };
+                // A retry in this session gets the same response, if it is short enough to cache.
                 client.window.cache_response(id, status, &out[..length]);
                 response(command, status, id, &out[..length]).encode(buffer)
             }
@@ -206,6 +214,7 @@ impl<S: Service> Parts<'_, S> {
     }
 }
 
+/// Passes a request to the service. Returns the status, and the length of the response in `out`.
 fn execute<S: Service>(service: &mut S, request: &Request<'_>, out: &mut [u8]) -> (Status, usize) {
     if request.command < Command::SERVICE {
         return (Status::UnknownCommand, 0);

@@ -67,6 +67,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
+    /// Admits, reconnects or refuses the client that has greeted on this connection.
     fn handle_greeting(&mut self, now: Instant, slot: u32, body: &[u8]) -> Result<(), Violation> {
         let Ok(greeting) = &Greeting::decode(body) else {
             return Err(Violation);
@@ -111,6 +112,8 @@ impl<S: Service> Parts<'_, S> {
 
         let member_state = client.map_or(MemberState::Free, |client| self.clients[client as usize].state);
         let readmits = self.readmits_unknown(now);
+        // A client that names an earlier server and has no record was normally evicted. If its record may
+        // have been lost instead, ignore that server, so that the client counts as new.
         let last_server = greeting
             .server
             .filter(|&server| !readmits || member_state != MemberState::Free || server == self.run.ballot);
@@ -121,6 +124,7 @@ impl<S: Service> Parts<'_, S> {
             (Admission::Admit, _) => self.admit(now, slot, greeting, fingerprint),
             (Admission::Resume, Some(client)) => self.welcome_back(now, slot, client),
             (Admission::Renew, Some(client)) => {
+                // The client comes from another server, so it starts a new session.
                 self.clients[client as usize].window = Window::default();
                 self.clients[client as usize].farewell = RequestId(0);
                 self.welcome_back(now, slot, client);
@@ -131,6 +135,7 @@ impl<S: Service> Parts<'_, S> {
                 self.slots[slot as usize].role = Role::Departing;
                 self.conns.mark(self.slots, slot, |due| due.welcome = true);
             }
+            // Closing the connection makes the client retry. The other two verdicts always have a client.
             (Admission::Later | Admission::Resume | Admission::Renew, _) => return Err(Violation),
         }
         Ok(())
@@ -183,6 +188,7 @@ impl<S: Service> Parts<'_, S> {
         }
 
         let Some(client) = self.free_slot() else {
+            // This greeting is refused in any case, but its retry may then find a slot.
             self.replace_earlier_boots(now);
             if greeting.voter {
                 self.run.refused.note(now, greeting.rid);
@@ -211,7 +217,8 @@ impl<S: Service> Parts<'_, S> {
         self.attach(now, slot, client as u32);
     }
 
-    /// The first free slot. The search resumes where the last one ended.
+    /// The first free slot. The search resumes where the last one ended. It skips a slot that still holds
+    /// a departure for a delayed service.
     pub(super) fn free_slot(&mut self) -> Option<usize> {
         let from = self.run.free_from;
         let free = |slot: &usize| {
@@ -239,6 +246,7 @@ impl<S: Service> Parts<'_, S> {
 
         let client = &mut self.clients[client as usize];
         self.run.recovery.stop_expecting(client);
+        // An arriving client gets its welcome when its record is durable.
         if client.state != MemberState::Arriving {
             self.welcome(slot, true);
         }
@@ -262,11 +270,13 @@ impl<S: Service> Parts<'_, S> {
         self.run.farewells.changed = true;
     }
 
+    /// Queues the welcome. `known` tells the client whether it had a record before this connection.
     pub(crate) fn welcome(&mut self, slot: u32, known: bool) {
         self.slots[slot as usize].known = known;
         self.conns.mark(self.slots, slot, |due| due.welcome = true);
     }
 
+    /// Handles a message on a connection that is attached to a client.
     fn handle_client_message(
         &mut self,
         now: Instant,
@@ -277,6 +287,7 @@ impl<S: Service> Parts<'_, S> {
         conn.last_seen = now;
         let index = conn.client;
         let client = &mut self.clients[index as usize];
+        // From now on, `handle_greeting` refuses this rid to a node that was never welcomed.
         if message.command != Command::GREETING {
             client.contact = Contact::Spoken;
         }
@@ -291,8 +302,10 @@ impl<S: Service> Parts<'_, S> {
             Command::PING => {
                 client.window.release(message.released);
                 if message.answer {
+                    // The client has answered a probe, so it may count towards the quorum again.
                     self.run.farewells.changed = true;
                 } else {
+                    // Only a voter that is not leaving can be a standby, whatever its ping says.
                     let stays = client.is_voter() && client.farewell == RequestId(0);
                     conn.readiness = if stays {
                         Readiness::decode(message.body)
@@ -318,6 +331,7 @@ impl<S: Service> Parts<'_, S> {
         }
         client.window.release(message.released);
 
+        // A farewell is only noted here. `process_farewells` decides when the client may leave.
         if message.command == Command::FAREWELL {
             if client.window.admits(message.id).map_err(|_| Violation)? {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
@@ -333,6 +347,7 @@ impl<S: Service> Parts<'_, S> {
             return Ok(());
         }
 
+        // Any other request waits in the client's window, and is executed when its response can be sent.
         let arrival = client
             .window
             .arrive(message.id, message.command, message.body)

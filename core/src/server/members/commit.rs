@@ -51,7 +51,9 @@ struct BlockRun {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Issued {
     id: IoId,
+    /// The first block on the device, for error reports.
     at: BlockNo,
+    /// The logical blocks that the request covers. A flush covers all.
     blocks: Range<u32>,
 }
 
@@ -172,6 +174,8 @@ impl Committer {
             if let Some(run) = self.next_run(pass, next, buffer.len() / BLOCK_BYTES, clients) {
                 return Some(self.write(id, limit, run, clients, buffer));
             }
+            // This pass has no block left. Its copies must be durable before the other ones are
+            // overwritten.
             self.step = Step::Flushing { pass };
         }
 
@@ -197,7 +201,8 @@ impl Committer {
                     continue;
                 }
 
-                // Writes may still land on both copies, and would undo the change.
+                // Postpone the block while late writes may land on both copies, and undo the change. They
+                // are two failed writes of this server, or one of them and a fenced predecessor's.
                 let is_overwritten = (changes || marks.in_doubt) && marks.may_land_late == [true; 2];
                 if is_overwritten || (marks.in_doubt && self.predecessor_writes) {
                     self.waiting = true;
@@ -230,6 +235,7 @@ impl Committer {
     ) -> Option<BlockRun> {
         let mut copy_of = |block: u32| {
             let marks = self.layout.first_slot(clients, block).block;
+            // Pass 0 writes the block's older copy, and pass 1 the other.
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
             (marks.in_this_group && !matches!(marks.after_failure, Some(OtherCopy::Skipped))).then_some(copy)
         };
@@ -242,6 +248,7 @@ impl Committer {
         Some(BlockRun { first, count, copy })
     }
 
+    /// Encodes the blocks from the slots' current records, and returns the request that writes them.
     fn write(
         &mut self,
         id: IoId,
@@ -290,6 +297,7 @@ impl Committer {
                 next: issued.blocks.end,
             },
             Step::Flushing { pass: 0 } => {
+                // Pass 1 may include later changes, so its copies need a sequence number of their own.
                 self.seq = self.seq.saturating_add(1);
                 Step::Writing { pass: 1, next: 0 }
             }
@@ -322,6 +330,7 @@ impl Committer {
         };
 
         let next = issued.blocks.end;
+        // The error does not say which block is bad, so later writes take these blocks one at a time.
         if issued.blocks.len() > 1 {
             self.single_before = next;
         }
@@ -329,6 +338,7 @@ impl Committer {
         for block in issued.blocks.clone() {
             let slots = self.layout.slots(clients, block);
             let changes = slots.iter().any(|client| client.in_this_group) || slots[0].block.in_doubt;
+            // Move the block's changes to the next group too, so that this group does not acknowledge them.
             if self.predecessor_writes {
                 for client in &mut *slots {
                     client.in_next_group |= client.in_this_group;
@@ -341,6 +351,7 @@ impl Committer {
 
             let marks = &mut slots[0].block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass);
+            // The failed copy now counts as the older one. After a failure in pass 0, it already does.
             marks.second_first ^= pass == 1;
             // A block must not rely on a copy on which a failed write may still land.
             let other_too = marks.after_failure.is_some() || marks.may_land_late[1 - copy];
@@ -374,6 +385,7 @@ impl Committer {
         self.step = Step::Idle;
         for block in 0..self.layout.blocks() {
             let marks = &mut self.layout.first_slot(clients, block).block;
+            // A block stays in doubt only while it still waits for its rewrite.
             marks.in_doubt &= marks.in_next_group;
             marks.in_this_group = false;
             marks.after_failure = None;

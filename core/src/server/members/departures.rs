@@ -200,6 +200,7 @@ impl<S: Service> Parts<'_, S> {
         if record.voter {
             record.evicted = true;
             self.clients[slot as usize].state = MemberState::EvictedVoter;
+            // Drop a pending farewell, so that the client counts as evicted and not as leaving.
             self.clients[slot as usize].farewell = RequestId(0);
             self.run.recovery.stop_expecting(&mut self.clients[slot as usize]);
             self.run.mark_dirty(slot, self.clients);
@@ -237,8 +238,11 @@ impl<S: Service> Parts<'_, S> {
             _ => None,
         };
 
+        // The index finds the entry by the record's rid, so this precedes `clear`.
         index::remove(self.clients, slot);
         self.clients[slot as usize].clear();
+        // The service has not started yet, so the free slot remembers the departure for it. The backend is
+        // not delayed, and is notified now.
         if let Some(rid) = deferred {
             self.clients[slot as usize].defer_departure(rid);
             #[cfg(feature = "store")]
@@ -247,6 +251,7 @@ impl<S: Service> Parts<'_, S> {
         self.run.free_from = self.run.free_from.min(slot as usize);
         self.run.voter_slots.retain(|&voter| voter != slot);
 
+        // The connection outlives the record, so that the client can fetch the response to its farewell.
         if conn == NONE {
             return;
         }
@@ -263,6 +268,7 @@ impl<S: Service> Parts<'_, S> {
     /// Releases all clients with an older barrier, now that the new one is in the superblock.
     pub(crate) fn barrier_raised(&mut self, now: Instant) {
         self.run.released_all = true;
+        // The server stays for this long, so that the released clients can fetch their responses.
         self.run.timers.set(Timer::Drain, now + DRAIN_TIME);
         self.run.farewells.changed = true;
 

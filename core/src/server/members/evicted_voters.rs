@@ -32,6 +32,7 @@ impl<S: Service> Parts<'_, S> {
     ) {
         let is_small_and_full = addr.is_some() && self.clients.len() < VOTERS_MAX;
         let is_gone = |evicted: &ClientRecord| {
+            // A host id of 0 identifies no host, so the boot ids then prove nothing.
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);
             is_small_and_full
                 || (evicted.host == host && (has_rebooted || (addr.is_some() && evicted.addr == *addr)))
@@ -42,6 +43,7 @@ impl<S: Service> Parts<'_, S> {
             client.state == MemberState::EvictedVoter && client.record.as_ref().is_some_and(is_gone)
         });
         if let Some(slot) = gone {
+            // The slot is freed at once, without waiting for the commit, so that the newcomer can take it.
             self.run.mark_dirty(slot, self.clients);
             self.depart(now, slot);
         }
@@ -49,6 +51,7 @@ impl<S: Service> Parts<'_, S> {
 
     /// Frees records in a full table. A voter that rebooted and rejoined before its eviction has two.
     pub(crate) fn replace_earlier_boots(&mut self, now: Instant) {
+        // Each replacement shortens `voter_slots`, so a later index may be out of range.
         for at in 0..self.run.voter_slots.len() {
             let client = self
                 .run
@@ -96,6 +99,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(parts) = &mut self.serving_parts() else {
             return;
         };
+        // Silence proves nothing for a time in which no client could reach this server.
         if parts.run.recovery.absence_counts_from > since {
             return;
         }

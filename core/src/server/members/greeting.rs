@@ -34,8 +34,11 @@ pub(crate) fn decide(
         Some(server) if server != this => Admission::Renew,
         _ => Admission::Resume,
     };
+    // The third part says whether a server has ever accepted the client. If one has, a missing record means
+    // that the client was evicted.
     match (state, farewell, last_server.is_some()) {
         (MemberState::Arriving | MemberState::Mounted, _, _) => known,
+        // Such a client may reconnect only to finish its farewell.
         (MemberState::EvictedVoter | MemberState::Leaving, true, _) => known,
         (MemberState::Free, true, _) => Admission::Forgotten,
         (MemberState::Free, false, false) => Admission::Admit,

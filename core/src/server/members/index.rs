@@ -49,6 +49,7 @@ pub(crate) fn remove(clients: &mut [ClientSlot], slot: u32) {
         return;
     };
 
+    // A chain is singly linked, so find the link that points to this slot: the bucket's, or a client's.
     let next = core::mem::replace(&mut clients[slot as usize].links.next, NONE);
     let mut at = clients[bucket].links.bucket;
     if at == slot {

@@ -52,13 +52,17 @@ pub(crate) struct Loader {
     count: u32,
     /// Both copies of the current chunk are read in parallel.
     copies: [ChunkRead; 2],
+    /// Failed reads since the last copy that was loaded.
     tries: u32,
     /// The earliest time of the next request, after a read has failed.
     wait_until: Option<Instant>,
     /// Blocks before this one are read one at a time, because their chunk had a medium error.
     single_before: u32,
+    /// The highest sequence number so far.
     seq_max: u64,
+    /// The copies of some block disagree.
     repair: bool,
+    /// The first block without a usable copy.
     lost: Option<BlockNo>,
 }
 
@@ -135,12 +139,15 @@ impl Loader {
             DiskOutcome::Read(bytes) if bytes.len() == self.count as usize * BLOCK_BYTES => {
                 self.load_chunk(copy, Some(bytes), transfer_blocks, clients)
             }
+            // The error does not say which block is bad, so read the chunk again block by block.
             DiskOutcome::Failed(DiskError::Medium) if self.count > 1 => {
                 self.single_before = self.first + self.count;
                 self.begin_chunk(transfer_blocks);
                 LoadProgress::More
             }
+            // This copy of the block is unreadable, and counts as invalid.
             DiskOutcome::Failed(DiskError::Medium) => self.load_chunk(copy, None, transfer_blocks, clients),
+            // Any other error says nothing about the block. Its copy may be the newer one, so retry.
             DiskOutcome::Failed(error) => self.retry(now, copy, error),
             DiskOutcome::Read(_) | DiskOutcome::Done => self.retry(now, copy, DiskError::Failed),
         })
@@ -171,6 +178,8 @@ impl Loader {
         self.tries = 0;
         self.copies[copy] = ChunkRead::Done;
 
+        // There is no buffer for a chunk. So the first copy to arrive goes straight into the slots, and the
+        // second is compared with them.
         let has_both_copies = self.copies == [ChunkRead::Done; 2];
         for index in 0..self.count {
             let block = bytes.map_or(&[][..], |bytes| {
@@ -222,6 +231,7 @@ impl Loader {
                 clients.all(|(index, client)| client.record == self.record(&found, index))
             });
 
+        // Equal ranks without agreement: neither copy is valid, or nothing says which one is right.
         if later > earlier {
             self.fill(block, found.as_ref(), clients);
         } else if later == earlier && !agree {
@@ -229,6 +239,7 @@ impl Loader {
             self.lost.get_or_insert(self.layout.at(block, 0));
         }
 
+        // The next commit overwrites the older copy first, so that a torn write spares the newer one.
         let first_is_newer = if copy == 1 {
             earlier > later
         } else {
@@ -266,6 +277,8 @@ impl Loader {
         record
     }
 
+    /// Resets a block's slots to the records of this copy, or empties them. Every mounted client is then
+    /// expected to reconnect.
     fn fill(&self, block: u32, found: Option<&TableBlock<'_>>, clients: &mut [ClientSlot]) {
         for (index, client) in self.layout.slots(clients, block).iter_mut().enumerate() {
             let record = found.and_then(|found| self.record(found, index));

@@ -22,10 +22,12 @@ impl RefusedVoters {
     pub(super) fn note(&mut self, now: Instant, rid: Rid) {
         self.forget(rid);
         if let Some(free) = self.0.iter_mut().find(|(_, back_by)| *back_by <= now) {
+            // Allow for two of the longest pauses between attempts, and for the time to join.
             *free = (Some(rid), now + RECONNECT_WAIT_MAX.times(2) + VOTER_JOIN_TIME);
         }
     }
 
+    /// Lets this voter's entry expire at once.
     pub(super) fn forget(&mut self, rid: Rid) {
         for (voter, back_by) in &mut self.0 {
             if *voter == Some(rid) {
@@ -61,7 +63,9 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Counts the other voters that were active at `since` or later, by the readiness that they last
     /// reported. Those without a voter slot count too, because they take part in the next election.
     pub(crate) fn count_standbys(&mut self, since: Instant, needed: u16) -> Spares {
+        // One count for each `Readiness`, in the order of its variants.
         let mut counts = [0_u16; 5];
+
         // The last connection is the local one. Non-voters are always `Unfit`.
         if let Some((_, others)) = self.parts().and_then(|parts| parts.slots.split_last()) {
             for conn in others {

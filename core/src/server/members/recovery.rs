@@ -8,7 +8,7 @@ use crate::server::memory::{ClientSlot, Contact};
 /// The wait for the clients of the previous server.
 #[derive(Clone, Debug)]
 pub(crate) struct Recovery {
-    /// The number of slots that are marked as `expected`.
+    /// The number of slots that are marked as [`Contact::Expected`].
     expected: u32,
     /// The end of the recovery has been reported to the platform.
     pub(crate) reported: bool,
@@ -75,6 +75,7 @@ impl ClientCounts {
         if falls {
             self.decayed_at = now;
         }
+        // Each decay takes off a 64th, and at least one, so that a small peak decays too.
         let fall = if falls { self.recent_peak / 64 + 1 } else { 0 };
         self.current = mounted;
         self.recent_peak = mounted.max(self.recent_peak.saturating_sub(fall));

@@ -24,6 +24,7 @@ impl<M: crate::server::Memory, S: Service> crate::server::Server<M, S> {
         let parts = self.parts()?;
         let (id, conn) = parts.conns.peek_closing(parts.slots)?;
         let timeout = match conn.ping_ms {
+            // The peer was never given a ping interval.
             0 => GREETING_TIMEOUT,
             ping_ms => ping_times::idle_timeout(parts.config.silence_max, ping_ms),
         };
@@ -48,6 +49,7 @@ impl<S: Service> Parts<'_, S> {
         self.run.recovery.absence_counts_from + self.reconnect_timeout()
     }
 
+    /// How long a client may stay disconnected. It grows with the size of the cluster.
     fn reconnect_timeout(&self) -> Duration {
         ping_times::return_time(self.config.recovery_time, self.run.client_counts.recent_peak)
     }
@@ -70,6 +72,8 @@ impl<S: Service> Parts<'_, S> {
         ping_ms
     }
 
+    /// Sets the time of the next scan. It is brought forward to the end of the client recovery, so that the
+    /// missing clients are evicted on time.
     pub(crate) fn schedule_scan(&mut self, now: Instant) {
         let mut next = now + self.scan_interval();
         let end = self.recovery_end();
@@ -89,6 +93,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
+    /// Runs the timeout scan. Whatever changes the client table needs `may_act`.
     pub(crate) fn scan_if_due(&mut self, now: Instant, may_act: bool) {
         let due_at = self.run.timers.due_at(Timer::TimeoutScan);
         if now < due_at {
@@ -104,6 +109,8 @@ impl<S: Service> Parts<'_, S> {
 
         self.update_client_counts(now);
         self.schedule_scan(now);
+
+        // Every peer looks silent after such a stall, so this scan judges none.
         if overslept {
             return;
         }
@@ -125,6 +132,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
+    /// Rewrites the whole table, once a failed write or a predecessor's write can no longer land on it.
     fn renew_table_if_due(&mut self, now: Instant) {
         if self.run.timers.expire(Timer::TableRenewal, now)
             && let Table::Ready(committer) = &mut self.run.table
@@ -138,6 +146,7 @@ impl<S: Service> Parts<'_, S> {
         client.is_some_and(|client| client.state == MemberState::Arriving)
     }
 
+    /// Closes the authenticated connections that have been silent for too long.
     fn close_timed_out(&mut self, now: Instant) {
         for slot in 0..self.slots.len() {
             let conn = &self.slots[slot];
@@ -188,11 +197,14 @@ impl<S: Service> Parts<'_, S> {
             }
 
             let since = client.disconnected_at.max(self.run.recovery.absence_counts_from);
+            // The shorter limit applies only to a client that was connected since absence began to count.
+            // Any other may not have had the chance to reconnect.
             let lost_here = client.disconnected_at >= self.run.recovery.absence_counts_from;
             let timeout = if lost_here { absence_max } else { reconnect_timeout };
             if now.since(since) < timeout {
                 continue;
             }
+            // Every eviction is reported, so it waits until its event fits.
             if self.events.len() + EVENTS_RESERVED >= EVENTS_MAX {
                 return false;
             }

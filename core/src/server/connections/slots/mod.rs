@@ -97,6 +97,7 @@ impl Conns {
 
         assert!(u32::try_from(slots.len()).is_ok_and(|slots| slots < NONE));
         slots.fill_with(ConnSlot::default);
+        // The last slot stays out of the free list, because only `open_local` may take it.
         for slot in 0..slots.len().saturating_sub(1) {
             conns.push(slots, slot as u32, Queue::Free);
         }
@@ -173,6 +174,8 @@ impl Conns {
         self.add_unauthenticated(slots, slot);
         self.mark(slots, slot, |due| due.challenge = true);
 
+        // This connection took the last free slot. Make room now, because closing a connection frees its
+        // slot only later.
         if self.free.head == NONE {
             self.congested = true;
             if !self.will_free_a_slot(slots) {
@@ -185,12 +188,14 @@ impl Conns {
     /// Whether a new connection replaces the oldest unauthenticated one. On a full volume the limit
     /// is one lower, because the new connection needs a slot while the old one is being closed.
     fn at_unauthenticated_limit(&self) -> bool {
+        // Head and tail are equal if at most one slot is free.
         let spare = u32::from(self.free.head == self.free.tail);
         self.unauthenticated_count >= self.unauthenticated_max.saturating_sub(spare).max(1)
     }
 
     /// Whether a remote connection is being closed. The local one has the last slot, which is reserved.
     fn will_free_a_slot(&self, slots: &[ConnSlot]) -> bool {
+        // There is only one local connection. So if the queue has a remote one, one of its ends is remote.
         let lower = self.closing.head.min(self.closing.tail);
         (lower as usize) < slots.len().saturating_sub(1)
     }
@@ -268,6 +273,7 @@ impl Conns {
         Some(slot)
     }
 
+    /// Resets a free slot for a new connection.
     fn begin(&mut self, now: Instant, slots: &mut [ConnSlot], slot: u32) {
         self.unlink(slots, slot);
         slots[slot as usize] = ConnSlot {
@@ -361,6 +367,7 @@ impl Conns {
         }
     }
 
+    /// Appends a connection to the send queue that suits its due messages.
     fn enqueue(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &slots[slot as usize];
         let queue = match (conn.role, conn.due) {
@@ -384,6 +391,7 @@ impl Conns {
 
     /// Dequeues a connection after one message, and appends it again if it has `more`.
     pub(crate) fn rotate(&mut self, slots: &mut [ConnSlot], slot: u32, more: bool) {
+        // The next turn goes to the kind of connection that did not have this one: see `first_ready`.
         let queue = slots[slot as usize].queue;
         self.new_conn_next = queue == Queue::Established;
         if queue != Queue::Established {
