@@ -57,6 +57,7 @@ impl SharedDiskCheck {
         (self.is_shared.replace(true) == Some(false)).then_some(Event::DiskShared)
     }
 
+    /// The block of the next read. The search alternates between the two copies of each table block.
     const fn block(&self, state: &SuperBlock) -> BlockNo {
         let skipped = self.next % 2 * state.geometry.clients_blocks;
         BlockNo(state.geometry.clients.0 + (skipped + self.next / 2) as u64)
@@ -109,6 +110,7 @@ impl SharedDiskCheck {
 
         let bytes = match outcome {
             DiskOutcome::Read(bytes) => bytes,
+            // An unreadable block counts as invalid. Any other error restarts the search after a pause.
             DiskOutcome::Failed(DiskError::Medium) => &[],
             DiskOutcome::Failed(_) | DiskOutcome::Done => {
                 self.search_at = again;
