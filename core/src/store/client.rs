@@ -65,10 +65,13 @@ pub struct Client<A, const LANES: usize> {
     has_greeted: bool,
     /// The next frame announces that the application accepts long keys.
     announces_long_keys: bool,
+    /// The same for bare items.
     announces_bare_items: bool,
+    /// See `renewing_sessions`.
     renews_sessions: bool,
     /// A session was opened, so saved results under this node's ID may be its own.
     had_session: bool,
+    /// The store has saved results under this node's ID that an earlier node left.
     has_reused_rid: bool,
 }
 
@@ -237,6 +240,8 @@ impl LaneState {
         cancel_due: false,
     };
 
+    /// The lane's next frame: a cancellation, a part of the request, or a change of the pause, in that
+    /// order.
     fn next_frame<'a>(
         &mut self,
         session: Session,
@@ -313,6 +318,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         }
 
         while self.due != 0 {
+            // The first due lane from `next` on, wrapping around.
             let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
                 self.announces_long_keys = self.application.takes_long_keys();
@@ -413,6 +419,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             ServerFrame::Failed { ticket, failure } if open_ticket == Some(ticket) => {
                 self.end(lane, Err(failure));
             }
+            // The frame belongs to a request that has ended or was cancelled.
             ServerFrame::Pieces { .. } | ServerFrame::Failed { .. } => {}
         }
         Ok(())

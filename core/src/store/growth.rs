@@ -164,6 +164,7 @@ impl<M: StoreMemory> Store<M> {
         growth.due_at = None;
 
         let Lifecycle::Running(run) = &mut self.lifecycle else {
+            // Only a first attempt to open the store continues the growth. Anything else abandons it.
             if !matches!(&self.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry()) {
                 growth.needs_restart |= growth.pauses();
                 growth.step = Step::Idle;
@@ -292,6 +293,7 @@ impl<M: StoreMemory> Store<M> {
                 }));
             }
         } else if let Some((copy, action)) = growth.label {
+            // Each label copy is read, and rewritten only if it differs from what it should hold.
             let mut expected: Block = [0; _];
             run.context()
                 .label_transfer(copy, action, growth.site.blocks, &mut expected);

@@ -75,6 +75,8 @@ impl KeyChange {
         let (new, value) = next_version(&old, stamp, mutation);
         let attachment = |lease: LeaseId, key: &[u8]| Table::Attached.key(&[&lease.0.to_be_bytes(), key]);
 
+        // The last step changed a long key's row, so its branches follow. `next` has already moved on, and
+        // each arm handles the row before it.
         if SERVES_LARGE && let Some(level) = self.branches.checked_sub(1) {
             match self.next {
                 NextRow::History => data.link(&attachment(new.lease, &[]), key, level)?,
@@ -282,6 +284,7 @@ impl Applier {
             }
             (Parsed::Extension(Extension::Guard(is_guarded)), _) => {
                 data.counters.is_guarded = is_guarded;
+                // The value is one byte while the guard is set, and otherwise empty.
                 self.set_private(data, GUARD_SLOT, &[1][..is_guarded.into()], header.index)?
             }
             _ => Stage::Result,

@@ -47,6 +47,7 @@ impl Comparer {
             (Self::Value { value, chunk }, Field::Value(operand)) => {
                 let part = operand.chunks(CHUNK_BYTES).nth(chunk.into()).unwrap_or_default();
                 let order = data.chunk(value, chunk, |stored| stored.cmp(part))?;
+                // The first chunk that differs decides. If none does, the lengths decide.
                 if order.is_eq() && chunk + 1 < rows::chunks(value.bytes) {
                     *self = Self::Value {
                         value,

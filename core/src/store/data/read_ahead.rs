@@ -92,6 +92,8 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         Some(())
     }
 
+    /// Scans the cached keys, and stops at each one that needs further pages: a long value, or a version
+    /// that is too new for the snapshot.
     fn prefetch_keys(
         &mut self,
         range: &Range<'_>,
@@ -134,6 +136,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         None
     }
 
+    /// Follows a key's history back from the change at `stamp`, to the version that the snapshot shows.
     fn prefetch_old_version(
         &mut self,
         range: &Range<'_>,
@@ -159,6 +162,7 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
     /// Prefetches the long values that a watch will report after the change at the cursor.
     fn prefetch_changes(&mut self, watch: &Watch<'_>, cursor: &mut RowKey) -> Option<()> {
         Table::History.within(cursor)?;
+        // Appending a zero gives the first position after the current change.
         cursor.push(0).ok()?;
         loop {
             self.step()?;

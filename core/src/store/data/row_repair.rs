@@ -66,20 +66,24 @@ pub enum Mended {
 /// many values as fit in the caller's buffer.
 pub type Candidate = (LongValue, bool);
 
+/// The next step. The first phase visits every row, and returns to `Next` after each. The second removes
+/// orphaned chunks, and repeats `Gather`, `FindOwners` and `Purge` for each batch of candidates.
 #[derive(Clone, Copy, Debug)]
 enum Task {
     /// Validates the next row.
     Next,
     /// Removes the row at the cursor.
     Remove,
-    /// Checks that a private value has all its parts.
+    /// Checks that a private value has all its parts. Each must be from the log record `record`, and
+    /// `missing` bytes are still to be found.
     Private {
         slot: u8,
         record: u64,
         missing: usize,
     },
+    /// Removes the parts of the incomplete private value in this slot.
     RemovePrivate(u8),
-    /// Checks that the key at the cursor has all chunks below this index.
+    /// Checks that the key at the cursor has all chunks below this index, and then turns to its lease.
     Chunks(LongValue, u16, LeaseId),
     /// Restores the row that lists the cursor's key under its lease.
     Attach(LeaseId),
@@ -101,9 +105,13 @@ enum Task {
 #[derive(Clone, Debug)]
 pub struct Mender {
     task: Task,
+    /// The number of entries in use in the caller's scratch space.
     candidates: usize,
+    /// The size of the history rows that were visited so far.
     history_bytes: u64,
+    /// The lease clock, from which restored leases count.
     clock: u64,
+    /// The row being checked, or the position from which the next one is searched.
     cursor: RowKey,
 }
 
@@ -138,6 +146,7 @@ fn put_if_missing<R: Rows>(rows: &mut R, key: &[u8], value: &[u8]) -> Result<(),
 
 /// Removes one part of the long or private value that begins at this row. Returns whether it had one.
 fn remove_part<R: Rows>(rows: &mut R, first: &[u8]) -> Result<bool, R::Error> {
+    // The parts of a value differ only in the index at the end of their row keys.
     match find(rows, first, |_| ())? {
         Some((key, ())) if key.starts_with(&first[..first.len() - size_of::<u16>()]) => {
             rows.set(&key, None).map(|()| true)
@@ -185,8 +194,11 @@ impl Mender {
                 result = Mended::LostPrivate(slot);
                 Task::RemovePrivate(slot)
             }),
+            // The guard removes one part, so the task repeats until none is left.
             Task::RemovePrivate(slot) if remove_part(rows, &PrivatePart::key(slot, 0))? => self.task,
             Task::RemovePrivate(_) => Task::Next,
+            // The value is complete. A key with a lease also needs its attachment and the lease's row, but
+            // a long key's attachment is left to the offline tool.
             Task::Chunks(_, 0, LeaseId::NONE) => self.advance(Task::Next),
             Task::Chunks(_, 0, lease) if Tail::of(&self.cursor).is_some() => Task::FindLease(lease),
             Task::Chunks(_, 0, lease) => Task::Attach(lease),
@@ -242,12 +254,16 @@ impl Mender {
         Ok(result)
     }
 
+    /// Moves the cursor past its row, and returns the next task.
     fn advance(&mut self, then: Task) -> Task {
         skip_row(&mut self.cursor);
         then
     }
 
+    /// Moves the cursor to the next row, and chooses its check. After the last row, the second phase
+    /// begins.
     fn validate_next<R: Rows>(&mut self, rows: &mut R) -> Result<Task, R::Error> {
+        // Each row yields the check that it needs, if any, and its share of the history's size.
         let found = find(rows, &self.cursor, |row| match row {
             Row::Key(item, name, chunks) => (Some(Task::Chunks(name, chunks, item.lease)), 0),
             Row::Private(
@@ -295,6 +311,7 @@ impl Mender {
             Row::Private(found_in, _, part) if found_in == slot => Some((part.record, part.bytes.len())),
             _ => None,
         })?;
+        // The slot has no further part, so the value is complete only if no bytes are missing.
         let Some((key, Some((found_in, bytes)))) = found else {
             return Ok((missing == 0).then_some(Task::Next));
         };
@@ -313,6 +330,7 @@ impl Mender {
         }))
     }
 
+    /// Adds the next chunked value to the batch. If there is none or the batch is full, ends the batch.
     fn gather<R: Rows>(&mut self, rows: &mut R, scratch: &mut [Candidate]) -> Result<Task, R::Error> {
         let found = find(rows, &self.cursor, |row| match row {
             Row::Chunk(name, _) => Some(name),
@@ -321,6 +339,7 @@ impl Mender {
         if let (Some((_, Some(name))), Some(free)) = (found, scratch.get_mut(self.candidates)) {
             *free = (name, false);
             self.candidates += 1;
+            // Skip the other chunks of this value.
             self.cursor = name.chunk(u16::MAX);
             return Ok(self.advance(Task::Gather));
         }
@@ -338,6 +357,8 @@ impl Mender {
         })
     }
 
+    /// Visits one row, and marks the candidate that it refers to. The candidates were gathered in row
+    /// order, so they are sorted.
     fn find_owner<R: Rows>(&mut self, rows: &mut R, candidates: &mut [Candidate]) -> Result<Task, R::Error> {
         let found = find(rows, &self.cursor, |row| {
             // A history row owns the chunks of the value that it replaced.
@@ -351,6 +372,7 @@ impl Mender {
             return Ok(Task::Purge(0));
         };
 
+        // Chunks own nothing, so jump over their table.
         self.cursor = match Table::Chunks.within(&key) {
             Some(_) => Table::History.key(&[]),
             None => key,
@@ -358,6 +380,7 @@ impl Mender {
         Ok(self.advance(Task::FindOwners))
     }
 
+    /// Removes one chunk of an orphaned candidate, or moves on. The next batch starts after the last one.
     fn purge<R: Rows>(
         &mut self,
         rows: &mut R,

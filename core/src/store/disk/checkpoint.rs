@@ -167,6 +167,7 @@ impl Disk<'_> {
             "the previous checkpoint has settled (S4)"
         );
 
+        // Forget a corrupt page that is no longer allocated.
         if !self.tree.space.is_taken(self.checkpoint.corrupt_page) && !self.checkpoint.is_under_repair() {
             self.checkpoint.corrupt_page = 0;
         }

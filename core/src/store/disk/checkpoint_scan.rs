@@ -20,10 +20,12 @@ use crate::store::rules::{FoundRoots, Generation, RootName, SLOTS, TURNS};
 /// Reads both copies of every checkpoint record.
 #[derive(Clone, Debug)]
 pub(super) struct CheckpointScan {
+    /// The next block to read.
     next: u64,
     pub(super) newest: Option<Root>,
-    /// The number of valid copies of `newest`, and the next newest record.
+    /// The number of valid copies of `newest`.
     copies: u64,
+    /// The second newest valid record.
     previous: Option<RootName>,
     /// For each slot, the copies that the device cannot read.
     unreadable: [u8; CHECKPOINT_SLOTS as usize],
@@ -40,6 +42,7 @@ impl CheckpointScan {
 
     /// The first block and the length of the next read. Its length is 0 at the end.
     pub(super) const fn next_read(&self, context: &Context) -> (u64, u64) {
+        // There are two areas: the records before the maps, and any second copies among the lowest pages.
         let end = if self.next < MAPS {
             MAPS
         } else {
@@ -65,6 +68,7 @@ impl CheckpointScan {
 
     /// Ranks a valid copy against the two newest records so far.
     fn count(&mut self, context: &Context, checkpoint: &Root) {
+        // Whichever of this record and `newest` is older becomes a candidate for `previous`.
         let older = match &self.newest {
             Some(newest) if newest.name == checkpoint.name => return self.copies += 1,
             Some(newest) if !context.rules.is_newer(checkpoint.name, newest.name) => Some(checkpoint.name),
@@ -107,6 +111,7 @@ pub struct LostRoot {
     pub content: Option<Root>,
 }
 
+/// The stages of a [`LossScan`], in order. The last two run only if the maps show a successor.
 #[derive(Clone, Debug)]
 #[repr(u8)]
 enum Stage {
@@ -129,6 +134,7 @@ pub(super) struct LossScan {
     stage: Stage,
     /// Per block set, the generation that started the checkpoint following the newest valid one.
     successors: [Option<Generation>; TURNS as usize],
+    /// For each slot, the copies of its checkpoint record that the device cannot read.
     unreadable: [u8; CHECKPOINT_SLOTS as usize],
     /// Another record shares the newest one's sequence number, so a successor may have copied that record's
     /// log instead. The number of copied blocks is then unknown, and its ring proves nothing.
@@ -162,7 +168,7 @@ impl LossScan {
         }
     }
 
-    /// Handles the next block. Returns the result once it is known.
+    /// Handles the next block. Returns the result once it is known: `Ok` if no record was lost.
     pub(super) fn handle_block(
         &mut self,
         context: &Context,
@@ -170,6 +176,7 @@ impl LossScan {
         at: u64,
         bytes: &[u8],
     ) -> Option<Result<(), LostRoot>> {
+        // A read may include blocks that the scan does not need.
         if at != self.next_read(context).0 {
             return None;
         }
@@ -183,6 +190,7 @@ impl LossScan {
                 }
 
                 self.stage = match slot + 1 {
+                    // No later generation has begun a checkpoint, so there is no ring to examine.
                     CHECKPOINT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),
                     CHECKPOINT_SLOTS => Stage::Log(LogScan::new(newest)),
                     slot => Stage::Map(slot),
@@ -209,6 +217,9 @@ impl LossScan {
                 let is_own =
                     |block: &&LogBlock| block.has_checkpoint != 0 || context.layout.format < Format::Three;
                 let block = context.headers.read_log(bytes, at).filter(is_own);
+
+                // The map names the successor. If that was unreadable, take the generation from the block
+                // itself, provided that it is later than the newest record's.
                 let later = block.map(|block| block.name().generation);
                 let later = later.filter(|later| later.number > newest.name.generation.number);
                 let known = self.successors[block_set as usize].filter(|&successor| successor != UNKNOWN);
@@ -237,6 +248,7 @@ impl LossScan {
                     };
                 }
 
+                // This copy proves nothing, so try the block's next one.
                 let copy = copy + 1;
                 self.stage = Stage::Ring {
                     block_set,
@@ -271,6 +283,7 @@ impl LossScan {
             self.successors[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
 
+        // A slot without a readable copy counts as lost, if it may hold a newer record.
         let may_have_checkpoint = is_successor_slot
             // A newer map may have a record too. Copies that lie far apart rarely both fail permanently, so
             // stop and retry, instead of falling back to an older checkpoint.
@@ -279,7 +292,9 @@ impl LossScan {
             return Some(slot);
         }
 
+        // The remaining tests concern only the maps of successors.
         let map = map.filter(|map| map.generation.number > newest.generation.number)?;
+
         // A map is written before its record. So a first checkpoint's map alone proves no loss: its leader
         // may have crashed between the two. The ring decides.
         if map.seq == newest.seq + 1 && !self.has_duplicate_seq {

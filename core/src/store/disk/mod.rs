@@ -269,6 +269,7 @@ impl Disk<'_> {
             return None;
         };
 
+        // The reads return here. For a write, find the block that an error would name.
         let at = match purpose {
             Tag::LeadershipCheck => {
                 return match &self.context.seat {
@@ -328,6 +329,8 @@ impl Disk<'_> {
     fn pages_read(&mut self, now: Instant, mut tag: u8, outcome: DiskOutcome<'_>) {
         let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
         let DiskOutcome::Read(bytes) = outcome else {
+            // A follower is a further read of the cache that was merged into this transfer. Only a read of
+            // a single page counts against that page.
             let mut follower = self.tree.cache.take_follower(tag);
             if follower.is_none() && self.has_failed_often(tag, outcome) {
                 self.reads.has_failed = true;
@@ -408,6 +411,7 @@ impl Disk<'_> {
             .suspect_reads
             .filter(|&(_, check)| self.reads.checks.confirms(check))?;
         let tag = reads.trailing_zeros() as u8;
+        // Clear the lowest bit, which is that of `tag`.
         let others = reads & (reads - 1);
         self.reads.suspect_reads = (others != 0).then_some((others, check));
 

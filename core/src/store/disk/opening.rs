@@ -85,6 +85,7 @@ impl Opening {
             return Some(self.headers.block(seat_epoch_block(block_set as u64, 0)));
         }
 
+        // The last label copy counts only if an epoch record shows that the volume has a store.
         let missing = if self.layout.is_none() {
             let mut labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
             labels.find(|&at| self.is_unreadable(at))

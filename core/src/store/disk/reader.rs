@@ -5,6 +5,9 @@
 //! Callers halt the store or discard data over a bad block, so a passing outage must not look like one.
 //! After each failed attempt on a block, the reader therefore waits until the device has responded to the
 //! read of a *control* block. Only then does it try again.
+//!
+//! The caller keeps the position. It repeats `read` for the blocks that it still needs, and passes each
+//! completion to `blocks`. If it finds a block invalid, `rereads` says whether to try that block again.
 
 use super::Tag;
 use super::layout::LAST_LABEL;
@@ -40,6 +43,7 @@ pub(super) struct BlockReader {
     issued: Option<(u64, u64)>,
     /// This many more blocks are read one by one.
     singles: u64,
+    /// No read is issued before this time.
     pub(super) retry_at: Option<Instant>,
     /// The last pause after a bad block.
     pub(super) pause: Option<Duration>,
@@ -47,8 +51,9 @@ pub(super) struct BlockReader {
     tries: u8,
     /// The attempts that have returned invalid bytes for the current block.
     rereads: u8,
-    /// Whether a control block is read next, and which one. A control that fails is swapped for the other.
+    /// A control block is read next, instead of the caller's blocks.
     needs_control: bool,
+    /// The index into [`CONTROLS`]. A control that fails is swapped for the other.
     control: bool,
     /// Discard the result of the read in flight.
     is_ignored: bool,
@@ -73,6 +78,7 @@ impl BlockReader {
         Some(Tag::Recovery.transfer(Action::Read, first, count))
     }
 
+    /// Discards the result of the read in flight, if there is one.
     pub(super) const fn ignore_read(&mut self) {
         self.is_ignored = self.issued.is_some();
     }
@@ -84,6 +90,7 @@ impl BlockReader {
         self.retry_at = Some(now + pause);
     }
 
+    /// Ends the pause, if it has expired.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn wake(&mut self, now: Instant) {
         self.retry_at.take_if(|at| now >= *at);
@@ -92,11 +99,13 @@ impl BlockReader {
     /// Whether to discard this block and the rest of its read, and read it again: the transfer may have
     /// corrupted it. An unreadable block has had its retries.
     pub(super) const fn rereads(&mut self, bytes: &[u8], is_invalid: bool) -> bool {
+        // The count wraps to 0 when the budget is used up, and the caller then keeps the invalid block.
         self.rereads = if is_invalid && !bytes.is_empty() {
             (self.rereads + 1) % RETRY_BUDGET
         } else {
             0
         };
+        // Make sure that the next read takes this block alone.
         self.singles |= (self.rereads > 0) as u64;
         self.rereads > 0
     }
@@ -113,6 +122,7 @@ impl BlockReader {
         let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
         let spent = self.tries + retry_cost(outcome);
 
+        // From here on, `count` is the number of blocks to yield.
         let (bytes, count) = if core::mem::take(&mut self.is_ignored) {
             (&[][..], 0)
         } else if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) {
@@ -130,9 +140,14 @@ impl BlockReader {
                 _ => {
                     // A failed read does not say which of its blocks is bad.
                     self.singles = self.singles.max(count);
+                    // A medium error is the device's answer, and needs no pause. Other errors may be an
+                    // outage.
                     self.retry_at = (!is_bad).then_some(now + RETRY_PAUSE);
+                    // Only attempts on a single block count against it, so only they need a control read.
                     self.needs_control = count == 1;
+                    // Swap the controls if this read was one.
                     self.control = self.control != is_control;
+                    // A failed control shows an outage, so the earlier attempts no longer count.
                     self.tries = if count == 1 && !is_control { spent } else { 0 };
                     (&[][..], 0)
                 }
@@ -143,6 +158,7 @@ impl BlockReader {
             self.tries = 0;
         }
         self.singles = self.singles.saturating_sub(count);
+        // An unreadable block has no bytes, so the appended empty slice stands for it.
         (first..first + count).zip(bytes.chunks(BLOCK_BYTES).chain([&[][..]]))
     }
 }

@@ -115,6 +115,7 @@ impl Disk<'_> {
         let pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
 
         scrub.failures = 0;
+        // An empty cursor marks the first page of a level, which gets a new budget.
         scrub.steps_left = if scrub.cursor.is_empty() {
             self.tree.space.state.used
         } else {

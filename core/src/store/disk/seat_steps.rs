@@ -39,6 +39,7 @@ pub(super) struct EpochRecordReader {
 impl EpochRecordReader {
     pub(super) fn poll(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
         let first = SEAT_EPOCH_RECORDS + self.done;
+        // Stop before the next copy that is known to be unreadable.
         let readable = (self.unreadable >> self.done).trailing_zeros();
         let count = blocks_max.min(SEAT_CLAIMS - first).min(readable.into());
         self.reader.read(now, first, count)

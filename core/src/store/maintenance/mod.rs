@@ -91,6 +91,7 @@ impl<M: StoreMemory> Maintained<M> {
         let next = self.commands.next();
         let is_opening = matches!(&self.store.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry());
         let Some(mut engine) = self.store.engine() else {
+            // The store is not running. Once that is final, only a factory reset can succeed.
             if is_opening || self.outstanding > 0 || self.failure().is_some() {
                 return;
             } else if next == Some(Maintenance::FactoryReset) {

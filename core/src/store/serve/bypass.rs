@@ -28,6 +28,8 @@ impl Engine<'_> {
         } else {
             None
         };
+        // Find the first call that may overtake. A serving store allows that only once the current request
+        // has run for a while.
         let mut next = match (self.work.mode, running) {
             (Mode::Stuck(_), None) => first,
             (Mode::Stuck(_), Some(running)) => self.calls.next_call(running),

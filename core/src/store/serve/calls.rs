@@ -65,6 +65,7 @@ pub struct CallSlot {
     /// [`NONE`] if no client is waiting for the response.
     pub(super) client_no: u32,
     pub(super) call_id: CallId,
+    /// The length of the request, of which `received` bytes have arrived.
     pub(super) length: usize,
     pub(super) received: usize,
     /// The buffer of a request that does not fit in `short`.
@@ -84,6 +85,7 @@ pub struct CallSlot {
     /// The client is resuming a response, and already has the outcome.
     pub(super) resumes: bool,
     pub(super) depends_on: Dependency,
+    /// The failure to send instead of a response.
     pub(super) failure: Option<Failure>,
     pub(super) response: ResponseCursor,
     pub(super) short: [u8; SMALL_REQUEST_BYTES],
@@ -166,6 +168,7 @@ pub struct SeatSlot {
     next_lane: u32,
     /// The head of the list of this client's calls.
     first: u32,
+    /// This and the next two: what the client has announced on its current connection.
     pub(super) has_greeted: bool,
     pub(super) takes_long_keys: bool,
     pub(super) takes_bare_items: bool,
@@ -190,8 +193,9 @@ pub(super) struct CallsState {
     ends: [(u32, u32); QUEUES],
     /// The slots from this one on were never used. So their memory is not touched before it is needed.
     unused: u32,
-    /// The number of refused lanes, and the round-robin position among their clients.
+    /// The number of refused lanes.
     refused: usize,
+    /// The round-robin position among their clients.
     next_refused: usize,
     pub(super) watches: usize,
     pub(super) pool: RequestPool,
@@ -262,6 +266,7 @@ impl Calls<'_> {
             queue: old,
             ..
         } = self.slots[call as usize];
+        // No slot has the index `NONE`, so a missing neighbour selects that end of the queue instead.
         let ends = &mut self.state.ends[old as usize];
         *self
             .slots
@@ -324,6 +329,7 @@ impl Calls<'_> {
         call
     }
 
+    /// Sets whether a lane waits for a call slot, and keeps the total in step.
     pub(super) fn set_refused(&mut self, client_no: u32, lane: u8, is_refused: bool) {
         let refused = &mut self.clients[client_no as usize].refused;
         self.state.refused -= usize::from(*refused & 1 << lane != 0);
@@ -335,7 +341,9 @@ impl Calls<'_> {
         self.state.first(Queue::Free).is_some() || (self.state.unused as usize) < self.slots.len()
     }
 
+    /// Takes a free slot for this lane, and puts it at the head of the client's list.
     fn assign(&mut self, client_no: u32, lane: u8) -> Option<u32> {
+        // Touch a new slot only if no used one is free.
         if self.state.first(Queue::Free).is_none() && self.has_free_slot() {
             self.enter(self.state.unused, Queue::Free);
             self.state.unused += 1;
@@ -372,6 +380,7 @@ impl Calls<'_> {
                 refused, next_lane, ..
             } = self.clients[client_no];
             let client_no = client_no as u32;
+            // The first refused lane from `next_lane` on, wrapping around.
             let lane =
                 (next_lane.wrapping_add(refused.rotate_right(next_lane).trailing_zeros()) % u64::BITS) as u8;
             if refused != 0

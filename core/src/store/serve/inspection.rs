@@ -3,7 +3,16 @@
 //! Both read all metadata and pages from the device. A repair then unlinks corrupt pages, reinserts the
 //! rows of *orphans* (pages below a lost inner page), applies the log, and restores consistency between
 //! tables. It changes the cached B+tree like any request, and ordinary checkpoints write it. So it needs
-//! constant memory, and rules S1 to S10 cover its writes.
+//! constant memory, and the store's ordinary crash safety rules (S1 to S10) cover its writes.
+//!
+//! The stages run in this order. A verify that has found something ends after the check.
+//!
+//! 1. `Quiesce`. If recovery is stuck on the allocation map, a repair first rebuilds that from the tree.
+//! 2. `Metadata`, and the traversal `Check`: find the corrupt blocks.
+//! 3. The traversal `Prune`: unlink the corrupt pages.
+//! 4. For each window of page numbers, the traversal `Reach`, and then `Orphan` to `Free`.
+//! 5. `Apply`. If nothing was found, the inspection ends here, or after `Flush`.
+//! 6. `RepairRows`, if rows were lost, and the final `Checkpoint`.
 //!
 //! Two orders matter. The client learns of the reachable corrupt leaves before any is unlinked, so it
 //! learns what the repair loses (M5). And from the first unlink on, every checkpoint is marked as under
@@ -30,8 +39,10 @@ const CANDIDATES: usize = 16;
 /// How often an inspection restarts on new corruption before it gives up.
 const RESTARTS_MAX: u8 = 3;
 
+/// How many corrupt pages the check remembers, so that pruning does not report them again.
 const REPORTED_MAX: usize = 8;
 
+/// The finding for a loss whose key range is unknown.
 const ALL_KEYS: Finding<'static> = Finding::Keys {
     from: &[],
     below: None,
@@ -63,7 +74,9 @@ enum Stage {
     /// Empties a short log. The check skips the old versions of dirty pages, which recovery needs until
     /// the next checkpoint, and that may be minutes away.
     Flush,
+    /// Restores consistency between the tables, after rows were lost.
     RepairRows,
+    /// Commits the repaired tree.
     Checkpoint {
         has_begun: bool,
     },
@@ -74,6 +87,7 @@ enum Stage {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Purpose {
+    /// Marks each page of the tree as allocated, to replace a corrupt allocation map.
     RebuildMap,
     /// Reads each page from the device, and reports the corrupt ones.
     Check,
@@ -86,9 +100,13 @@ enum Purpose {
 /// The progress on the current page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Visit {
+    /// Looks up the link to the page.
     Find,
+    /// Waits for the probe to read the page from the device.
     Read(Link),
+    /// The page is corrupt, and any finding so far has reached the client.
     Corrupt(Link),
+    /// Moves on to the next page.
     Leave,
 }
 
@@ -96,19 +114,25 @@ enum Visit {
 #[derive(Clone, Copy, Debug)]
 enum Report {
     Plain(Finding<'static>),
+    /// The key range of the traversal's current page is lost.
     Keys,
+    /// The value of the row repair's current key is lost.
     Value,
 }
 
+/// One verify or repair in progress.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Inspection {
     stage: Stage,
     /// Work pauses until the client has acknowledged this finding (M5).
     report: Option<Report>,
+    /// This is a repair, and not only a verify.
     repairs: bool,
     has_findings: bool,
+    /// An inner page may have been unlinked, so the pages below it must be searched for.
     has_orphans: bool,
     restarts: u8,
+    /// The tables that may have lost rows.
     lost: LostTables,
     /// The first few pages that the check reported as lost. Any other is reported when it is pruned.
     reported: heapless::Vec<u32, REPORTED_MAX>,
@@ -117,6 +141,7 @@ pub(in crate::store) struct Inspection {
     pub(in crate::store) probe: Probe,
     /// One bit for each page of the current window that is not an orphan.
     reached: [u8; WINDOW_PAGES as usize / 8],
+    /// The scratch space of `row_repair`.
     candidates: [Candidate; CANDIDATES],
     row_repair: Mender,
     traversal: Traversal,
@@ -205,6 +230,7 @@ impl Inspection {
             self.stage = match self.step(engine, is_mounted) {
                 Ok(stage) => stage,
                 Err(Stall::Corrupt(page_no)) => self.restart(engine, engine.disk.context.page_block(page_no)),
+                // The step may be waiting for cache frames or page numbers, which only a checkpoint frees.
                 Err(Stall::Wait) if self.allows_checkpoints() && engine.checkpoint_if_due() => self.stage,
                 Err(Stall::Wait) => return retry_at,
             };
@@ -220,6 +246,8 @@ impl Inspection {
         )
     }
 
+    /// Runs one step, and returns the next stage. The arms of a stage are tried in order, and several of
+    /// their guards do the stage's work.
     fn step(&mut self, engine: &mut Engine<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
         Ok(match (self.stage, engine.work.mode) {
             (Stage::Quiesce, Mode::Stuck(block)) => self.emit(Finding::Block(block), Stage::Stuck(block)),
@@ -291,6 +319,7 @@ impl Inspection {
         })
     }
 
+    /// Queues a finding for the client. The stage `then` begins once it is acknowledged.
     const fn emit(&mut self, finding: Finding<'static>, then: Stage) -> Stage {
         self.report = Some(Report::Plain(finding));
         self.has_findings = true;
@@ -323,6 +352,7 @@ impl Inspection {
 
         let target = if restores { Target::NewLabel } else { target };
         let is_corrupt = self.probe.check(&engine.disk, at, target)?.is_none();
+        // A corrupt label is visited once more, to rewrite it. `NewLabel` never leads to a third visit.
         let restores = is_corrupt && self.repairs && target == Target::Label;
         let next = Stage::Metadata {
             index: index + u64::from(!restores),
@@ -335,6 +365,7 @@ impl Inspection {
         })
     }
 
+    /// One step of a traversal. An arm that does not return is done with the current page.
     fn visit(&mut self, engine: &mut Engine<'_>, purpose: Purpose, visit: Visit) -> Result<Stage, Stall> {
         let disk = &mut engine.disk;
         let then = |visit| Stage::Traverse(purpose, visit);
@@ -358,16 +389,20 @@ impl Inspection {
                     ));
                 }
             }
+            // The cache still has a valid copy, which a checkpoint will write, so nothing is lost.
             (Purpose::Check, Visit::Corrupt(_))
                 if self.repairs && disk.tree.rewrite(&self.traversal, is_valid_row)? => {}
             // Format 4's long keys need the offline tool.
             (Purpose::Check, Visit::Corrupt(link)) if self.repairs && disk.context.layout.is_large() => {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }
+            // Only a leaf loses keys. The leaves below an inner page are adopted later.
             (Purpose::Check, Visit::Corrupt(link)) => {
                 let _ = self.reported.push(link.place);
                 self.report = self.traversal.is_at_leaf(&disk.tree).then_some(Report::Keys);
             }
+            // This pass reads through the cache. A page is unlinked only if it fails several rounds of
+            // retries, and only after the client has been told of its keys.
             (Purpose::Prune, Visit::Find) => {
                 let link = self.traversal.link(&mut disk.tree)?;
                 if disk.tree.has_page(&self.traversal, is_valid_row)? {
@@ -399,6 +434,7 @@ impl Inspection {
         Ok(then(Visit::Leave))
     }
 
+    /// Unlinks a corrupt page, and notes what the later stages must mend.
     fn prune(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<(), Stall> {
         let tree = &mut engine.disk.tree;
         let is_leaf = self.traversal.is_at_leaf(tree);
@@ -417,6 +453,7 @@ impl Inspection {
         Ok(())
     }
 
+    /// The stage that follows a complete traversal.
     fn after_traversal(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Stage {
         match purpose {
             Purpose::RebuildMap => {
@@ -441,11 +478,14 @@ impl Inspection {
         }
     }
 
+    /// Starts the search for orphans among [`WINDOW_PAGES`] page numbers. One bit for every page of the
+    /// store would not fit in constant memory.
     const fn begin_window(&mut self, first: u32) -> Stage {
         self.reached = [0; _];
         Stage::Traverse(Purpose::Reach(first), Visit::Find)
     }
 
+    /// Reads a page that is allocated but unreachable. No link says which tag or level it should have.
     fn find_orphan(&mut self, engine: &Engine<'_>, page_no: u32) -> Result<Stage, Stall> {
         if self.reached[(page_no % WINDOW_PAGES) as usize / 8] & 1 << (page_no % 8) != 0 {
             return Ok(self.after_orphan(engine, page_no));

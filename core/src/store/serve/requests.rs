@@ -33,6 +33,7 @@ pub(super) struct RequestPool {
     /// Set after recovery. Until then, log replay uses the memory.
     pub(super) is_open: bool,
     bytes: usize,
+    /// One bit for each unit that is allocated.
     used: [u8; UNITS_MAX / 8],
 }
 
@@ -56,6 +57,7 @@ impl RequestPool {
         }
 
         let unit_bytes = self.unit_bytes();
+        // `offset` is the start of the current run of free units.
         let mut offset = 0;
         for unit in 0..UNITS_MAX {
             let end = ((unit + 1) * unit_bytes).min(self.bytes);
@@ -76,6 +78,7 @@ impl RequestPool {
         }
     }
 
+    /// Inverts the bits of an extent's units, which allocates a free extent and frees an allocated one.
     fn flip(&mut self, Extent { offset, length }: Extent) {
         for unit in offset / self.unit_bytes()..(offset + length).div_ceil(self.unit_bytes()) {
             self.used[unit / 8] ^= 1 << (unit % 8);
@@ -146,6 +149,7 @@ impl Calls<'_> {
     }
 
     /// The call slot for a `Begin` frame. `None` if the frame is a duplicate, or must wait for a slot.
+    /// `old` is the lane's current call.
     fn slot_for(
         &mut self,
         client_no: u32,
@@ -155,6 +159,7 @@ impl Calls<'_> {
         is_requested_resend: bool,
     ) -> Option<u32> {
         match old {
+            // The slot was reserved for this frame.
             Some(call) if self.slot(call).awaits_resend => return Some(call),
             // A duplicate: the client followed a `Resend` frame meant for an earlier call.
             Some(call) if self.slot(call).call_id.ticket == ticket => {
@@ -163,6 +168,7 @@ impl Calls<'_> {
             }
             // Also a duplicate, whose original may have completed meanwhile.
             _ if is_requested_resend => return None,
+            // A new request replaces whatever the lane had.
             Some(call) => self.cancel(call),
             None => self.set_refused(client_no, lane, false),
         }
@@ -176,6 +182,7 @@ impl Calls<'_> {
         }
     }
 
+    /// Prepares a call slot to receive a request. One that is too long fails at once.
     fn begin(
         &mut self,
         call: u32,
@@ -188,6 +195,7 @@ impl Calls<'_> {
         }: Begin,
         length_max: usize,
     ) {
+        // Memory that was reserved for a resend is kept only if the length still matches.
         if self.slot(call).length != length {
             self.release_extent(call);
         }
@@ -205,6 +213,7 @@ impl Calls<'_> {
         slot.call_id.session = session;
         slot.response.reset(mark);
 
+        // A long request must not overtake those that already wait for memory.
         let needs_buffer = |extent: Option<Extent>| length > SMALL_REQUEST_BYTES && extent.is_none();
         if slot.failure.is_none() && needs_buffer(slot.extent) && is_first_to_wait {
             slot.extent = self.state.pool.allocate(length);
@@ -246,6 +255,7 @@ impl Calls<'_> {
         let resumes = slot.resumes;
         let bytes = slot.split(self.long).0;
         let format = layout.format;
+        // Preconditions exist only from format 3 on.
         let is_possible = format >= Format::Three || split_precondition(bytes).0.is_none();
         let limits = Limits {
             key_bytes: layout.key_bytes(),
@@ -268,7 +278,9 @@ impl Calls<'_> {
             (None, false)
         } else {
             match request {
+                // Only the leader itself may issue an internal request.
                 None | Some(Parsed::Internal(_)) => (Some(Failure::Malformed), false),
+                // These responses have no MVCC history, so they cannot be rebuilt for a resuming client.
                 Some(Parsed::Extension(Extension::GetPrivate { .. })) if resumes => {
                     (Some(Failure::STALE), false)
                 }
@@ -322,6 +334,7 @@ impl Calls<'_> {
 
     /// Moves a long watch request from the shared pool to its call's own buffer.
     fn set_watch_aside(&mut self, call: u32) {
+        // These buffers follow the pool. Call 0 is the internal one, and has none.
         let offset = self.state.pool.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
         if let Some(extent) = &mut self.slots[call as usize].extent {
             self.long

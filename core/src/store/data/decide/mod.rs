@@ -217,6 +217,7 @@ impl Decider {
             };
         };
 
+        // Until an operation changes a key, each one may be the first to do so.
         if !self.changes {
             self.first_change.offset = offset;
         }
@@ -235,6 +236,7 @@ impl Decider {
 
                 let is_new = !data.has_key(key)?;
                 if is_long(key) {
+                    // A new long key also writes its trie branches, so read those, one per step.
                     if is_new && self.branches < names::levels(key.len()) {
                         data.verify_branch(key, self.branches)?;
                         self.branches += 1;
@@ -290,6 +292,7 @@ impl Decider {
             data.verify_next_history_node()?;
         }
 
+        // An ordinary put fits again, so the store no longer reports itself as full.
         if self.demand.pages > 0 && !self.demand.uses_reserve {
             data.tree.space.state.refused_at = None;
         }

@@ -47,6 +47,7 @@ pub(in crate::store) enum Progress {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ResponseStage {
+    /// Emits the outcome, with which every response but a watch's begins.
     Outcome,
     /// Begins the next operation, or the watch.
     Begin,
@@ -57,25 +58,32 @@ enum ResponseStage {
     /// Emits this chunk of a value.
     Chunk(StoredValue, u16),
     /// Ends the operation. More keys follow if its limit has cut it short.
-    Done {
-        more: bool,
-    },
+    Done { more: bool },
 }
 
 /// The position in a response. Each call slot has one, so request types share its fields to save RAM.
+///
+/// | response | `offset` | `count` | `items` | `reported` | `cursor` |
+/// |---|---|---|---|---|---|
+/// | transaction | of the operation | its keys so far | 1: skip the row | | row in the keys table |
+/// | watch | | unnotified changes | versions sent | see the field | row in the history |
+/// | private value | next part | its version | 1: item sent | | |
+/// | keys of a lease | | keys | 1: truncated | | the keys, or a long key's row |
+/// | long list | bytes sent | entries | 1: truncated | bytes listed | |
+/// | any other | | pieces | | | the encoded pieces |
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(in crate::store) struct ResponseCursor {
     stage: ResponseStage,
     emitter: Emitter,
-    /// The current operation's byte offset, index and key count. For a watch, `count` is the changes
-    /// since the last [`Piece::Through`]. For a private value, `offset` is the next part and `count` the
-    /// version.
+    /// For a transaction, the current operation's byte offset in its list.
     offset: u32,
+    /// That operation's index.
     op: u16,
+    /// The keys that the operation has found. For a watch, the changes since the last [`Piece::Through`].
     count: u64,
-    /// The items already emitted for the row at the cursor.
+    /// For a transaction or a watch, how much of the row at the cursor is done.
     items: u8,
     /// Frames until the next read-ahead. 0 if the last one found everything cached.
     ahead_in: u8,
@@ -194,6 +202,7 @@ impl ResponseCursor {
     /// Prepares for a new call. With a mark, the client has the outcome and some pieces already.
     pub(in crate::store) fn reset(&mut self, mark: Option<ResumeMark>) {
         *self = Self::NEW;
+        // Until the request is decided, these values make `oldest_needed` pin no history.
         self.history_after = u64::MAX;
         self.emitter.mark.outcome.revision = u64::MAX;
         if let Some(mark) = mark {
@@ -240,6 +249,7 @@ impl ResponseCursor {
         let Outcome {
             revision, changed, ..
         } = self.outcome();
+        // A request that changed keys must undo its own revision too. Any other undoes only later ones.
         revision
             .saturating_add(u64::from(!changed))
             .min(self.history_after.saturating_add(1))
@@ -275,6 +285,7 @@ impl ResponseCursor {
         fits
     }
 
+    /// Emits the keys that `add_key` has buffered. They fit in one frame.
     fn emit_keys(&mut self, lease: LeaseId, out: &mut Output<'_>) -> Progress {
         let mut input = Input(&self.cursor);
         let version = Version {
@@ -292,6 +303,7 @@ impl ResponseCursor {
         Progress::Ended
     }
 
+    /// Buffers the end of a short list. `more` says that it is truncated.
     pub(super) fn end_list(&mut self, more: bool) {
         self.add(&Piece::Done {
             count: self.count,
@@ -329,6 +341,7 @@ impl ResponseCursor {
             (Parsed::Extension(extension), _) if extension.is_long_list() => {
                 Ok(data.with_list(|_, list| self.long_list(list, out)))
             }
+            // The decision has buffered the whole response with `add`.
             _ => {
                 let mut input = Input(&self.cursor);
                 while let Some(piece) = Piece::decode(&mut input) {
@@ -339,6 +352,8 @@ impl ResponseCursor {
         }
     }
 
+    /// Emits a piece and enters the stage `then`. If the frame is full, the stage stays, so the step
+    /// repeats.
     fn emit(&mut self, out: &mut Output<'_>, piece: &Piece<'_>, then: ResponseStage) -> Progress {
         if !self.emitter.emit(out, piece) {
             return Progress::Full;
@@ -380,6 +395,7 @@ impl ResponseCursor {
         Some(Query { range, role, before })
     }
 
+    /// One step of the response to `op`. `next` is the offset of the following operation.
     fn operation(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -388,6 +404,7 @@ impl ResponseCursor {
         out: &mut Output<'_>,
     ) -> Result<Progress, StepError> {
         let query = match (self.stage, self.query(op)) {
+            // The operation has ended, or reads no rows. Move on only if its `Done` has fit into the frame.
             (ResponseStage::Done { .. }, _) | (_, None) => {
                 let count = if let Op::Put { .. } = op { 1 } else { self.count };
                 let more = self.stage == ResponseStage::Done { more: true };
@@ -409,6 +426,7 @@ impl ResponseCursor {
             };
 
             // A large deletion may have dropped its own history to free space. Only its count is affected.
+            // The decision or the ledger may know that count. Otherwise `more` marks it as incomplete.
             let known = self.first_change.filter(|first| first.offset == self.offset);
             let known = known.map(|first| first.deleted_keys).or_else(|| {
                 let ledger = data.tree.space.ledger()?;
@@ -428,6 +446,7 @@ impl ResponseCursor {
             ResponseStage::Chunk(value, index) => self.chunk(data, value, index, out),
             ResponseStage::Before(stamp) => self.undo(data, &query, stamp, out),
             ResponseStage::Scan => self.scan(data, &query, out),
+            // The operation begins.
             _ => {
                 data.start_at(&mut self.cursor, Table::KEYS, query.range.keys.start());
                 self.stage = ResponseStage::Scan;
@@ -455,6 +474,8 @@ impl ResponseCursor {
             ResponseStage::Scan,
         );
         if progress == Progress::More {
+            // A corrupt chunk or history row affects only the cursor's key. A corrupt leaf of the scan
+            // affects all its keys.
             self.items = u8::from(!was_scanning);
             self.emitter.key_parts = 0;
             if was_scanning && data.skip_corrupt(&mut self.cursor) == Scanned::End {
@@ -464,12 +485,14 @@ impl ResponseCursor {
         progress
     }
 
+    /// Emits the visible keys of one leaf, until one of them needs another stage or the frame is full.
     fn scan(
         &mut self,
         data: &mut Data<'_, '_>,
         query: &Query<'_>,
         out: &mut Output<'_>,
     ) -> Result<Progress, Stall> {
+        // The last scan stopped at this row, and the stages in between have finished it.
         if core::mem::take(&mut self.items) > 0 {
             skip_row(&mut self.cursor);
         }
@@ -527,6 +550,7 @@ impl ResponseCursor {
         Progress::More
     }
 
+    /// Emits one chunk of a long value. The scan continues after the last.
     fn chunk(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -541,6 +565,7 @@ impl ResponseCursor {
             ResponseStage::Chunk(value, index + 1)
         };
 
+        // A resuming client has this chunk, so an empty piece is counted in its place, without a read.
         if self.emitter.skip > 0 {
             return Ok(self.emit(out, &Piece::Value(&[]), then));
         }
@@ -555,7 +580,9 @@ impl ResponseCursor {
 /// Why a scan stops at a row.
 #[derive(Clone, Copy, Debug)]
 enum Stop {
+    /// The frame is full, so the row is visited again.
     Full,
+    /// The response continues in this stage.
     At(ResponseStage),
 }
 
