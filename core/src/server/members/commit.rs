@@ -233,9 +233,9 @@ impl Committer {
         count_max: usize,
         clients: &mut [ClientSlot],
     ) -> Option<BlockRun> {
+        // The copy of a block that this pass writes, if any: the older one in pass 0, and then the other.
         let mut copy_of = |block: u32| {
             let marks = self.layout.first_slot(clients, block).block;
-            // Pass 0 writes the block's older copy, and pass 1 the other.
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
             (marks.in_this_group && !matches!(marks.after_failure, Some(OtherCopy::Skipped))).then_some(copy)
         };

@@ -31,8 +31,8 @@ impl<S: Service> Parts<'_, S> {
         addr: &Option<SocketAddr>,
     ) {
         let is_small_and_full = addr.is_some() && self.clients.len() < VOTERS_MAX;
+        // A host id of 0 identifies no host, so the boot ids then prove nothing.
         let is_gone = |evicted: &ClientRecord| {
-            // A host id of 0 identifies no host, so the boot ids then prove nothing.
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);
             is_small_and_full
                 || (evicted.host == host && (has_rebooted || (addr.is_some() && evicted.addr == *addr)))
