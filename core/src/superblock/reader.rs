@@ -50,15 +50,17 @@ enum Read {
 /// still the older state.
 #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
 pub(super) fn compare(a: &SuperBlock, b: &SuperBlock) -> core::cmp::Ordering {
-    let key = |state: &SuperBlock| {
-        let server = if safety::holds(Rule::BallotBeforeNumber) {
-            state.server
-        } else {
-            None
-        };
-        (Mark::of(server), state.seq)
+    rank(a).cmp(&rank(b))
+}
+
+/// The sort key of a state: its leader's ballot, and then its number.
+fn rank(state: &SuperBlock) -> (Mark, u64) {
+    let server = if safety::holds(Rule::BallotBeforeNumber) {
+        state.server
+    } else {
+        None
     };
-    key(a).cmp(&key(b))
+    (Mark::of(server), state.seq)
 }
 
 /// Decides whether a pass over both copies can be trusted (R10). `None` in `pass` is an invalid copy.

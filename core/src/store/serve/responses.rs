@@ -97,9 +97,11 @@ impl Engine<'_> {
         );
 
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
-        let filter = (self.calls.state.watches > 1)
-            .then(|| ChangeFilter::of(&mut data, above, confirmed))
-            .flatten();
+        let filter = if self.calls.state.watches > 1 {
+            ChangeFilter::of(&mut data, above, confirmed)
+        } else {
+            None
+        };
         self.wake_waiters(filter.as_ref());
 
         let Some(filter) = filter else {
@@ -174,12 +176,15 @@ impl Engine<'_> {
         // A page read may need a checkpoint to free cache frames, and only a poll starts one.
         self.work.is_busy |= read.is_err() && self.disk.is_checkpoint_due(0, false);
 
+        if length == 0 && mark.is_some() {
+            return None;
+        }
         let header = ServerFrame::Pieces {
             ticket,
             mark,
             pieces: &[],
         };
-        (length > 0 || mark.is_none()).then(|| header.encode(lane, frame) + length)
+        Some(header.encode(lane, frame) + length)
     }
 
     fn end_call(&mut self, call: u32) {

@@ -199,12 +199,8 @@ impl Tree<'_> {
         let [page, own, other] = [parent.frame, last.frame, next].map(|frame| self.cache.page(frame));
         let bound = page.key(parent.index + 1);
         let fits = |&row: &usize| {
-            gap.checked_sub(row_bytes(
-                moved_key(other, row, bound).len(),
-                other.value(row).len(),
-            ))
-            .inspect(|&left| gap = left)
-            .is_some()
+            let bytes = row_bytes(moved_key(other, row, bound).len(), other.value(row).len());
+            gap.checked_sub(bytes).inspect(|&left| gap = left).is_some()
         };
         let rows = (0..other.count()).take_while(fits).count();
 

@@ -349,12 +349,13 @@ impl Opener {
             _ => return None,
         };
 
-        rate.selects(lock.own.ballot.rid, self.requests)
-            .then(|| {
-                self.purpose = Purpose::Control;
-                BlockNo(lock.slot.block().0 + 1 - count)
-            })
-            .map(|first| self.read(first, count))
+        if !rate.selects(lock.own.ballot.rid, self.requests) {
+            return None;
+        }
+
+        self.purpose = Purpose::Control;
+        let first = BlockNo(lock.slot.block().0 + 1 - count);
+        Some(self.read(first, count))
     }
 
     const fn read(&self, first: BlockNo, count: u64) -> Step {

@@ -33,8 +33,9 @@ impl Opener {
             (DiskRequest::Flush { .. }, _) => {}
             // The volume works, so an error only leaves this block to the next boot.
             (_, Stage::Unlock { slot, erases }) => {
-                let is_left = !erases && !matches!(outcome, DiskOutcome::Read(bytes) if is_blank(bytes));
-                self.stage = if is_left {
+                let must_erase_lock =
+                    !erases && !matches!(outcome, DiskOutcome::Read(bytes) if is_blank(bytes));
+                self.stage = if must_erase_lock {
                     Stage::Unlock { slot, erases: true }
                 } else {
                     match slot {

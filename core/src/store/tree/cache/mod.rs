@@ -285,13 +285,12 @@ impl<'a> Cache<'a> {
         self.state.loads.iter_mut().zip(0..).find_map(|(load, number)| {
             let load = load.as_mut()?;
             let page_no = self.frames[load.frame as usize].link.place;
-            is_wanted(load.stage, page_no).then(|| {
-                (
-                    number,
-                    page_no,
-                    core::mem::replace(&mut load.stage, LoadStage::Issued),
-                )
-            })
+            if !is_wanted(load.stage, page_no) {
+                return None;
+            }
+
+            let stage = core::mem::replace(&mut load.stage, LoadStage::Issued);
+            Some((number, page_no, stage))
         })
     }
 
@@ -323,10 +322,13 @@ impl<'a> Cache<'a> {
         let Some(Some(Load { failures, .. })) = self.state.loads.get_mut(usize::from(number)) else {
             return 0;
         };
-        if failures.0 == 0 || Some(failures.1) != checks {
-            *failures = (failures.0 + cost, checks.unwrap_or(failures.1));
+
+        let (total, last_checks) = failures;
+        if *total == 0 || Some(*last_checks) != checks {
+            *total += cost;
+            *last_checks = checks.unwrap_or(*last_checks);
         }
-        failures.0
+        *total
     }
 
     /// Completes a read. `block` is `None` if the page is corrupt.
