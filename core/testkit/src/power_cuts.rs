@@ -124,25 +124,27 @@ fn find_first_failure(scenario: &(impl Fn(PowerCut) + Sync), cuts: &[Cut]) -> Op
     let next = AtomicUsize::new(0);
     let first_failure = AtomicUsize::new(cuts.len());
 
-    let worker = || {
-        IS_QUIET.set(true);
-        loop {
-            let position = next.fetch_add(1, Ordering::Relaxed);
-            if position >= first_failure.load(Ordering::Relaxed) {
-                return;
-            }
-            if catch_unwind(AssertUnwindSafe(|| run(scenario, Some(cuts[position])))).is_err() {
-                first_failure.fetch_min(position, Ordering::Relaxed);
-            }
-        }
-    };
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(worker);
+            scope.spawn(|| try_cuts(scenario, cuts, &next, &first_failure));
         }
     });
 
     cuts.get(first_failure.into_inner()).copied()
+}
+
+/// One thread's work: runs the `next` cut, until all cuts before the first known failure are taken.
+fn try_cuts(scenario: &impl Fn(PowerCut), cuts: &[Cut], next: &AtomicUsize, first_failure: &AtomicUsize) {
+    IS_QUIET.set(true);
+    loop {
+        let position = next.fetch_add(1, Ordering::Relaxed);
+        if position >= first_failure.load(Ordering::Relaxed) {
+            return;
+        }
+        if catch_unwind(AssertUnwindSafe(|| run(scenario, Some(cuts[position])))).is_err() {
+            first_failure.fetch_min(position, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Pair {

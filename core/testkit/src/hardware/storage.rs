@@ -22,7 +22,7 @@ pub struct Fram;
 
 impl Device {
     fn begin_read(self, offset: u64, length: usize, limit: Duration) -> Request {
-        with_world(|world, slot| world.begin_read((slot, self), offset, length, limit))
+        with_world(|world, slot| world.begin_read(slot, self, offset, length, limit))
     }
 
     fn finish_read(self, range: Range<usize>, bytes: &mut [u8]) {
@@ -30,7 +30,7 @@ impl Device {
     }
 
     fn begin_write(self, offset: u64, bytes: &[u8], limit: Duration) -> Request {
-        let request = with_world(|world, slot| world.begin_write((slot, self), offset, bytes, limit));
+        let request = with_world(|world, slot| world.begin_write(slot, self, offset, bytes, limit));
         boot::halt_if_stopped();
         request
     }

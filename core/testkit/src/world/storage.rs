@@ -85,7 +85,8 @@ impl World {
 
     pub(crate) fn begin_read(
         &mut self,
-        (slot, device): (Slot, Device),
+        slot: Slot,
+        device: Device,
         offset: u64,
         length: usize,
         limit: Duration,
@@ -95,7 +96,7 @@ impl World {
             Device::Fram => self.setup.fram_transfer.of(length),
         };
 
-        let request = self.begin_request((slot, device), offset, length, time, limit);
+        let request = self.begin_request(slot, device, offset, length, time, limit);
         if let Ok(range) = &request.outcome {
             self.storage(device).traffic.reads += blocks(range).len() as u64;
         }
@@ -105,7 +106,8 @@ impl World {
     /// The board has lost its power on return, if this is the write to cut.
     pub(crate) fn begin_write(
         &mut self,
-        (slot, device): (Slot, Device),
+        slot: Slot,
+        device: Device,
         offset: u64,
         bytes: &[u8],
         limit: Duration,
@@ -114,7 +116,7 @@ impl World {
             Device::Card => self.setup.card_write.of(bytes.len()),
             Device::Fram => self.setup.fram_transfer.of(bytes.len()),
         };
-        let request = self.begin_request((slot, device), offset, bytes.len(), time, limit);
+        let request = self.begin_request(slot, device, offset, bytes.len(), time, limit);
         let Ok(range) = &request.outcome else {
             return request;
         };
@@ -140,7 +142,8 @@ impl World {
 
     fn begin_request(
         &mut self,
-        (slot, device): (Slot, Device),
+        slot: Slot,
+        device: Device,
         offset: u64,
         length: usize,
         time: Duration,
