@@ -133,18 +133,20 @@ fn transport_error(error: &(dyn std::error::Error + 'static)) -> Status {
 /// Maps an etcd lease id to the store. An unrepresentable id is replaced by a positive one with the same
 /// low bits, because rejecting it could make an etcd's only backup unusable.
 fn store_lease_id(id: i64) -> u64 {
+    lease_id::chosen(id).map_or_else(|_| replacement_lease_id(id), |id| id.0)
+}
+
+/// Warns at its first call.
+fn replacement_lease_id(id: i64) -> u64 {
     const NEW_IDS: u64 = 1 << 61;
     static WARNING: Once = Once::new();
-    let renamed = |_| {
-        WARNING.call_once(|| {
-            warn(format_args!(
-                "lease id {id} is outside the store's range. Such leases get new ids, so their clients \
-                 cannot renew them, and they expire after their TTL"
-            ));
-        });
-        NEW_IDS | (id as u64 % NEW_IDS)
-    };
-    lease_id::chosen(id).map_or_else(renamed, |id| id.0)
+    WARNING.call_once(|| {
+        warn(format_args!(
+            "lease id {id} is outside the store's range. Such leases get new ids, so their clients \
+             cannot renew them, and they expire after their TTL"
+        ));
+    });
+    NEW_IDS | (id as u64 % NEW_IDS)
 }
 
 impl Etcd {

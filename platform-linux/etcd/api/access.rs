@@ -51,10 +51,11 @@ impl AuthContext {
 
     fn with(caller: &Caller, registry: Arc<Registry>, expiry: Expiry) -> Result<Self> {
         demand_admitted(caller, Some(&registry))?;
-        let identity = registry
-            .is_enabled
-            .then(|| identify(caller, &registry, expiry))
-            .transpose()?;
+        let identity = if registry.is_enabled {
+            Some(identify(caller, &registry, expiry)?)
+        } else {
+            None
+        };
         Ok(Self {
             caller: caller.stamped(&registry),
             registry,
@@ -137,13 +138,12 @@ pub(super) async fn keeping_token<T>(caller: &Caller, wait: impl Future<Output =
     loop {
         match tokio::time::timeout(interval, &mut wait).await {
             Ok(done) => return done,
-            Err(_) => drop(
-                caller
-                    .gateway
-                    .registry
-                    .last()
-                    .map(|registry| AuthContext::new(caller, registry)),
-            ),
+            Err(_) => {
+                if let Some(registry) = caller.gateway.registry.last() {
+                    // Authenticating counts as a use of the token.
+                    drop(AuthContext::new(caller, registry));
+                }
+            }
         }
     }
 }

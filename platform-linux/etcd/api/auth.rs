@@ -30,6 +30,9 @@ use crate::store::{NO_END, Slot};
 /// The user name is part of each token, and so must fit in a request header.
 const NAME_BYTES_MAX: usize = 4096;
 
+/// The log shows this much of the name in a failed login.
+const LOGGED_NAME_CHARS_MAX: usize = 64;
+
 /// How often per token TTL the gateway checks for token uses to publish.
 const SHARES_PER_TTL: u32 = 8;
 
@@ -101,6 +104,15 @@ async fn change(caller: &Caller, change: Change) -> Result<Done> {
     as_root(caller, work).await
 }
 
+/// Without a root user, nobody could manage users or disable authentication again.
+fn demand_root_user(directory: &Directory) -> Result<()> {
+    let root = directory.user(ROOT).or(Err(AuthError::NoRootUser))?;
+    if !root.has_role(ROOT) {
+        return Err(AuthError::NoRootRole.into());
+    }
+    Ok(())
+}
+
 pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
     let has_new_key = &AtomicBool::new(false);
     let work = move |context: AuthContext| async move {
@@ -111,15 +123,8 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
             return Ok(());
         } else if !registry.stamp.has_values() {
             return Err(Error::OldFormat);
-        } else if !registry
-            .users()?
-            .directory
-            .user(ROOT)
-            .or(Err(AuthError::NoRootUser))?
-            .has_role(ROOT)
-        {
-            return Err(AuthError::NoRootRole.into());
         }
+        demand_root_user(&registry.users()?.directory)?;
 
         // Replace the signing key first, so that tokens from an earlier enabled period stay invalid. That
         // changes the metadata version, hence the retry.
@@ -186,7 +191,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
         Ok(user) if !user.has_password() => return Err(AuthError::NoPassword.into()),
         Ok(user) if password::matches(login.password, user.password.clone()).await? => user.clone(),
         _ => {
-            let name = printable(login.name.chars().take(64).collect::<String>());
+            let name = printable(login.name.chars().take(LOGGED_NAME_CHARS_MAX).collect::<String>());
             WRONG_LOGIN.log(format_args!(
                 "authentication failed for user \"{name}\" from {}",
                 caller.origin
@@ -391,15 +396,8 @@ pub(crate) async fn role(caller: &Caller, request: RoleName) -> Result<Permissio
 
 pub(crate) async fn users(caller: &Caller, _: Empty) -> Result<UsersResponse> {
     let context = root_or_user(caller, |_| false).await?;
-    let users = texts(
-        context
-            .registry
-            .users()?
-            .directory
-            .users
-            .iter()
-            .map(|user| &user.name),
-    );
+    let directory = &context.registry.users()?.directory;
+    let users = texts(directory.users.iter().map(|user| &user.name));
     Ok(UsersResponse {
         header: header(caller),
         users,
@@ -408,15 +406,8 @@ pub(crate) async fn users(caller: &Caller, _: Empty) -> Result<UsersResponse> {
 
 pub(crate) async fn roles(caller: &Caller, _: Empty) -> Result<RolesResponse> {
     let context = root_or_user(caller, |_| false).await?;
-    let roles = texts(
-        context
-            .registry
-            .users()?
-            .directory
-            .roles
-            .iter()
-            .map(|role| &role.name),
-    );
+    let directory = &context.registry.users()?.directory;
+    let roles = texts(directory.roles.iter().map(|role| &role.name));
     Ok(RolesResponse {
         header: header(caller),
         roles,

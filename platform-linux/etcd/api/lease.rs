@@ -97,9 +97,10 @@ pub(super) async fn demand_keys(
     loop {
         let keys = match Box::pin(attached.next()).await {
             Ok(None) | Err(Error::LeaseNotFound) => return Ok(()),
-            keys => keys?,
+            Ok(Some(keys)) => keys,
+            Err(error) => return Err(error),
         };
-        for key in keys.iter().flatten() {
+        for key in &keys {
             match context.rights().demand_from(right, key)? {
                 Some(forbidden) => attached.skip_to(forbidden),
                 None => return Ok(()),
@@ -158,25 +159,25 @@ async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<T
 
     let mut keys = Vec::<Bytes>::new();
     let mut memory = caller.account.open(Resource::ResponseBytes);
-    let mut attached = request.keys.then(|| {
-        caller
+    if request.keys {
+        let mut attached = caller
             .store()
-            .keys_of(caller.requester(), Lanes::Ordinary, lease.id)
-    });
-    while let Some(attached) = &mut attached {
-        let next = match attached.next().await {
-            Err(Error::LeaseNotFound) => return Ok(ended),
-            next => next?,
-        };
-        let Some(next) = next else { break };
+            .keys_of(caller.requester(), Lanes::Ordinary, lease.id);
+        loop {
+            let next = match attached.next().await {
+                Err(Error::LeaseNotFound) => return Ok(ended),
+                next => next?,
+            };
+            let Some(next) = next else { break };
 
-        if !context.rights().is_unlimited() {
-            for key in &next {
-                context.rights().demand(&Right::Read.on(key, &Bytes::new()))?;
+            if !context.rights().is_unlimited() {
+                for key in &next {
+                    context.rights().demand(&Right::Read.on(key, &Bytes::new()))?;
+                }
             }
+            memory.grow(next.iter().map(|key| size_of::<Bytes>() + key.len()).sum())?;
+            keys.extend(next);
         }
-        memory.grow(next.iter().map(|key| size_of::<Bytes>() + key.len()).sum())?;
-        keys.extend(next);
     }
 
     Ok(TimeToLiveResponse {

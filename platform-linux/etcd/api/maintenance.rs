@@ -25,6 +25,17 @@ pub(crate) enum StoreProblem {
     Alarm(AlarmType),
 }
 
+impl StoreProblem {
+    /// Its entry in the `errors` of a status response.
+    fn status_text(self, member_id: u64) -> String {
+        match self {
+            Self::NoLeader => Error::NoLeader.status().message().to_owned(),
+            Self::UnfinishedImport => Error::UnfinishedImport.status().message().to_owned(),
+            Self::Alarm(alarm) => format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize]),
+        }
+    }
+}
+
 async fn alarms_now(caller: &Caller) -> Result<Vec<AlarmType>> {
     match caller.store().probe(&caller.account).await {
         Ok(()) | Err(Error::Corrupt) => Ok(caller.store().link.alarms.raised()),
@@ -62,14 +73,6 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
         }
     };
 
-    let error = |problem| match problem {
-        StoreProblem::NoLeader => Error::NoLeader.status().message().to_owned(),
-        StoreProblem::UnfinishedImport => Error::UnfinishedImport.status().message().to_owned(),
-        StoreProblem::Alarm(alarm) => {
-            format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize])
-        }
-    };
-
     let unknown = (0, caller.gateway.capacity_bytes);
     let (used, quota) = store
         .known_usage()
@@ -89,7 +92,10 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
         raft_index: revision,
         raft_applied_index: revision,
         raft_term: store.link.term(),
-        errors: problems.into_iter().map(error).collect(),
+        errors: problems
+            .into_iter()
+            .map(|problem| problem.status_text(member_id))
+            .collect(),
         downgrade_info: Some(Empty {}),
     })
 }
@@ -104,11 +110,13 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
     let found = match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Get) => alarms_now(caller).await?,
         Ok(AlarmAction::Deactivate) => {
-            let alarm = AlarmType::try_from(request.alarm).ok();
-            alarm
-                .filter(|&alarm| caller.store().link.alarms.disarm(alarm))
-                .into_iter()
-                .collect::<Vec<_>>()
+            if let Ok(alarm) = AlarmType::try_from(request.alarm)
+                && caller.store().link.alarms.disarm(alarm)
+            {
+                vec![alarm]
+            } else {
+                Vec::new()
+            }
         }
         _ => {
             return Err(Error::Unimplemented(

@@ -61,6 +61,22 @@ struct Round {
     has_paused: bool,
 }
 
+/// The revisions that the oldest and the newest open progress request must cover.
+#[derive(Clone, Copy)]
+struct OwedProgress {
+    oldest: u64,
+    newest: u64,
+}
+
+impl OwedProgress {
+    const fn at(revision: u64) -> Self {
+        Self {
+            oldest: revision,
+            newest: revision,
+        }
+    }
+}
+
 struct Watch {
     need: RequiredPermission,
     from: u64,
@@ -84,9 +100,8 @@ struct Stream<'a> {
     has_requests: bool,
     watches: BTreeMap<WatchId, Watch>,
     next_id: WatchId,
-    /// The revisions that the oldest and the newest open progress request must cover. A notification waits
-    /// until all watches have caught up. Later requests do not postpone it.
-    owed_progress: Option<(u64, u64)>,
+    /// A progress notification waits until all watches have caught up. Later requests do not postpone it.
+    owed_progress: Option<OwedProgress>,
     /// The round that waits for the client to read.
     paused: Option<Round>,
     /// The current round or the previous one has paused.
@@ -206,7 +221,9 @@ impl Stream<'_> {
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
             // The notification must cover every write acknowledged so far, through any gateway.
             let (revision, _) = self.caller.store().usage(&self.caller.account).await?;
-            self.owed_progress.get_or_insert((revision, revision)).1 = revision;
+            self.owed_progress
+                .get_or_insert(OwedProgress::at(revision))
+                .newest = revision;
             self.next_horizon = Some(revision);
             self.baseline = None;
             self.deliver().await?;
@@ -229,8 +246,11 @@ impl Stream<'_> {
         let baseline = match &self.baseline {
             Some(shared) => shared,
             None => {
-                let _announcement: Option<Announcement> =
-                    (request.start_revision > 0).then(|| self.subscription.announce());
+                let _announcement: Option<Announcement> = if request.start_revision > 0 {
+                    Some(self.subscription.announce())
+                } else {
+                    None
+                };
                 self.stalled = Duration::ZERO;
                 self.baseline.insert(self.read_baseline().await?)
             }
@@ -264,7 +284,7 @@ impl Stream<'_> {
             return self.cancel(id, oldest).await;
         } else if from <= revision || self.owed_progress.is_some() {
             // A pending progress notification must not report a revision from before this watch was created.
-            self.owed_progress = self.owed_progress.and(Some((revision, revision)));
+            self.owed_progress = self.owed_progress.and(Some(OwedProgress::at(revision)));
             self.next_horizon = Some(revision);
         }
         Ok(())
@@ -455,11 +475,11 @@ impl Stream<'_> {
         }
 
         self.is_lagging = round.has_paused;
-        if let Some((oldest, newest)) = self.owed_progress
+        if let Some(OwedProgress { oldest, newest }) = self.owed_progress
             && oldest <= horizon
             && self.subscription.is_caught_up(horizon)
         {
-            self.owed_progress = (newest > horizon).then_some((newest, newest));
+            self.owed_progress = (newest > horizon).then_some(OwedProgress::at(newest));
             // Skip it if a watch starts in the future: the client would rewind that watch to this revision.
             if self.watches.values().all(|watch| watch.from <= horizon + 1) {
                 self.outbox.send(self.response(NO_ID, horizon)).await?;

@@ -100,24 +100,27 @@ impl Users {
     }
 
     fn keys_of(&self, index: usize, right: Right) -> &KeySet {
-        let with = |kind: PermissionType| {
-            let roles = self.directory.users[index]
-                .roles
-                .iter()
-                .filter_map(|name| self.directory.role(name).ok());
-            let kinds = [kind, PermissionType::ReadWrite].map(i32::from);
-            let granted = roles
-                .flat_map(|role| &role.permissions)
-                .filter(|granted| kinds.contains(&granted.perm_type));
-            KeySet::of(
-                granted
-                    .map(|granted| (granted.key.clone(), end_of(&granted.key, &granted.range_end)))
-                    .collect(),
-            )
-        };
+        let keys = self.keys[index].get_or_init(|| {
+            [PermissionType::Read, PermissionType::Write].map(|kind| self.granted_keys(index, kind))
+        });
+        &keys[right as usize]
+    }
 
-        &self.keys[index].get_or_init(|| [PermissionType::Read, PermissionType::Write].map(with))
-            [right as usize]
+    /// Merges the permissions of this kind from all roles of the user at `index`.
+    fn granted_keys(&self, index: usize, kind: PermissionType) -> KeySet {
+        let roles = self.directory.users[index]
+            .roles
+            .iter()
+            .filter_map(|name| self.directory.role(name).ok());
+        let kinds = [kind, PermissionType::ReadWrite].map(i32::from);
+        let granted = roles
+            .flat_map(|role| &role.permissions)
+            .filter(|granted| kinds.contains(&granted.perm_type));
+        KeySet::of(
+            granted
+                .map(|granted| (granted.key.clone(), end_of(&granted.key, &granted.range_end)))
+                .collect(),
+        )
     }
 
     /// Looks up a name that a token or a client certificate has authenticated.

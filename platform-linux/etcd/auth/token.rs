@@ -124,16 +124,18 @@ impl TokenUses {
 
         let mut by_id = self.by_id();
         let last_ms = by_id.get(&id).map_or(shared_ms, |own| own.last_ms.max(shared_ms));
-        (now_ms.saturating_sub(last_ms) <= self.ttl_ms).then(|| {
-            by_id.insert(
-                id,
-                Use {
-                    shared_ms,
-                    last_ms: now_ms,
-                },
-            );
-            user
-        })
+        if now_ms.saturating_sub(last_ms) > self.ttl_ms {
+            return None;
+        }
+
+        by_id.insert(
+            id,
+            Use {
+                shared_ms,
+                last_ms: now_ms,
+            },
+        );
+        Some(user)
     }
 
     /// Forgets expired tokens. Returns new metadata to store, if any token's shared last-use time lags by

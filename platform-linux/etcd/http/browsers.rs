@@ -35,14 +35,12 @@ fn host_name(header: &HeaderValue) -> String {
 
 /// HTTP/2's `:authority` has been removed, so a request without `Host` fails a restrictive whitelist.
 pub(super) fn has_allowed_host(request: &Request, hosts: &[String]) -> bool {
-    let host = || {
-        request
-            .headers()
-            .get(header::HOST)
-            .map(host_name)
-            .unwrap_or_default()
-    };
-    hosts.is_empty() || allows(hosts, &host())
+    if hosts.is_empty() {
+        return true;
+    }
+
+    let host = request.headers().get(header::HOST).map(host_name);
+    allows(hosts, &host.unwrap_or_default())
 }
 
 /// Whether no stranger's DNS server decides where this name leads.

@@ -57,15 +57,16 @@ impl From<io::Error> for Failure {
     }
 }
 
+fn is_hangup(error: &io::Error) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
+    matches!(
+        error.kind(),
+        BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof
+    )
+}
+
 impl Failure {
     fn is_closed_by_client(&self) -> bool {
-        let is_hangup = |error: &io::Error| -> bool {
-            use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
-            matches!(
-                error.kind(),
-                BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof
-            )
-        };
         match self {
             Self::TlsTimeout | Self::Revoked | Self::DoesNotRead => false,
             Self::Socket(error) => is_hangup(error),

@@ -135,6 +135,18 @@ pub(super) fn handle(call: Result<Call>, request: Request) -> BoxFuture<'static,
     }
 }
 
+/// The length of a body with one message, according to the prefix in its first bytes.
+fn announced_bytes(start: &[u8], bytes_max: usize) -> Result<usize> {
+    let length = |&[_, ref length @ ..]: &[u8; GRPC_PREFIX_BYTES]| u32::from_be_bytes(*length) as usize;
+    match start.first_chunk().map_or(0, length) {
+        found if found > bytes_max => Err(Error::MessageTooLarge {
+            found,
+            allowed: bytes_max,
+        }),
+        length => Ok(GRPC_PREFIX_BYTES + length),
+    }
+}
+
 /// Reads a unary call's request. Also returns the quota claim for its bytes.
 async fn only_message(
     body: RequestBody,
@@ -142,16 +154,7 @@ async fn only_message(
     caller: &Caller,
 ) -> Result<(Incoming, Claim)> {
     let bytes_max = message_bytes_max(caller);
-    let announced = |start: &[u8]| -> Result<usize> {
-        let length = |&[_, ref length @ ..]: &[u8; GRPC_PREFIX_BYTES]| u32::from_be_bytes(*length) as usize;
-        match start.first_chunk().map_or(0, length) {
-            found if found > bytes_max => Err(Error::MessageTooLarge {
-                found,
-                allowed: bytes_max,
-            }),
-            length => Ok(GRPC_PREFIX_BYTES + length),
-        }
-    };
+    let announced = |start: &[u8]| announced_bytes(start, bytes_max);
     let (mut bytes, mut claim) = body
         .read(caller, GRPC_PREFIX_BYTES + bytes_max, announced)
         .await?;

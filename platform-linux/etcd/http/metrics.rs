@@ -318,7 +318,7 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
     let name = "grpc_server_handling_seconds";
     page.head(name, "histogram", "RPC latency, excluding streams and lock waits");
     for (labels, calls) in each() {
-        for times in calls.times.iter() {
+        if let Some(times) = &calls.times {
             page.buckets(name, &labels, times);
         }
     }

@@ -27,6 +27,13 @@ pub(super) struct Route {
 }
 
 impl Route {
+    fn has_path(&self, wire: Wire, path: &str) -> bool {
+        match wire {
+            Wire::Grpc => self.grpc == path,
+            Wire::Json => self.json.contains(&path),
+        }
+    }
+
     /// The RPC type, for the `grpc_type` metric label.
     pub(super) fn kind(&self) -> &'static str {
         match (self.handler, self.grpc) {
@@ -179,14 +186,8 @@ pub(super) fn find(wire: Wire, path: &str) -> Result<&'static Route, Unrouted> {
         }
     };
 
-    let is_route = |route: &&Route| {
-        if wire == Wire::Grpc {
-            route.grpc == path
-        } else {
-            route.json.contains(&path)
-        }
-    };
-    ROUTES.iter().find(is_route).ok_or_else(|| {
+    let found = ROUTES.iter().find(|route| route.has_path(wire, path));
+    found.ok_or_else(|| {
         let left_out = UNSUPPORTED
             .iter()
             .find(|(grpc, json, _)| path.starts_with(if wire == Wire::Grpc { grpc } else { json }));

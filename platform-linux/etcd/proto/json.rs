@@ -116,7 +116,7 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn write(&self, out: &mut String, names: Names) {
-        for value in self.iter() {
+        if let Some(value) = self {
             value.write(out, names);
         }
     }

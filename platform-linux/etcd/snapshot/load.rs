@@ -33,40 +33,44 @@ pub(crate) enum Loaded {
 pub(crate) fn load(
     input: File,
     checks_hash: bool,
-    mut take: impl FnMut(Loaded) -> io::Result<()>,
+    take: impl FnMut(Loaded) -> io::Result<()>,
 ) -> io::Result<u64> {
-    let read = || {
-        let file = if input.metadata()?.is_file() {
-            input
-        } else {
-            spool(input)?
-        };
-        let reader = Reader::open(&file)?;
-        check_length(&file, reader.meta.file_bytes(), checks_hash)?;
-
-        let (mut locations, revision) = std::thread::scope(|scope| {
-            let check = || checks_hash.then(|| check_hash(&file)).transpose();
-            let hashing = std::thread::Builder::new().spawn_scoped(scope, check)?;
-            let found = locate_keys(&reader);
-            // A wrong hash explains any other error.
-            hashing.join().expect("hashing does not panic").and(found)
-        })?;
-
-        take(Loaded::Users(users(&reader)?))?;
-        each_of(&reader, schema::LEASES, |item| {
-            let Lease { id, seconds } = decode(item.value)?;
-            take(Loaded::Lease { id, seconds })
-        })?;
-        keys(&file, &mut locations, |key| take(Loaded::Key(key)))?;
-        Ok(revision.max(compacted(&reader)?))
-    };
-
-    read().map_err(|error: io::Error| match error.kind() {
+    read_snapshot(input, checks_hash, take).map_err(|error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             io::Error::other("the snapshot is truncated within its header. Use another copy")
         }
         _ => error,
     })
+}
+
+fn read_snapshot(
+    input: File,
+    checks_hash: bool,
+    mut take: impl FnMut(Loaded) -> io::Result<()>,
+) -> io::Result<u64> {
+    let file = if input.metadata()?.is_file() {
+        input
+    } else {
+        spool(input)?
+    };
+    let reader = Reader::open(&file)?;
+    check_length(&file, reader.meta.file_bytes(), checks_hash)?;
+
+    let (mut locations, revision) = std::thread::scope(|scope| {
+        let check = || if checks_hash { check_hash(&file) } else { Ok(()) };
+        let hashing = std::thread::Builder::new().spawn_scoped(scope, check)?;
+        let found = locate_keys(&reader);
+        // A wrong hash explains any other error.
+        hashing.join().expect("hashing does not panic").and(found)
+    })?;
+
+    take(Loaded::Users(users(&reader)?))?;
+    each_of(&reader, schema::LEASES, |item| {
+        let Lease { id, seconds } = decode(item.value)?;
+        take(Loaded::Lease { id, seconds })
+    })?;
+    keys(&file, &mut locations, |key| take(Loaded::Key(key)))?;
+    Ok(revision.max(compacted(&reader)?))
 }
 
 fn temp_file_error(error: io::Error) -> io::Error {
@@ -81,21 +85,23 @@ fn spool(mut input: impl Read) -> io::Result<File> {
     let mut input = first.chain(input);
 
     let file = tempfile::tempfile().map_err(temp_file_error)?;
-    let mut copy = |bytes| {
-        let mut out = BufWriter::new(&file);
-        let copied = io::copy(&mut input.by_ref().take(bytes), &mut out);
-        copied
-            .and_then(|_| Ok(out.into_inner().map(drop)?))
-            .map_err(temp_file_error)
-    };
 
-    copy(2 * page_bytes)?;
+    // The two meta pages tell the length of the rest.
+    append(&file, input.by_ref().take(2 * page_bytes))?;
     let rest = Reader::open(&file)?
         .meta
         .file_bytes()
         .saturating_sub(2 * page_bytes);
-    copy(rest.saturating_add(SECTOR_BYTES))?;
+    append(&file, input.by_ref().take(rest.saturating_add(SECTOR_BYTES)))?;
     Ok(file)
+}
+
+fn append(file: &File, mut input: impl Read) -> io::Result<()> {
+    let mut out = BufWriter::new(file);
+    let copied = io::copy(&mut input, &mut out);
+    copied
+        .and_then(|_| Ok(out.into_inner().map(drop)?))
+        .map_err(temp_file_error)
 }
 
 /// `expected` is the database's size without the hash.

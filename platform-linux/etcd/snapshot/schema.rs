@@ -60,16 +60,17 @@ impl RevisionKey {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let read = || {
-            let (revision, rest) = bytes.split_first_chunk()?;
-            let (sub_revision, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-            matches!(mark, b"" | b"t").then(|| Self {
-                revision: u64::from_be_bytes(*revision),
-                sub_revision: u64::from_be_bytes(*sub_revision),
-                is_tombstone: !mark.is_empty(),
-            })
-        };
-        read().ok_or_else(|| corrupt("a revision is invalid"))
+        Self::parse(bytes).ok_or_else(|| corrupt("a revision is invalid"))
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let (revision, rest) = bytes.split_first_chunk()?;
+        let (sub_revision, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+        matches!(mark, b"" | b"t").then(|| Self {
+            revision: u64::from_be_bytes(*revision),
+            sub_revision: u64::from_be_bytes(*sub_revision),
+            is_tombstone: !mark.is_empty(),
+        })
     }
 }
 

@@ -275,18 +275,22 @@ impl Store {
             otherwise,
         };
 
-        let changes = |succeeded: bool| {
+        let writes = |succeeded: bool| {
             lists[usize::from(!succeeded)]
                 .iter()
                 .any(|op| !matches!(op, Op::Range(_)))
         };
-        let proposal = (changes(true) || changes(false)).then(|| Proposal::begin(&self.meters));
+        let proposal = if writes(true) || writes(false) {
+            Some(Proposal::begin(&self.meters))
+        } else {
+            None
+        };
         let bytes = encoded_bytes(&request);
         let account = requester.account;
 
         let mut turn: ReadTurn<'_> = self.bulk.read_turn();
         let reply = loop {
-            let copy: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
+            let copy_permit: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
             let in_flight: InFlight<'_> = self
                 .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
                 .await?;
@@ -295,15 +299,15 @@ impl Store {
             // A write must not be sent twice.
             let may_grow = |collected: usize| -> bool { proposal.is_some() || turn.allows(collected) };
             if let Some(reply) = self
-                .collect_while(account, in_flight, changes, may_grow, &mut sink)
+                .collect_while(account, in_flight, writes, may_grow, &mut sink)
                 .await
                 .transpose()
             {
                 break reply;
             }
 
-            drop(copy);
-            for sink in sink.iter_mut() {
+            drop(copy_permit);
+            if let Some(sink) = &mut sink {
                 sink.discard();
             }
             turn.wait().await;

@@ -36,7 +36,7 @@ impl Store {
         };
 
         let epoch = self.link.epoch();
-        let derived = match epoch.and_then(|epoch| self.nearest(epoch, (start, end), page.revision)) {
+        let derived = match epoch.and_then(|epoch| self.nearest(epoch, start, end, page.revision)) {
             Some(mark) => match self.page_after(requester, page, &mark).await {
                 // These errors may come from using the bookmark, so fall back to a full count.
                 Err(Error::Compacted(_) | Error::Corrupt | Error::TooManyRequests) => None,
@@ -80,7 +80,7 @@ impl Store {
     }
 
     /// The best bookmark for a page that begins at `start`. A `revision` of 0 means the latest.
-    fn nearest(&self, epoch: Epoch, (start, end): (&[u8], Option<&[u8]>), revision: u64) -> Option<Bookmark> {
+    fn nearest(&self, epoch: Epoch, start: &[u8], end: Option<&[u8]>, revision: u64) -> Option<Bookmark> {
         let expected = if revision == 0 {
             self.known_revision()
         } else {

@@ -75,12 +75,12 @@ impl Store {
     }
 
     /// Reads a response to its end, or returns `None` once `may_grow` refuses its size so far.
-    /// `changes(succeeded)` says whether that branch of the request writes.
+    /// `writes(succeeded)` says whether that branch of the request writes.
     pub(super) async fn collect_while(
         &self,
         account: &Arc<Account>,
         mut in_flight: InFlight<'_>,
-        changes: impl Fn(bool) -> bool,
+        writes: impl Fn(bool) -> bool,
         mut may_grow: impl FnMut(usize) -> bool,
         sink: &mut Option<&mut dyn EntrySink>,
     ) -> Result<Option<Reply>> {
@@ -100,7 +100,7 @@ impl Store {
                 Step::End => break,
                 Step::TooLarge => return Ok(None),
             };
-            if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
+            if matches!(part, Ok(Part::Outcome { succeeded, .. }) if writes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }
 
@@ -110,7 +110,7 @@ impl Store {
             match taken {
                 // The write was applied, but clients take these errors to mean that it was not.
                 Err(Error::TooManyRequests | Error::Compacted(_) | Error::Outdated)
-                    if reply.revision > 0 && changes(reply.succeeded) =>
+                    if reply.revision > 0 && writes(reply.succeeded) =>
                 {
                     return Err(Error::ResponseLost);
                 }
@@ -129,7 +129,7 @@ impl Reply {
             Part::Outcome { revision, succeeded } => {
                 self.revision = revision;
                 self.succeeded = succeeded;
-                for sink in sink.iter_mut() {
+                if let Some(sink) = sink {
                     sink.begin(revision);
                 }
             }

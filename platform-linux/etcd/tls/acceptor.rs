@@ -75,6 +75,15 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
     Ok(provider)
 }
 
+fn parse_hostname(name: &str) -> Result<ServerName<'static>, String> {
+    ServerName::try_from(name.trim().to_owned()).map_err(|_| {
+        format!(
+            "--client-cert-allowed-hostname: found {}, expected a name or an address",
+            printable(name)
+        )
+    })
+}
+
 /// The parsed TLS options, from which the configuration is rebuilt on each reload.
 struct TlsOptions {
     builder: ConfigBuilder<ServerConfig, WantsVerifier>,
@@ -103,14 +112,6 @@ impl TlsOptions {
             |_| "--cipher-suites leaves no suite for TLS 1.2. Add one with ECDHE and GCM, or allow TLS 1.3",
         )?;
 
-        let hostname = |name: &String| {
-            ServerName::try_from(name.trim().to_owned()).map_err(|_| {
-                format!(
-                    "--client-cert-allowed-hostname: found {}, expected a name or an address",
-                    printable(name)
-                )
-            })
-        };
         Ok(Self {
             builder,
             cert,
@@ -121,7 +122,7 @@ impl TlsOptions {
             hostnames: settings
                 .client_cert_allowed_hostname
                 .iter()
-                .map(hostname)
+                .map(|name| parse_hostname(name))
                 .collect::<Result<_, _>>()?,
         })
     }

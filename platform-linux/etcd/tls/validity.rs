@@ -55,19 +55,21 @@ fn issuer(certificate: &X509Certificate<'_>) -> Issuer {
     Issuer(fingerprint([certificate.issuer().as_raw()]), key)
 }
 
+/// `None` unless it is a DNS name or an IP address.
+fn name_text(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(name) => Some(name.to_lowercase()),
+        GeneralName::IPAddress(bytes) => (<[u8; 4]>::try_from(bytes).map(IpAddr::from))
+            .or(<[u8; 16]>::try_from(bytes).map(IpAddr::from))
+            .map(|ip| ip.to_string())
+            .ok(),
+        _ => None,
+    }
+}
+
 fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
-    let text = |name: &GeneralName<'_>| -> Option<String> {
-        match *name {
-            GeneralName::DNSName(name) => Some(name.to_lowercase()),
-            GeneralName::IPAddress(bytes) => (<[u8; 4]>::try_from(bytes).map(IpAddr::from))
-                .or(<[u8; 16]>::try_from(bytes).map(IpAddr::from))
-                .map(|ip| ip.to_string())
-                .ok(),
-            _ => None,
-        }
-    };
     (certificate.subject_alternative_name().into_iter().flatten())
-        .flat_map(|names| names.value.general_names.iter().filter_map(text))
+        .flat_map(|names| names.value.general_names.iter().filter_map(name_text))
         .collect()
 }
 

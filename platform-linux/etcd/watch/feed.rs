@@ -139,8 +139,8 @@ impl Feed {
         let mut state = self.state();
         state.remove(span, registration);
         if state.watches == 0 {
-            for handle in state.filler.iter() {
-                handle.abort();
+            if let Some(filler) = &state.filler {
+                filler.abort();
             }
             state.wake_streams();
             *state = FeedState::default();
@@ -201,11 +201,19 @@ impl FeedState {
         let joined = self.newest + 1;
         self.set_position(&interest, joined, interest.from);
         self.watches += 1;
-        Registration {
-            puts: selection.puts.then(|| self.puts.add(span, interest.clone())),
-            deletions: selection.deletions.then(|| self.deletions.add(span, interest)),
+
+        let mut registration = Registration {
+            puts: None,
+            deletions: None,
             joined,
+        };
+        if selection.puts {
+            registration.puts = Some(self.puts.add(span, interest.clone()));
         }
+        if selection.deletions {
+            registration.deletions = Some(self.deletions.add(span, interest));
+        }
+        registration
     }
 
     fn remove(&mut self, span: &Span, registration: Registration) {

@@ -74,7 +74,10 @@ pub(super) struct Group {
     /// The estimated cost that sharing has saved over separate scans.
     saved_bytes: usize,
     wasted_bytes: usize,
-    largest_waste: (usize, Bytes),
+    /// The size of the largest unwanted event.
+    largest_waste_bytes: usize,
+    /// Where `Resume::AroundWaste` splits: the key of that event, or a key in a busy gap.
+    split_key: Bytes,
     /// Each member's start key, sorted, with the count of unwanted events before the next one. Empty
     /// after a split, so that small events never cause more than two scans.
     gaps: Vec<(Bytes, u64)>,
@@ -142,7 +145,8 @@ impl Group {
             unfinished: members.len(),
             saved_bytes: 0,
             wasted_bytes: 0,
-            largest_waste: (0, Bytes::new()),
+            largest_waste_bytes: 0,
+            split_key: Bytes::new(),
             gaps,
             scanned: 0,
             steps: 0,
@@ -156,7 +160,10 @@ impl Group {
         self.scanned += revision.saturating_sub(self.revision).max(1);
         if revision > self.last {
             return ControlFlow::Break(self.complete(self.last));
-        } else if std::mem::replace(&mut self.revision, revision) < revision {
+        }
+
+        let begins_revision = std::mem::replace(&mut self.revision, revision) < revision;
+        if begins_revision {
             if self.unfinished <= self.members.len() / 2 {
                 // Restart, because the remaining members may need a much narrower range.
                 return ControlFlow::Break(Resume::Together);
@@ -182,10 +189,11 @@ impl Group {
         });
 
         if wasted_bytes > 0 && self.is_in_busy_gap(&event.kv.key) {
-            self.largest_waste.1 = event.kv.key.clone();
+            self.split_key = event.kv.key.clone();
             return ControlFlow::Break(Resume::AroundWaste);
-        } else if wasted_bytes > self.largest_waste.0 {
-            self.largest_waste = (wasted_bytes, event.kv.key.clone());
+        } else if wasted_bytes > self.largest_waste_bytes {
+            self.largest_waste_bytes = wasted_bytes;
+            self.split_key = event.kv.key.clone();
         }
 
         self.wasted_bytes = self.wasted_bytes.saturating_add(wasted_bytes);
@@ -213,7 +221,9 @@ impl Group {
 
     pub(super) fn drop_cancelled(&mut self) -> ControlFlow<Resume> {
         for slot in &mut self.members {
-            self.unfinished -= usize::from(slot.take_if(|member| member.done.is_closed()).is_some());
+            if slot.take_if(|member| member.done.is_closed()).is_some() {
+                self.unfinished -= 1;
+            }
         }
         self.stop_if_unused()
     }
@@ -276,7 +286,7 @@ impl Group {
         let upper = lower.split_off(match how {
             Resume::Together | Resume::AfterPause => 0,
             Resume::AroundWaste => {
-                lower.partition_point(|member| bounds(member.span.clone()).0 <= self.largest_waste.1)
+                lower.partition_point(|member| bounds(member.span.clone()).0 <= self.split_key)
             }
             Resume::InHalves => lower.len() / 2,
         });

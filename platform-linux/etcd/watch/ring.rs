@@ -42,8 +42,10 @@ pub(super) struct Ring {
     first: u64,
     /// From this revision on, no event was filtered by a hold.
     first_unfiltered: u64,
-    /// The revision of the last event, and its bytes so far.
-    last: (u64, usize),
+    /// The revision of the last event.
+    last_revision: u64,
+    /// The bytes of that revision so far, including filtered events.
+    last_revision_bytes: usize,
     hold_checks_left: u32,
 }
 
@@ -77,15 +79,20 @@ impl Ring {
 
     pub(super) fn push(&mut self, mut event: Event, wanted: Wanted) {
         let revision = event.revision();
-        let earlier_bytes = if self.last.0 == revision { self.last.1 } else { 0 };
-        self.last = (revision, earlier_bytes + event.bytes());
-        if self.last.1
-            > if earlier_bytes > 0 {
-                LARGE_BYTES
-            } else {
-                RING_BYTES_MAX
-            }
-        {
+        let earlier_bytes = if self.last_revision == revision {
+            self.last_revision_bytes
+        } else {
+            0
+        };
+        self.last_revision = revision;
+        self.last_revision_bytes = earlier_bytes + event.bytes();
+
+        let large_bytes = if earlier_bytes > 0 {
+            LARGE_BYTES
+        } else {
+            RING_BYTES_MAX
+        };
+        if self.last_revision_bytes > large_bytes {
             self.hold_checks_left = HOLD_CHECKS;
         }
 
@@ -110,7 +117,7 @@ impl Ring {
         self.hold_checks_left = self.hold_checks_left.saturating_sub(1);
         self.drop_oldest(RING_BYTES_MAX, if self.is_holding() { unread } else { u64::MAX });
 
-        if self.bytes <= RING_BYTES_MAX && (unread > self.last.0 || self.bytes <= LARGE_BYTES) {
+        if self.bytes <= RING_BYTES_MAX && (unread > self.last_revision || self.bytes <= LARGE_BYTES) {
             self.hold_checks_left = 0;
         }
         if !self.is_holding() {
@@ -136,7 +143,8 @@ impl Ring {
         while self.events.back().is_some_and(|last| last.revision() > revision) {
             self.bytes -= self.events.pop_back().map_or(0, |last| last.bytes());
         }
-        self.last = (revision, 0);
+        self.last_revision = revision;
+        self.last_revision_bytes = 0;
     }
 
     /// Whether the ring has a watch's events from `revision` on. Filtering has taken that watch into

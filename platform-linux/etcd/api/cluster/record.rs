@@ -97,6 +97,13 @@ impl Record {
 
     /// The URLs by which a client of the gateway `serving` reaches this member, and no other.
     fn urls_for(&self, urls: &[String], serving: &Self, origin: Origin) -> Vec<String> {
+        urls.iter()
+            .filter_map(|url| self.url_for(url.parse().ok()?, serving, origin))
+            .collect()
+    }
+
+    /// Replaces a wildcard address in `url`. `None` if the client cannot reach this member by that URL.
+    fn url_for(&self, mut url: Url, serving: &Self, origin: Origin) -> Option<String> {
         let (reached, is_client_here) = match origin {
             Origin::Unix => (Ipv4Addr::LOCALHOST.into(), true),
             Origin::Tcp { peer, reached } => (
@@ -106,24 +113,19 @@ impl Record {
         };
 
         let is_same_host = self.shares_loopback_with(serving);
-        let for_client = |mut url: Url| {
-            if url.addr().is_some_and(|addr| addr.ip().is_unspecified()) {
-                url.host = if is_same_host {
-                    reached.to_string()
-                } else {
-                    match self.voter().map(|voter| voter.ip()) {
-                        Some(ip) if !ip.is_loopback() => ip.to_string(),
-                        _ => self.hostname.clone(),
-                    }
-                };
-            }
-            let is_usable = url.path().is_none() || matches!(origin, Origin::Unix);
-            (is_usable && (!url.is_local() || (is_same_host && is_client_here))).then(|| url.to_string())
-        };
+        if url.addr().is_some_and(|addr| addr.ip().is_unspecified()) {
+            url.host = if is_same_host {
+                reached.to_string()
+            } else {
+                match self.voter().map(|voter| voter.ip()) {
+                    Some(ip) if !ip.is_loopback() => ip.to_string(),
+                    _ => self.hostname.clone(),
+                }
+            };
+        }
 
-        urls.iter()
-            .filter_map(|url| for_client(url.parse().ok()?))
-            .collect()
+        let is_usable = url.path().is_none() || matches!(origin, Origin::Unix);
+        (is_usable && (!url.is_local() || (is_same_host && is_client_here))).then(|| url.to_string())
     }
 
     pub(super) fn to_member(&self, serving: &Self, origin: Origin) -> Member {

@@ -33,6 +33,22 @@ pub(super) enum Action<'a> {
     },
 }
 
+impl<'a> Action<'a> {
+    /// `None` if resolving the operation needs a read from the store.
+    fn of_plain(step: &'a TxnOp) -> Option<Self> {
+        match step {
+            TxnOp::Read(read) => Some(Self::Read(read)),
+            TxnOp::Put(put) => Some(Self::Put {
+                put,
+                value: put.value.clone()?,
+                lease: put.lease?,
+            }),
+            TxnOp::Delete(delete) => Some(Self::Delete(delete)),
+            TxnOp::Txn(_) => None,
+        }
+    }
+}
+
 /// One branch of a transaction, with the chosen branches of nested transactions inlined in order.
 #[derive(Default)]
 pub(super) struct Plan<'a>(pub(super) Vec<Action<'a>>);
@@ -40,17 +56,11 @@ pub(super) struct Plan<'a>(pub(super) Vec<Action<'a>>);
 impl<'a> Plan<'a> {
     /// `None` if resolving an operation needs a read from the store.
     pub(super) fn of_plain(steps: &'a [TxnOp]) -> Option<Self> {
-        let action = |step: &'a TxnOp| match step {
-            TxnOp::Read(read) => Some(Action::Read(read)),
-            TxnOp::Put(put) => Some(Action::Put {
-                put,
-                value: put.value.clone()?,
-                lease: put.lease?,
-            }),
-            TxnOp::Delete(delete) => Some(Action::Delete(delete)),
-            TxnOp::Txn(_) => None,
-        };
-        steps.iter().map(action).collect::<Option<_>>().map(Self)
+        steps
+            .iter()
+            .map(Action::of_plain)
+            .collect::<Option<_>>()
+            .map(Self)
     }
 
     pub(super) fn leases(&self) -> impl Iterator<Item = LeaseId> {

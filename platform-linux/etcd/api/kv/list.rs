@@ -16,16 +16,20 @@ use crate::wire::{Encoded, GrpcWriter};
 
 /// Whether a range qualifies: short bounds, and no limit, filter or sort order.
 pub(super) fn is_list(request: &RangeRequest) -> bool {
-    let list = || RangeRequest {
+    (1..=KEY_BYTES_MAX).contains(&request.range_end.len())
+        && request.key.len() <= KEY_BYTES_MAX
+        && *request == as_list(request)
+}
+
+/// The request with only the options that the fast path supports.
+fn as_list(request: &RangeRequest) -> RangeRequest {
+    RangeRequest {
         key: request.key.clone(),
         range_end: request.range_end.clone(),
         revision: request.revision,
         keys_only: request.keys_only,
         ..RangeRequest::default()
-    };
-    (1..=KEY_BYTES_MAX).contains(&request.range_end.len())
-        && request.key.len() <= KEY_BYTES_MAX
-        && *request == list()
+    }
 }
 
 struct Encoder<'a> {

@@ -1,6 +1,7 @@
 //! Translates an etcd range request into store operations, and builds its response. The store returns
 //! keys in key order only, so the gateway applies revision filters and other sort orders.
 
+use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use ostrakon_linux::kv::{Detail, Entry, Op, Range};
@@ -144,17 +145,20 @@ impl Read {
 
     /// A stable sort, so ties stay in key order.
     fn sort(&self, entries: &mut [Entry]) {
-        let ascending = |one: &Entry, other: &Entry| match self.target {
+        match (self.order, self.target) {
+            (SortOrder::Descend, _) => entries.sort_by(|one, other| self.ascending(other, one)),
+            (_, SortTarget::Key) => {}
+            _ => entries.sort_by(|one, other| self.ascending(one, other)),
+        }
+    }
+
+    fn ascending(&self, one: &Entry, other: &Entry) -> Ordering {
+        match self.target {
             SortTarget::Key => one.key.cmp(&other.key),
             SortTarget::Version => one.version.cmp(&other.version),
             SortTarget::Create => one.created.cmp(&other.created),
             SortTarget::Mod => one.modified.cmp(&other.modified),
             SortTarget::Value => one.value.cmp(&other.value),
-        };
-        match (self.order, self.target) {
-            (SortOrder::Descend, _) => entries.sort_by(|one, other| ascending(other, one)),
-            (_, SortTarget::Key) => {}
-            _ => entries.sort_by(ascending),
         }
     }
 }

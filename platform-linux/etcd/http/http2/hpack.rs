@@ -117,16 +117,18 @@ impl AuthorityRemover {
                 continue;
             }
 
-            let mut literal_if = |is_present: bool| -> Option<Option<StringLiteral<'_>>> {
-                if is_present {
-                    StringLiteral::read(&mut block).map(Some)
-                } else {
-                    Some(None)
-                }
-            };
+            // A literal field has a value, and also a name unless `number` refers to one.
             let is_literal = kind != Representation::Indexed;
-            let name: Option<StringLiteral<'_>> = literal_if(is_literal && number == 0)?;
-            let value: Option<StringLiteral<'_>> = literal_if(is_literal)?;
+            let name: Option<StringLiteral<'_>> = if is_literal && number == 0 {
+                Some(StringLiteral::read(&mut block)?)
+            } else {
+                None
+            };
+            let value: Option<StringLiteral<'_>> = if is_literal {
+                Some(StringLiteral::read(&mut block)?)
+            } else {
+                None
+            };
 
             let is_removed = self.is_authority(number)? || name.is_some_and(StringLiteral::is_authority);
             if !is_removed {

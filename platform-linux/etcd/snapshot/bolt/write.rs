@@ -148,7 +148,11 @@ impl<W: Write> Writer<W> {
         let is_leaf = level == 0;
         let fewest = if is_leaf { 1 } else { CHILDREN_TO_SPLIT_MIN };
         if node.lengths.len() >= fewest && !node.fits(key, value) {
-            let carried = (!is_leaf).then(|| node.split_off_last());
+            let carried = if is_leaf {
+                None
+            } else {
+                Some(node.split_off_last())
+            };
             self.close(level)?;
             if let Some(carried) = carried {
                 self.levels[level] = carried;
