@@ -159,6 +159,9 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How often an operation that a test has stalled checks whether it may continue.
 const STALL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// How long an operation takes that a test has made "slow".
+const SLOW_OPERATION_TIME: Duration = Duration::from_millis(1_500);
+
 impl DeviceFile {
     /// Opens `path` with O_DIRECT. An image file falls back to [`Caching::PageCache`] if its filesystem
     /// rejects that. Fails if the device's sectors are larger than a block.
@@ -353,18 +356,22 @@ impl DeviceFile {
         std::thread::sleep(self.delay);
         let Some(path) = &self.stall else { return };
 
-        let stalls = |what: Vec<u8>| match &what[..] {
+        let is_held = std::fs::read(path).is_ok_and(|text| self.apply_stall_text(&text, writes));
+        while is_held && path.exists() {
+            std::thread::sleep(STALL_INTERVAL);
+        }
+    }
+
+    /// Acts on the text of the stall file. Returns whether the operation must wait for the file's removal.
+    fn apply_stall_text(&self, text: &[u8], writes: bool) -> bool {
+        match text {
             b"slow" => {
-                std::thread::sleep(Duration::from_millis(1_500));
+                std::thread::sleep(SLOW_OPERATION_TIME);
                 false
             }
             b"writes" => writes,
             b"one write" => writes && !self.has_stalled_one.swap(true, Ordering::Relaxed),
             _ => true,
-        };
-        let is_held = std::fs::read(path).is_ok_and(stalls);
-        while is_held && path.exists() {
-            std::thread::sleep(STALL_INTERVAL);
         }
     }
 

@@ -121,8 +121,9 @@ pub struct Pool {
     /// Threads started on demand, in addition to `WORKERS`.
     extra_workers: usize,
     extra_workers_max: usize,
-    /// The number of submissions in the current `BUSY_TIME` window, and the window's start.
-    busy_window: (u32, Instant),
+    /// The start of the current `BUSY_TIME` window, and the number of submissions since.
+    window_start: Instant,
+    window_requests: u32,
     busy_until: Instant,
     ring: Option<Ring>,
     /// Set by the store's first write, so a volume without a store never sets up io_uring.
@@ -189,7 +190,8 @@ impl Pool {
             spare_small: Vec::new(),
             extra_workers: 0,
             extra_workers_max: 0,
-            busy_window: (0, Instant(0)),
+            window_start: Instant(0),
+            window_requests: 0,
             busy_until: Instant(0),
             ring: None,
             wants_ring: false,
@@ -276,11 +278,12 @@ impl Pool {
         buffer.is_used = true;
         let buffer = self.shrink_buffer(&request, buffer);
 
-        if now.since(self.busy_window.1) >= BUSY_TIME {
-            self.busy_window = (0, now);
+        if now.since(self.window_start) >= BUSY_TIME {
+            self.window_start = now;
+            self.window_requests = 0;
         }
-        self.busy_window.0 += 1;
-        if self.busy_window.0 >= BUSY_REQUESTS {
+        self.window_requests += 1;
+        if self.window_requests >= BUSY_REQUESTS {
             self.busy_until = now + BUSY_TIME;
         }
 
@@ -298,13 +301,17 @@ impl Pool {
             return self.recycle(buffer);
         }
 
-        let is_write = matches!(request, DiskRequest::Write { .. });
+        let writing = if is_write(&request) {
+            self.device.writing()
+        } else {
+            None
+        };
         let job = Job {
             serial: self.serial,
             request,
             buffer,
             deadline,
-            writing: is_write.then(|| self.device.writing()).flatten(),
+            writing,
         };
         if let Some(job) = self.offer_to_ring(job) {
             self.give_to_thread(job);
@@ -343,8 +350,8 @@ impl Pool {
             }
         }
 
-        let left = self.ring.as_mut().map(|ring| ring.begin(now));
-        for job in left.into_iter().flatten() {
+        let Some(ring) = &mut self.ring else { return };
+        for job in ring.begin(now) {
             self.give_to_thread(job);
         }
     }

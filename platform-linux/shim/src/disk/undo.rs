@@ -319,7 +319,9 @@ impl SavedBlocks {
     pub(super) fn overlay(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         let (blocks, _) = bytes.as_chunks_mut::<BLOCK_BYTES>();
         for (saved, block) in self.read(first, blocks.len())?.into_iter().zip(blocks) {
-            *block = saved.map_or(*block, |saved| *saved);
+            if let Some(saved) = saved {
+                *block = *saved;
+            }
         }
         Ok(())
     }

@@ -490,16 +490,22 @@ fn accept(
         return remote.accept();
     };
 
-    let from = |is_local| {
-        if is_local {
-            Ok((local::accept(local)?, remote.local_addr()?))
-        } else {
-            remote.accept()
-        }
-    };
-    match from(local_first) {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => from(!local_first),
+    match accept_from(remote, local, local_first) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => accept_from(remote, local, !local_first),
         accepted => accepted,
+    }
+}
+
+/// Accepts from one of the listeners. A local client gets the TCP listener's address as its source.
+fn accept_from(
+    remote: &TcpListener,
+    local: &UnixListener,
+    is_local: bool,
+) -> io::Result<(TcpStream, SocketAddr)> {
+    if is_local {
+        Ok((local::accept(local)?, remote.local_addr()?))
+    } else {
+        remote.accept()
     }
 }
 

@@ -66,13 +66,15 @@ pub fn exists(path: &Path) -> bool {
 /// The paths in a directory, or none if it is unreadable. They are read eagerly, so that the caller does
 /// not hold a descriptor while it waits for another.
 pub fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let list = |directory| -> io::Result<Vec<_>> {
-        let paths = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path()));
-        paths
-            .filter(|path| path.as_ref().err().is_none_or(SyscallError::is_shortage))
-            .collect()
-    };
     retry_on_shortage(directory, list).unwrap_or_default().into_iter()
+}
+
+/// Skips an unreadable entry, unless a shortage is the cause.
+fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path()));
+    paths
+        .filter(|path| path.as_ref().err().is_none_or(SyscallError::is_shortage))
+        .collect()
 }
 
 /// Repeats `action` while it fails for lack of file descriptors or memory.
