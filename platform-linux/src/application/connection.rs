@@ -369,8 +369,10 @@ impl Drop for Connection {
         }
 
         self.shared.orders.give(Order::Unmount);
-        // If the thread panicked, that has already been printed.
-        let _ = self.thread.take().map(JoinHandle::join);
+        if let Some(thread) = self.thread.take() {
+            // If the thread panicked, that has already been printed.
+            let _ = thread.join();
+        }
     }
 }
 
