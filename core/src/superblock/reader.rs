@@ -94,6 +94,7 @@ pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView
 pub struct SuperReader {
     volume: Option<VolumeId>,
     running: bool,
+    /// The passes of this read that could not be trusted.
     passes: u32,
     reads: [Read; 2],
     /// The content of each copy when it was read last.

@@ -158,6 +158,7 @@ impl Engine<'_> {
         let length = out.length;
 
         let slot = self.calls.slot(call);
+        // Only the last frame of a response has no mark, so that one is sent even if it is empty.
         let mark = (!matches!(read, Ok(Progress::Ended))).then(|| slot.response.mark());
         slot.failure = match read {
             Err(StepError::Stall(Stall::Corrupt(page_no))) => {

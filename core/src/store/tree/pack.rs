@@ -22,6 +22,7 @@ const LEAVES_PER_REQUEST: u32 = 8192;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Packer {
+    /// The key at which the next step descends.
     cursor: RowKey,
     /// Leaves scanned for the current request since a page was last freed.
     pub(in crate::store) passed: u32,
@@ -205,6 +206,7 @@ impl Tree<'_> {
         let rows = (0..other.count()).take_while(fits).count();
 
         // Valid checksums do not prove that the two pages' keys are in order.
+        // The first key of an inner page means nothing, so it is not compared.
         let ignored = usize::from(level > 0);
         let is_in_order = (own.count() == ignored || own.key(own.count() - 1) < bound)
             && (other.count() == ignored || moved_key(other, 0, bound) >= bound)

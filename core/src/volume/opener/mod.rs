@@ -86,14 +86,18 @@ enum Stage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Renewal {
     None,
+    /// The next renewal begins at this time.
     At(Instant),
+    /// A control read must first show that the block still has this board's last write.
     Check,
+    /// The block must be written, to request, renew or release the lock.
     Write,
 }
 
 /// What a read is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Purpose {
+    /// The current stage needs its content.
     Stage,
     /// The read ends with this board's lock block, and must return what was last written there.
     Control,
@@ -109,8 +113,11 @@ pub struct Opener {
     stage: Stage,
     renewal: Renewal,
     issued: Option<DiskRequest>,
+    /// What the issued read is for.
     purpose: Purpose,
+    /// The number of requests so far, which is also the next one's id.
     requests: u32,
+    /// The stage issues nothing before this time. Renewals continue.
     paused_until: Instant,
     transfer_blocks: u32,
     write_time_max: Duration,
@@ -120,6 +127,7 @@ pub struct Opener {
     holds_lock: bool,
     /// A control read has mismatched once. A second mismatch is an error.
     has_lost_lock: bool,
+    /// A survey has found a disk that is neither blank nor half formatted.
     must_erase: bool,
     /// Whether a blank disk is formatted even without `erasing`.
     formats_blank: bool,
@@ -298,12 +306,15 @@ impl Opener {
                 self.stage = Stage::Fence { victim, until };
                 return Some(Step::Fence(FenceRequest { victim, attempt: 1 }));
             }
+            // This board cannot fence, or the fence has timed out.
             Stage::Fence { .. } => self.fail(OpenError::FenceFailed),
             Stage::Erase { below: 0 } => self.begin_format(),
+            // Skip the lock blocks, because the lock must stay in force.
             Stage::Erase { below } if Slot::owns(BlockNo(below - 1)) => {
                 self.stage = Stage::Erase { below: below - 1 }
             }
             Stage::Erase { below } => {
+                // A write from above the lock blocks stops short of them.
                 let count = limit.min(below.checked_sub(Slot::Second.block().0 + 1).unwrap_or(below));
                 blocks.as_flattened_mut().fill(0);
                 self.stage = Stage::Erase { below: below - count };
@@ -315,6 +326,7 @@ impl Opener {
                     .plan
                     .layout()
                     .map(|layout| crate::store::NewStore::new(&state, layout, self.checksum));
+                // This stage follows if there is no store, or if it is complete: `?` returns then.
                 self.stage = Stage::FormatVolume { step: 0 };
                 let at = store?.write(step, &mut blocks[0])?;
                 self.stage = Stage::FormatStore { step: step + 1 };
@@ -337,7 +349,7 @@ impl Opener {
         None
     }
 
-    /// A control read, if one takes the place of the stage's next read (V5).
+    /// A control read, if one takes the place of the stage's next read, to prove that reads work (V5).
     fn control_read(&mut self, scan_limit: u64) -> Option<Step> {
         let lock: &Lock = self.lock.as_ref().filter(|lock| lock.is_wanted)?;
         let (rate, count) = match self.stage {

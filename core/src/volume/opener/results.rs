@@ -1,4 +1,7 @@
 //! Advances an `Opener` with the results of its disk requests and its fence.
+//!
+//! The parent module lists the steps. A *control read* reads this board's own lock block, whose content is
+//! known, to prove that reads work. A *renewal* is a control read, and then a rewrite of that block.
 
 use super::{Opener, Purpose, Renewal, Stage};
 use crate::bounds::BLOCK_BYTES;
@@ -15,6 +18,8 @@ impl Opener {
             return;
         };
 
+        // A broken driver may report success for a buffer that it has not filled, or has filled from
+        // the wrong block. Such a read must not permit a format, so it counts as failed (V5).
         let outcome: DiskOutcome<'_> = match (request, outcome) {
             (DiskRequest::Read { first, .. }, DiskOutcome::Read(bytes))
                 if self.mark().remains_in(bytes)
@@ -29,6 +34,7 @@ impl Opener {
         };
 
         match (request, self.stage) {
+            // This was the write that releases the lock after a failure. Its outcome changes nothing.
             (_, Stage::Done(_)) => self.renewal = Renewal::None,
             (DiskRequest::Flush { .. }, _) => {}
             // The volume works, so an error only leaves this block to the next boot.
@@ -47,9 +53,11 @@ impl Opener {
                     }
                 };
             }
+            // A write of the format or the erasure, or else of this board's lock block (`Renewal::Write`).
             (DiskRequest::Write { first, .. }, _) => {
                 match (outcome.write_error(), self.renewal, &self.lock) {
                     (Some(error), ..) => self.abandon(OpenError::Unwritable(first, error)),
+                    // Keep rewriting the block, because the other board fences an owner that stalls.
                     (None, Renewal::Write, Some(lock)) if lock.is_wanted => {
                         self.renewal = Renewal::At(now + RENEWAL_INTERVAL);
                     }
@@ -57,12 +65,14 @@ impl Opener {
                     (None, ..) => {}
                 }
             }
+            // A read of a superblock copy. A control read during this stage takes the next arm.
             (_, Stage::Supers { is_surveyed }) if self.purpose == Purpose::Stage => {
                 match self.supers.handle_disk(id, outcome, self.checksum) {
                     Some(Ok(reading)) => self.open(reading.state),
                     Some(Err(SuperError::Io(error))) => {
                         self.fail(OpenError::Unreadable(SUPER_COPIES[0], error));
                     }
+                    // Both copies name another format version. Such a volume is never erased.
                     Some(Err(SuperError::Invalid([one @ BlockError::Version { found }, other])))
                         if one == other =>
                     {
@@ -72,6 +82,7 @@ impl Opener {
                     Some(Err(SuperError::Unsettled)) => {
                         self.fail(OpenError::Unreadable(SUPER_COPIES[0], DiskError::Failed));
                     }
+                    // There is no valid superblock, so the survey decides what the disk holds.
                     Some(Err(_)) if is_surveyed => self.finish_survey(now),
                     Some(Err(_)) => {
                         self.stage = Stage::Survey;
@@ -82,6 +93,7 @@ impl Opener {
             }
             (DiskRequest::Read { first, count, .. }, _) => match outcome {
                 DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => {
+                    // Of a control read, only the last block counts: it is the lock block.
                     let skipped = if self.purpose == Purpose::Control {
                         count as usize - 1
                     } else {
@@ -109,19 +121,23 @@ impl Opener {
                 LockBlock::decode(bytes, lock.slot, self.checksum),
                 lock.slot.block(),
             ) {
+                // The read has returned the last write, so a renewal may continue with its own write.
                 (LockBlock::Wanted { by, seq }, _) if by.ballot == lock.own.ballot && seq == lock.seq => {
                     if self.renewal == Renewal::Check {
                         self.renewal = Renewal::Write;
                     }
                 }
+                // Another board writes this block too, so both were given the same slot.
                 (LockBlock::Wanted { by, .. }, _)
                     if (self.has_lost_lock && by.ballot != lock.own.ballot)
                         || by.fence_param != lock.own.fence_param =>
                 {
                     self.abandon(OpenError::SlotInUse);
                 }
+                // This is the second mismatch, so the disk does not return what was written.
                 (_, at) if self.has_lost_lock => self.fail(OpenError::Unwritable(at, DiskError::Failed)),
                 // The other board has erased the block because the volume is ready, or the read is wrong.
+                // Start again from the superblock, which tells them apart.
                 _ => {
                     lock.is_wanted = false;
                     self.holds_lock = false;
@@ -140,6 +156,7 @@ impl Opener {
                     LockAction::Confirm => {}
                     LockAction::Wait => self.paused_until = now + WATCH_INTERVAL,
                     LockAction::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
+                    // Classify the disk again: this board may have been frozen since its first survey.
                     LockAction::Acquire => {
                         self.holds_lock = true;
                         self.read_supers(false);
@@ -170,6 +187,7 @@ impl Opener {
 
         // Wait even after `Drained`, which does not cover writes from this board's previous boot.
         self.paused_until = now + self.write_time_max;
+        // A holder of the lock fences before an erasure. Any other board has fenced a stalled owner.
         if self.holds_lock {
             self.stage = Stage::Erase {
                 below: self.plan.geometry().total_blocks(),
@@ -183,6 +201,8 @@ impl Opener {
     /// Acts on the scan's result: fails, contends for the lock, fences before an erasure, or formats.
     fn finish_survey(&mut self, now: Instant) {
         let verdict = self.survey.verdict();
+        // Only a blank or half formatted disk is formatted without an operator's request, which sets
+        // `peer` (V1).
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
         let may_format = self.peer.is_some() || (self.formats_blank && !self.must_erase);
         let lock = match &mut self.lock {
@@ -199,6 +219,7 @@ impl Opener {
         } else if let Some(fence_param) = self.peer
             && self.must_erase
         {
+            // The other board may still lead the volume that is about to be erased.
             self.stage = Stage::Fence {
                 victim: lock.peer(fence_param),
                 until: None,

@@ -57,6 +57,7 @@ struct Load {
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(in crate::store) struct CacheState {
+    /// The head of the list of empty frames.
     empty: u32,
     /// The frames from here on were never used, and take no memory on Linux. They end the list of empty
     /// frames.
@@ -67,6 +68,7 @@ pub(in crate::store) struct CacheState {
     unwritten: u32,
     /// The CLOCK hand.
     hand: usize,
+    /// The number of used entries in `loads`, which is at most `reads_max`.
     loading: usize,
     reads_max: usize,
     /// A change or read is waiting for frames or free pages that a checkpoint would provide.
