@@ -117,6 +117,7 @@ where
             },
         };
 
+        // The refusal is final if the cache was current. Unreadable users would also refuse every retry.
         let fresh = cache.fresh().await?;
         if (Arc::ptr_eq(&fresh, &registry) && !matches!(refusal, Error::Outdated))
             || (fresh.is_enabled && fresh.users().is_err())

@@ -38,6 +38,7 @@ const SHARES_PER_TTL: u32 = 8;
 
 static WRONG_LOGIN: RateLimitedLog = RateLimitedLog::new();
 
+/// A response header with the newest revision that this gateway knows.
 fn header(caller: &Caller) -> Option<Header> {
     caller.header(caller.store().known_revision())
 }
@@ -48,6 +49,7 @@ fn texts<'a>(names: impl Iterator<Item = &'a Bytes>) -> Vec<String> {
         .collect()
 }
 
+/// Stores `directory`. Fails with `Error::Outdated` if the metadata has changed since `context` was read.
 async fn save(context: &AuthContext, directory: &Directory) -> Result<()> {
     let bytes = directory.encode_to_vec();
     match context
@@ -88,6 +90,7 @@ where
     })
 }
 
+/// Applies a change to the users and roles. It writes nothing if they would stay the same.
 async fn change(caller: &Caller, change: Change) -> Result<Done> {
     let change = &change;
     let work = move |context: AuthContext| async move {
@@ -114,6 +117,7 @@ fn demand_root_user(directory: &Directory) -> Result<()> {
 }
 
 pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
+    // `as_root` repeats `work`, and this flag carries over between the attempts.
     let has_new_key = &AtomicBool::new(false);
     let work = move |context: AuthContext| async move {
         let registry = &context.registry;
@@ -274,6 +278,7 @@ pub(crate) async fn add_user(caller: &Caller, request: NewUser) -> Result<Done> 
 }
 
 pub(crate) async fn change_password(caller: &Caller, request: NewPassword) -> Result<Done> {
+    // Without a password, the client supplies its hash.
     let hash = if request.password.is_empty() {
         BASE64_STANDARD
             .decode(request.hashed_password)
@@ -378,6 +383,7 @@ pub(crate) async fn role(caller: &Caller, request: RoleName) -> Result<Permissio
     let context = root_or_user(caller, |user| user.has_role(name)).await?;
     let role = context.registry.users()?.directory.role(name)?;
 
+    // The root role may do anything, whatever permissions are stored for it.
     let all = Permission {
         perm_type: PermissionType::ReadWrite.into(),
         key: Bytes::new(),

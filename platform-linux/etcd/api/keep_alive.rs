@@ -90,6 +90,7 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
         }
 
         for lease in part {
+            // This lease is the first in the next part, which renews it or returns its refusal.
             let Some(renewal) = renewals.get(&lease.id) else {
                 break;
             };

@@ -61,6 +61,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
 
     let store = caller.store();
     let member_id = caller.gateway.member.id;
+    // 0 means that there is no leader.
     let leader = if problems.contains(&StoreProblem::NoLeader) {
         0
     } else if problems.contains(&StoreProblem::UnfinishedImport) {

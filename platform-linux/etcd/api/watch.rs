@@ -58,6 +58,7 @@ struct Baseline {
 struct Round {
     horizon: u64,
     unserved: std::vec::IntoIter<WatchId>,
+    /// The round has had to wait for the client at least once.
     has_paused: bool,
 }
 
@@ -78,14 +79,18 @@ impl OwedProgress {
 }
 
 struct Watch {
+    /// Checked again whenever users, roles or authentication change.
     need: RequiredPermission,
+    /// The first revision that the client has asked for.
     from: u64,
     /// The compaction revision when the watch was created. Events at it have no `prev_kv`.
     oldest: u64,
     /// The store's revision when the watch was created. `None` once the watch has caught up to it.
     backlog_through: Option<u64>,
     selection: Selection,
+    /// The client accepts a response that is split into fragments.
     fragments: bool,
+    /// The client has asked for a periodic progress notification while the watch is quiet.
     wants_progress: bool,
     /// No event was sent in the current progress interval.
     is_quiet: bool,
@@ -95,6 +100,7 @@ struct Stream<'a> {
     caller: &'a Caller,
     outbox: &'a Outbox,
     subscription: Subscription,
+    /// Reports changes to the client's permissions.
     standing: Standing<'a>,
     /// The client has not half-closed, and so may create more watches.
     has_requests: bool,
@@ -104,7 +110,7 @@ struct Stream<'a> {
     owed_progress: Option<OwedProgress>,
     /// The round that waits for the client to read.
     paused: Option<Round>,
-    /// The current round or the previous one has paused.
+    /// The current round or the previous one has paused. Responses then merge several revisions.
     is_lagging: bool,
     /// A revision that the next round must reach.
     next_horizon: Option<u64>,
@@ -114,6 +120,7 @@ struct Stream<'a> {
     stalled: Duration,
     /// The key length limit, if a watch's range bound was truncated to it.
     shortened_to: Option<usize>,
+    /// Yields to other tasks during a long delivery.
     pacer: Pacer,
 }
 
@@ -144,6 +151,7 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
     let mut changes = caller.gateway.registry.changes();
 
     loop {
+        // The empty arms only wake the stream. `deliver` checks for events, permissions and the key limit.
         tokio::select! {
             batch = requests.next(REQUESTS_AT_ONCE), if stream.has_requests => match batch? {
                 // Boxed, so that an idle stream stays small.
@@ -176,6 +184,7 @@ impl Stream<'_> {
         }
     }
 
+    /// Sends the response to a request. After a long wait for the client, the baseline is too old to share.
     async fn respond(&mut self, response: WatchResponse) -> Result<()> {
         self.stalled += self.outbox.send_timed(response).await?;
         if self.stalled >= STALL_TIME {
@@ -246,6 +255,7 @@ impl Stream<'_> {
         let baseline = match &self.baseline {
             Some(shared) => shared,
             None => {
+                // Watches that resume together share a history scan, so let the next one wait for this watch.
                 let _announcement: Option<Announcement> = if request.start_revision > 0 {
                     Some(self.subscription.announce())
                 } else {
@@ -256,6 +266,7 @@ impl Stream<'_> {
             }
         };
 
+        // An empty key stands for the lowest key.
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
         }
@@ -300,6 +311,7 @@ impl Stream<'_> {
             &Bytes::copy_from_slice(&request.range_end),
         );
 
+        // A start revision of 0 means the next one, and an id of 0 lets the gateway choose.
         let from = match u64::try_from(request.start_revision) {
             Ok(0) => revision + 1,
             Ok(from) => from,
@@ -436,6 +448,7 @@ impl Stream<'_> {
 
         let horizon = self.horizon().await?;
         let behind = self.subscription.behind(horizon);
+        // A revoked client must get nothing that was written afterwards, so update the users first.
         if !behind.is_empty() {
             self.standing.catch_up(horizon).await?;
         }
@@ -467,6 +480,7 @@ impl Stream<'_> {
             }
         }
 
+        // The outbox is full, so the round resumes when the client has read more.
         if round.unserved.len() > 0 && !self.watches.is_empty() {
             round.has_paused = true;
             self.is_lagging = true;
@@ -475,6 +489,7 @@ impl Stream<'_> {
         }
 
         self.is_lagging = round.has_paused;
+        // The round is complete. One notification answers all progress requests that its horizon covers.
         if let Some(OwedProgress { oldest, newest }) = self.owed_progress
             && oldest <= horizon
             && self.subscription.is_caught_up(horizon)
@@ -488,6 +503,7 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Sends one watch's next events, up to `horizon`.
     async fn deliver_batch(&mut self, id: WatchId, horizon: u64) -> Result<()> {
         // It may have been cancelled while the round was paused.
         let Some(watch) = self.watches.get_mut(&id) else {
@@ -515,9 +531,11 @@ impl Stream<'_> {
         }
         watch.is_quiet &= batch.events.is_empty();
 
+        // The backlog goes into one response. Later revisions get one each, unless the watch lags.
         let merges = self.is_lagging || batch.through < horizon;
         let mut events = batch.events.into_iter();
         while let rest @ [_, ..] = events.as_slice() {
+            // `None` is below every revision, so this count is 0 without a backlog.
             let backlog = rest.partition_point(|event| Some(event.revision()) <= backlog_through);
             let (count, revision) = if backlog == rest.len() {
                 (backlog, batch.through)
@@ -533,6 +551,7 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Ends a progress interval: notifies each watch that has asked for it, was quiet, and is caught up.
     async fn notify_idle_watches(&mut self) -> Result<()> {
         let horizon = self.horizon().await?;
         let mut quiet = Vec::new();

@@ -59,6 +59,7 @@ impl KeySet {
         // etcd 3.4 could store permissions with an empty key or range. They grant nothing.
         intervals.retain(|(start, end)| !start.is_empty() && End::At(start.clone()) < *end);
         intervals.sort();
+        // Merge each interval into the previous one if they touch or overlap.
         intervals.dedup_by(|(start, end), (_, earlier_end)| {
             let touches = End::At(start.clone()) <= *earlier_end;
             if touches && *end > *earlier_end {

@@ -34,7 +34,7 @@ type Followers = Vec<oneshot::Sender<Shared>>;
 #[derive(Debug, Default)]
 pub(super) struct Gets(Mutex<HashMap<GetKey, Followers>>);
 
-/// A request that others can join. If it is dropped, they send their own.
+/// A request that others can join. If it is dropped, they send their own. Closing it takes the key.
 struct Unsent<'a>(&'a Gets, Option<GetKey>);
 
 enum Role<'a> {
@@ -114,6 +114,7 @@ impl Store {
         let own_lane = requester.account.lanes.acquire().await.ok();
         let mut unsent = match self.gets.join((key.clone(), requester.stamp)) {
             Role::First(unsent) => {
+                // Let the gets that have arrived together join this one.
                 yield_once().await;
                 Some(unsent)
             }
@@ -124,6 +125,7 @@ impl Store {
                         .claim(Resource::ResponseBytes, value_bytes(&shared))?;
                     return Ok(Arc::unwrap_or_clone(shared));
                 }
+                // The shared request has failed, or had too many followers.
                 Err(_) => None,
             },
         };

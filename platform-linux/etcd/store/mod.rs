@@ -41,6 +41,7 @@ use crate::error::{Error, Result};
 use crate::limits::{Account, ORDINARY_LANES};
 use crate::proto::KeyValue;
 
+/// The sizes of the reserved pools: see `Lanes`.
 const URGENT_LANES: usize = 7;
 const CATCH_UP_LANES: usize = 8;
 
@@ -63,12 +64,14 @@ pub(crate) enum Lanes {
 pub(crate) struct Store {
     pub(crate) link: Link,
     pub(crate) meters: Meters,
+    /// With the next two: the free lanes of each pool.
     ordinary: Semaphore,
     urgent: Semaphore,
     catch_up: Semaphore,
     bulk: BulkQueues,
     gets: Gets,
     bookmarks: Mutex<Bookmarks>,
+    /// The highest revision seen in any response.
     revision: AtomicU64,
     /// Recent revisions that the leader has dropped for lack of space, as last reported.
     pub(crate) young_revisions_dropped: AtomicU64,
@@ -101,6 +104,7 @@ pub(crate) struct InFlight<'a> {
     answer: Answer,
     store: &'a Store,
     stopwatch: Stopwatch,
+    /// The permits from `take_lane`. Only an ordinary lane has two.
     _lanes: [Option<SemaphorePermit<'a>>; 2],
 }
 
@@ -235,6 +239,7 @@ impl Store {
         request: StoreRequest<'_>,
     ) -> Result<InFlight<'a>> {
         let store = self.link.connection().await;
+        // A stamp is valid only on the connection that it was read from.
         if requester
             .stamp
             .is_some_and(|stamp| stamp.mount != store.own_lease())
@@ -251,6 +256,7 @@ impl Store {
         Ok(self.in_flight(answer, lanes))
     }
 
+    /// Executes `lists[0]` if all compares hold, and otherwise `lists[1]`.
     pub(crate) fn txn(
         &self,
         requester: Requester<'_>,
@@ -260,7 +266,7 @@ impl Store {
         self.txn_into(requester, compares, lists, None)
     }
 
-    /// A `sink` gets the entries instead of the reply.
+    /// Like `txn`. If there is a `sink`, it gets the entries, and the reply has none.
     pub(crate) async fn txn_into(
         &self,
         requester: Requester<'_>,
@@ -280,6 +286,7 @@ impl Store {
                 .iter()
                 .any(|op| !matches!(op, Op::Range(_)))
         };
+        // A transaction that may write is a *proposal* in etcd's metrics.
         let proposal = if writes(true) || writes(false) {
             Some(Proposal::begin(&self.meters))
         } else {
@@ -288,6 +295,8 @@ impl Store {
         let bytes = encoded_bytes(&request);
         let account = requester.account;
 
+        // Only a few large reads run at once. Any other is cancelled when it becomes large, and repeated in
+        // its turn.
         let mut turn: ReadTurn<'_> = self.bulk.read_turn();
         let reply = loop {
             let copy_permit: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
@@ -306,6 +315,7 @@ impl Store {
                 break reply;
             }
 
+            // The read has become large. Hold no resources while it waits.
             drop(copy_permit);
             if let Some(sink) = &mut sink {
                 sink.discard();
@@ -313,6 +323,7 @@ impl Store {
             turn.wait().await;
         };
 
+        // Dropping the proposal counts it, as failed unless the leader has responded.
         if let Some(mut proposal) = proposal {
             proposal.is_answered = !matches!(
                 reply,
@@ -320,6 +331,7 @@ impl Store {
             );
         }
 
+        // A successful put may show that the store has space again.
         let has_put = |reply: &Reply| {
             lists[usize::from(!reply.succeeded)]
                 .iter()

@@ -45,6 +45,7 @@ impl Store {
             None => None,
         };
 
+        // A bookmark is valid only for the connection and the leader under which it was made.
         let reply = if let Some(reply) = derived
             && self.link.epoch() == epoch
         {
@@ -53,6 +54,7 @@ impl Store {
             self.read_and_count(requester, page, page.keys, 0).await?
         };
 
+        // Leave bookmarks for the next page, at this one's start and at its last key.
         if let (Some(epoch), [found, all]) = (epoch, &reply.results[..])
             && found.more
             && self.link.epoch() == Some(epoch)
@@ -135,6 +137,7 @@ impl Store {
             return Err(kv::Error::BadAnswer.into());
         };
 
+        // The last page has all remaining keys. For any other, subtract the gap from the bookmark's count.
         let count = if !found.more {
             Some(found.count)
         } else if gap.more {
@@ -145,6 +148,7 @@ impl Store {
         };
         let Some(count) = count else { return Ok(None) };
 
+        // The second result now stands for the count of the whole range.
         gap.count = count;
         gap.more = false;
         Ok(Some(reply))
@@ -182,6 +186,7 @@ impl Store {
                 Part::Through(through) => return Ok((through >= revision).then_some(count)),
                 Part::Entry(_, entry) if entry.modified > revision => return Ok(Some(count)),
                 Part::Entry(role, entry) => {
+                    // Version 1 is a creation.
                     count = (count + u64::from(entry.version == 1))
                         .saturating_sub((role == Role::Deleted).into());
                     cost += 1 + entry.value.len() as u64 / VALUE_BYTES_PER_COST;

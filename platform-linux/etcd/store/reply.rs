@@ -14,6 +14,7 @@ use crate::limits::{Account, Claim, Resource};
 /// A complete response.
 pub(crate) struct Reply {
     pub(crate) revision: u64,
+    /// Whether a transaction's compares held.
     pub(crate) succeeded: bool,
     /// One per operation, or one for a listing.
     pub(crate) results: Vec<OpResult>,
@@ -29,6 +30,7 @@ pub(crate) struct Reply {
 pub(crate) struct OpResult {
     pub(crate) entries: Vec<Entry>,
     pub(crate) count: u64,
+    /// Further items follow those that were returned.
     pub(crate) more: bool,
 }
 
@@ -40,9 +42,11 @@ pub(crate) trait EntrySink: Send {
     fn discard(&mut self);
 }
 
+/// The outcome of waiting for the next part of a response.
 enum Step {
     Part(Result<Part, kv::Error>),
     End,
+    /// `may_grow` has refused the response.
     TooLarge,
 }
 
@@ -68,14 +72,20 @@ async fn next_step(
 impl Store {
     /// Reads the response to a request other than a write transaction.
     pub(super) async fn collect(&self, account: &Arc<Account>, in_flight: InFlight<'_>) -> Result<Reply> {
+        // Nothing is written, and any size is allowed, so there is always a reply.
         let reply = self
             .collect_while(account, in_flight, |_| false, |_| true, &mut None)
             .await?;
         Ok(reply.ok_or(kv::Error::BadAnswer)?)
     }
 
-    /// Reads a response to its end, or returns `None` once `may_grow` refuses its size so far.
-    /// `writes(succeeded)` says whether that branch of the request writes.
+    /// Reads a response to its end.
+    ///
+    /// - `writes(succeeded)` says whether that branch of the request writes.
+    /// - `may_grow(bytes)` says whether the response may continue beyond this size. If not, the request is
+    ///   cancelled, and the result is `None`.
+    /// - A `sink` gets the entries instead of the reply. It is only borrowed, so that the caller can use it
+    ///   again if it repeats the request.
     pub(super) async fn collect_while(
         &self,
         account: &Arc<Account>,
@@ -100,6 +110,8 @@ impl Store {
                 Step::End => break,
                 Step::TooLarge => return Ok(None),
             };
+
+            // A write's latency ends with its outcome, and excludes the transfer of its results.
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if writes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }
@@ -141,6 +153,7 @@ impl Reply {
                     None => self.pending_entries.push(entry),
                 }
             }
+            // `Done` ends one operation, whose entries have preceded it.
             Part::Done { count, more } => self.results.push(OpResult {
                 entries: std::mem::take(&mut self.pending_entries),
                 count,
@@ -148,6 +161,7 @@ impl Reply {
             }),
             Part::Lease(lease) => self.leases.push(lease),
             Part::Usage(usage) => self.usage = Some(usage),
+            // These belong to watches, whose responses are never collected.
             Part::Lost { .. } | Part::Through(_) => return Err(kv::Error::BadAnswer.into()),
         }
         Ok(())

@@ -85,6 +85,7 @@ fn check_period(
     let end = format_date(period.end);
     found.expires = found.expires.min(period.end);
 
+    // Choose the severity. Each keeps only its first problem.
     let finding = if !period.contains(&now) && is_required {
         &mut found.fault
     } else {
@@ -148,6 +149,8 @@ impl TlsContent {
             ));
         }
 
+        // Follow the chain upwards. An `anchor` is an issuer from --trusted-ca-file, and `sent` is one that
+        // clients receive with the certificate.
         let mut current: &X509Certificate<'_> = server;
         for depth in 0..CHAIN_LENGTH_MAX {
             let anchor: Option<&X509Certificate<'_>> =

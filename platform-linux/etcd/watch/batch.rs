@@ -70,6 +70,7 @@ impl Drop for Share {
 pub(crate) struct Batch {
     pub(crate) events: Vec<Event>,
     pub(crate) through: u64,
+    /// What remains of the size limit.
     left: BatchSize,
     /// The size of all offered events, including those for which there was no memory.
     bytes: usize,
@@ -77,6 +78,7 @@ pub(crate) struct Batch {
     /// Set after the watch has waited for memory. Its first revision may then exceed the quota.
     pub(super) overdraft: Option<OwnedMutexGuard<()>>,
     share: Option<Share>,
+    /// There was no memory even for the first revision.
     is_out_of_memory: bool,
 }
 
@@ -125,6 +127,7 @@ impl Batch {
     /// Offers the next event, in revision order. Returns `false` if the batch has ended without it.
     pub(super) fn add(&mut self, event: &Event, previous: bool) -> Result<bool> {
         let revision = event.revision();
+        // The size limit applies only between revisions.
         if self.events.last().is_none_or(|last| last.revision() < revision) {
             if self.is_full() || revision > self.through {
                 self.through = self.through.min(revision - 1);
@@ -141,6 +144,7 @@ impl Batch {
         self.bytes += event.bytes();
         let more = self.bytes.saturating_sub(self.claim.amount());
         if more > 0 && self.claim.grow(more).is_err() {
+            // End at the last complete revision. Only a first revision with an overdraft continues.
             let whole = self.events.partition_point(|taken| taken.revision() < revision);
             if whole > 0 || self.overdraft.is_none() {
                 self.events.truncate(whole);

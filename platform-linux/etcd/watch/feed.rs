@@ -36,6 +36,7 @@ pub(super) struct Inbox {
     /// The same for the watches that read in the background. The stream need not visit them.
     pending: Mutex<BTreeMap<WatchId, u64>>,
     pub(super) wakeup: Notify,
+    /// The stream is listed in `FeedState::waiting`.
     is_waiting: AtomicBool,
 }
 
@@ -230,6 +231,7 @@ impl FeedState {
     fn push(&mut self, event: Event) -> usize {
         let revision = event.revision();
         let position = self.ring.end();
+        // Events arrive in revision order, so all earlier revisions are complete.
         self.advance(revision - 1);
         self.newest = revision;
 

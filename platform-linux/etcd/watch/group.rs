@@ -29,6 +29,7 @@ const BUSY_GAP_EVENTS: u64 = 1000;
 /// A watch that needs a batch from the history.
 pub(super) struct Member {
     pub(super) span: Span,
+    /// Whether its events need their previous values.
     pub(super) previous: bool,
     /// The first revision that the batch lacks.
     pub(super) from: u64,
@@ -60,6 +61,7 @@ pub(super) enum Resume {
 pub(super) struct Group {
     /// Covers the keys of all members.
     pub(super) span: Span,
+    /// Whether any member needs previous values.
     pub(super) previous: bool,
     /// All events below this revision have been received.
     pub(super) revision: u64,
@@ -67,12 +69,15 @@ pub(super) struct Group {
     last: u64,
     /// Ordered by `from`. Finished members are `None`.
     members: Vec<Option<Member>>,
+    /// Maps a key to the positions in `members` of the watches that cover it.
     index: Index<usize>,
     /// The index of the first unfinished member.
     first: usize,
+    /// The number of `members` that are `Some`.
     unfinished: usize,
     /// The estimated cost that sharing has saved over separate scans.
     saved_bytes: usize,
+    /// The size of all events that no member wanted.
     wasted_bytes: usize,
     /// The size of the largest unwanted event.
     largest_waste_bytes: usize,
@@ -87,6 +92,7 @@ pub(super) struct Group {
     pub(super) steps: usize,
 }
 
+/// The first key, and the exclusive end if there is one.
 fn bounds(span: Span) -> (Bytes, Option<Bytes>) {
     match span {
         Span::One(key) => (key.clone(), above_prefix(&key)),
@@ -95,6 +101,7 @@ fn bounds(span: Span) -> (Bytes, Option<Bytes>) {
     }
 }
 
+/// The smallest span that contains both.
 fn covering(one: Span, other: Span) -> Span {
     if one == other {
         return one;
@@ -120,6 +127,7 @@ impl Group {
         groups
     }
 
+    /// `members` must be ordered by `from`. `None` if there are none.
     fn of(members: Vec<Member>) -> Option<Self> {
         let mut index: Index<usize> = Index::default();
         for (number, member) in members.iter().enumerate() {
@@ -172,6 +180,7 @@ impl Group {
             }
         }
 
+        // The event is waste unless a member wants it.
         let mut wasted_bytes = event.bytes();
         self.steps += self.index.for_each_match(&event.kv.key, |&number| {
             let slot = &mut self.members[number];
@@ -180,6 +189,7 @@ impl Group {
             };
             wasted_bytes = 0;
             let added = member.batch.add(event, member.previous);
+            // A member is finished once its batch has ended or failed.
             if !matches!(added, Ok(true))
                 && let Some(member) = slot.take()
             {
@@ -197,6 +207,7 @@ impl Group {
         }
 
         self.wasted_bytes = self.wasted_bytes.saturating_add(wasted_bytes);
+        // With separate scans, the leader would have visited this event once for each member.
         self.saved_bytes = self.saved_bytes.saturating_add(self.unfinished * SKIP_BYTES);
         self.stop_if_unused()
     }
@@ -228,6 +239,7 @@ impl Group {
         self.stop_if_unused()
     }
 
+    /// Stops the scan if no member is left, or if all begin at a later revision, to which a new one can skip.
     fn stop_if_unused(&mut self) -> ControlFlow<Resume> {
         self.first += self.members[self.first..]
             .iter()
@@ -250,6 +262,7 @@ impl Group {
 
     /// Fails only the members whose own scan would have failed.
     pub(super) fn fail(&mut self, error: &Error) -> Resume {
+        // Members that start at this revision or later are not affected.
         let spared_from = match *error {
             Error::ConnectionLost | Error::Unavailable(_) | Error::UnfinishedImport => {
                 return Resume::AfterPause;
@@ -282,6 +295,7 @@ impl Group {
         });
         let mut lower: Vec<Member> = rest.collect();
 
+        // Split by key. Without a split, `upper` takes all members.
         lower.sort_by_cached_key(|member| bounds(member.span.clone()));
         let upper = lower.split_off(match how {
             Resume::Together | Resume::AfterPause => 0,

@@ -3,6 +3,10 @@
 //! One range deletion can exceed both this buffer and the store's history. So a large revision starts a
 //! *hold*: the ring grows to retain it, and all later ones, until their watches have read them. During a
 //! hold it stores only what some watch wants.
+//!
+//! A watch has *joined* at the first revision that arrived after its registration. From there on, a hold
+//! keeps its events, and its `Matches` list their positions. Earlier events must be scanned, and may have
+//! been filtered out.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -38,14 +42,16 @@ pub(super) struct Ring {
     /// The position of the first event. Positions count all events that the ring has stored.
     start: u64,
     bytes: usize,
-    /// From this revision on, the ring has every event that the watches of that time wanted.
+    /// The oldest revision from which nothing was evicted. From here on, the ring has every event that the
+    /// watches of that time wanted.
     first: u64,
-    /// From this revision on, no event was filtered by a hold.
+    /// From this revision on, no event was filtered by a hold, so a watch that joined later can read it too.
     first_unfiltered: u64,
     /// The revision of the last event.
     last_revision: u64,
     /// The bytes of that revision so far, including filtered events.
     last_revision_bytes: usize,
+    /// The calls of `shrink` until the hold times out. 0 outside a hold.
     hold_checks_left: u32,
 }
 
@@ -117,6 +123,7 @@ impl Ring {
         self.hold_checks_left = self.hold_checks_left.saturating_sub(1);
         self.drop_oldest(RING_BYTES_MAX, if self.is_holding() { unread } else { u64::MAX });
 
+        // End the hold early if the ring has its normal size, and no large revision can still be unread.
         if self.bytes <= RING_BYTES_MAX && (unread > self.last_revision || self.bytes <= LARGE_BYTES) {
             self.hold_checks_left = 0;
         }
@@ -125,6 +132,7 @@ impl Ring {
         }
     }
 
+    /// Evicts events until `bytes_max` is met, but none from revision `below` on.
     fn drop_oldest(&mut self, bytes_max: usize, below: u64) {
         while self.bytes > bytes_max
             && self
@@ -139,6 +147,7 @@ impl Ring {
         }
     }
 
+    /// Drops the events of later revisions, which the feed will receive again.
     pub(super) fn drop_above(&mut self, revision: u64) {
         while self.events.back().is_some_and(|last| last.revision() > revision) {
             self.bytes -= self.events.pop_back().map_or(0, |last| last.bytes());
@@ -150,6 +159,7 @@ impl Ring {
     /// Whether the ring has a watch's events from `revision` on. Filtering has taken that watch into
     /// account since revision `joined`.
     fn covers(&self, revision: u64, joined: u64) -> bool {
+        // A revision is complete for this watch if it is unfiltered, or the filter knew the watch.
         revision >= self.first.max(self.first_unfiltered.min(joined))
     }
 
@@ -161,6 +171,7 @@ impl Ring {
         joined: u64,
         matches: &Matches,
     ) -> Option<impl Iterator<Item = &Event>> {
+        // All events from before the watch joined are candidates. After that, only its matches are.
         let first = self.position_of(revision);
         let matched_from = self.position_of(joined.max(revision));
         (self.covers(revision, joined) && matched_from - first <= SCANNED_EVENTS_MAX).then(|| {
@@ -169,7 +180,8 @@ impl Ring {
         })
     }
 
-    /// Drops a watch's matches below `revision`. Returns the first revision that it may still need to read.
+    /// Drops a watch's matches below `revision`. Returns the first revision that it may still need to read,
+    /// or `None` if it has read all its events.
     pub(super) fn next_unread(&self, revision: u64, joined: u64, matches: &Matches) -> Option<u64> {
         let next = matches.advance(self.position_of(revision));
         if revision >= joined && self.covers(revision, joined) {

@@ -60,6 +60,7 @@ impl Record {
         let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
         let listening = texts(&settings.listen_client_urls);
         let network = std::fs::metadata("/proc/self/ns/net").map_or(0, |namespace| namespace.ino());
+        // A gateway without a voter derives its id from this text.
         let alone = format!("{} {hostname} {name} {}", target.number, listening.concat());
 
         Self {
@@ -153,6 +154,7 @@ impl Records {
     pub(super) fn with(&self, own: &Record, may_rename: bool) -> Self {
         let (earlier, mut all): (Vec<_>, Vec<_>) =
             (self.all.iter().cloned()).partition(|other| own.replaces(other));
+        // A member whose name is taken gets a suffix from its id, and keeps it when it registers again.
         let longer = format!("{}-{:04x}", own.name, own.id as u16);
         let is_taken =
             all.iter().any(|other| other.name == own.name) || earlier.iter().any(|same| same.name == longer);

@@ -95,6 +95,7 @@ impl<'a> Plan<'a> {
 /// A transaction in the store's terms.
 struct StoreTxn<'a> {
     compares: Vec<kv::Compare<'a>>,
+    /// The operations if all compares hold, and those otherwise.
     lists: [Vec<Op<'a>>; 2],
     counting: Counting,
 }
@@ -154,10 +155,12 @@ pub(super) async fn run(
     let store = caller.store();
     let requester = caller.requester();
     let reply = match (conditions, &plans[0].0[..], &lists[0][..]) {
+        // A single read with a limit and a count is a page of a listing, whose count may be cached.
         ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(requester, page)).await?,
         _ => store.txn(requester, &compares, [&lists[0], &lists[1]]).await?,
     };
 
+    // Operations before the first change report the previous revision in their headers.
     let chosen = usize::from(!reply.succeeded);
     let has_changed = lists[chosen]
         .iter()

@@ -34,10 +34,13 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
         }
 
         let Path { guards, plan, .. } = path;
+        // A refusal holds only if its guards do, so send them even then, without any operation.
         let then = if followed.is_ok() { &plan } else { &nothing };
         let refusal = match (flat::run(caller, &guards, [then, &nothing]).await, followed) {
+            // A guard has failed, so a key has changed since it was read.
             (Ok(response), _) if !response.succeeded => continue,
             (Ok(mut response), Ok(())) => {
+                // The plan has the client's transaction as its only, nested one.
                 let outermost = response
                     .responses
                     .pop()
@@ -209,6 +212,7 @@ impl<'a> Path<'a> {
             }
             (Some(value), None, Some(old)) => {
                 let has_lease = equals(Operand::Lease(old.lease));
+                // A missing key also compares as having no lease.
                 let exists = (old.lease == LeaseId::NONE).then(|| Condition::exists(put.key.clone()));
                 self.guard(&span, [has_lease].into_iter().chain(exists));
                 (value.clone(), old.lease)

@@ -78,6 +78,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
     }
 
     loop {
+        // Turn `request` into that for the remaining keys, which start just above the last one.
         let kvs = chunk.kvs.len() as i64;
         let taken = chunk.kvs.last();
         request.key = taken.map_or(request.key, |last| Bytes::from([&last.key, &[0][..]].concat()));

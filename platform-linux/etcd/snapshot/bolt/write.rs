@@ -98,6 +98,7 @@ impl<W: Write> Writer<W> {
             buckets: Vec::new(),
         };
 
+        // A bbolt file starts with two meta pages and the free list.
         for transaction in [0, 1] {
             writer.write(META, 0, &Meta { transaction, ..meta }.encode())?;
         }
