@@ -105,7 +105,9 @@ pub struct Pool {
     wake: Arc<dyn Fn() + Send + Sync>,
     finished: mpsc::Receiver<Finished>,
     finished_by_workers: mpsc::Sender<Finished>,
+    /// The requests whose outcome has not been returned yet, by serial number.
     pending: BTreeMap<u64, Pending>,
+    /// The serial number of the last request.
     serial: u64,
     /// Requests that have timed out, but have not returned from the kernel.
     stuck: usize,
@@ -333,6 +335,7 @@ impl Pool {
 
     fn give_to_thread(&mut self, job: Job) {
         let in_ring = self.ring.as_ref().map_or(0, Ring::len);
+        // Each pending or stuck request needs a thread, unless it is in the ring.
         let lacks_thread = self.pending.len() + self.stuck > in_ring + WORKERS + self.extra_workers;
         if lacks_thread && self.extra_workers < self.extra_workers_max && self.start_worker().is_ok() {
             self.extra_workers += 1;

@@ -241,6 +241,7 @@ fn descend(
     for disk in &below {
         descend(disk, &waits, table, depth - 1, stack);
     }
+    // A write may try each path in turn, which multiplies its time.
     if are_paths {
         for disk in &mut stack.disks[first..] {
             disk.paths *= below.len() as u64;

@@ -193,6 +193,7 @@ impl UndoFile {
         }
 
         let path = std::path::absolute(self.new_path())?;
+        // Only the error matters here: an unrelated file has this name.
         exists(&path)?;
         let nearest_directory = || path.ancestors().skip(1).find(|path| path.exists());
         let directory = (self.directory.as_deref())

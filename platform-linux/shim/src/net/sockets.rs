@@ -406,6 +406,7 @@ impl Net {
 
             self.local_first ^= true;
             match accept(listener, self.local.as_ref(), self.local_first) {
+                // Drop it, so that `RESERVED_FILES` stay available.
                 Ok((stream, _)) if stream.as_raw_fd() as usize >= self.files_max => {
                     self.accept_after = Some(now + ACCEPT_PAUSE);
                     return true;
