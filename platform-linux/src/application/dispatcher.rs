@@ -77,6 +77,14 @@ impl Shared {
         Ok(())
     }
 
+    /// Ends the connection if the client table shows that `rid` was evicted. This reads the disk.
+    fn check_record(&self, rid: Rid) {
+        if has_lost_record(&self.device, self.volume, rid) {
+            self.is_evicted.store(true, Ordering::SeqCst);
+            self.orders.give(Order::Force);
+        }
+    }
+
     pub(super) fn end_reason(&self) -> CallError {
         if self.is_fenced && self.is_evicted.load(Ordering::SeqCst) {
             CallError::Evicted
@@ -168,16 +176,11 @@ impl Dispatcher {
             return None;
         }
 
-        if now >= self.check_at? {
+        if self.check_at.is_some_and(|due| now >= due) {
             self.check_at = Some(now + EVICTION_CHECK_INTERVAL);
             if self.check.as_ref().is_none_or(JoinHandle::is_finished) {
                 let shared = Arc::clone(&self.shared);
-                let check = move || {
-                    if has_lost_record(&shared.device, shared.volume, rid) {
-                        shared.is_evicted.store(true, Ordering::SeqCst);
-                        shared.orders.give(Order::Force);
-                    }
-                };
+                let check = move || shared.check_record(rid);
                 self.check = std::thread::Builder::new().spawn(check).ok();
             }
         }

@@ -59,15 +59,17 @@ pub(crate) fn report_as_voter(device: &Path, volume: VolumeId) {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
         let path = device.to_owned();
-        let report = move |ended: &[Rid]| {
-            if let Ok(volume) = Volume::open(&path, Access::Read)
-                && let Some(label) = application_label(&volume)
-            {
-                let _ = Connection::confirm_fences(volume, Spec::of_label(label), ended, VOTER_TIMEOUT);
-            }
-        };
+        let report = move |ended: &[Rid]| confirm_as_voter(&path, ended);
         keep_reporting(device, volume, || !shutdown::has_begun(), report);
     });
+}
+
+fn confirm_as_voter(device: &Path, ended: &[Rid]) {
+    if let Ok(volume) = Volume::open(device, Access::Read)
+        && let Some(label) = application_label(&volume)
+    {
+        let _ = Connection::confirm_fences(volume, Spec::of_label(label), ended, VOTER_TIMEOUT);
+    }
 }
 
 /// Reports for a program that is about to return an error, if the volume has an application of its name. The
