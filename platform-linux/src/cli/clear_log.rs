@@ -1,7 +1,8 @@
 //! `ostrakon clear-log`: empties a full election log while the voters are stopped.
 //! The log lists former leaders that may still need fencing. `offline::log` does the work.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::Exit;
 use super::exit::refusal;
@@ -23,15 +24,8 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Exit {
     let device = args.device.display();
-    let wait = |time: std::time::Duration| {
-        let _ = print_line(&format!(
-            "{device}: waiting {:.1} s for the leases in the election log to expire",
-            time.as_secs_f64()
-        ));
-        std::thread::sleep(time);
-    };
 
-    match log::clear(&args.device, wait) {
+    match log::clear(&args.device, |time| wait_for_leases(&args.device, time)) {
         Ok(0) => print_line(&format!(
             "{device}: nothing to do, because the election log has at most one entry"
         )),
@@ -41,4 +35,13 @@ pub(super) fn run(args: &Args) -> Exit {
         Err(ClearError::Change(error)) => refusal(&args.device, error),
         Err(error) => Exit::Refused.because(format_args!("{device}: {error}")),
     }
+}
+
+fn wait_for_leases(device: &Path, time: Duration) {
+    let _ = print_line(&format!(
+        "{}: waiting {:.1} s for the leases in the election log to expire",
+        device.display(),
+        time.as_secs_f64()
+    ));
+    std::thread::sleep(time);
 }

@@ -133,10 +133,10 @@ impl Daemon {
             ),
             Self::Mount | Self::Etcd => (given.is_empty(), Cause::Host),
         };
-        match needs_file.then(|| ServiceFile::missing(name)).flatten() {
-            Some(missing) => Err(cause.because(missing)),
-            None => Ok(None),
+        if needs_file && let Some(missing) = ServiceFile::missing(name) {
+            return Err(cause.because(missing));
         }
+        Ok(None)
     }
 
     /// Replaces the first argument, which names `file`, with the file's options, and resolves host names.

@@ -3,6 +3,7 @@
 //!
 //! `offline::mirror` does the work. This file checks preconditions and prints the next steps.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use super::Exit;
@@ -120,18 +121,20 @@ pub(super) struct Stopped {
     voters_are_stopped: bool,
 }
 
+/// The address of the leader that this device names, if it still responds.
+fn responding_leader(path: &Path) -> Option<SocketAddr> {
+    let volume = witness::open(path, witness::TIMEOUT).ok()?;
+    volume
+        .view()
+        .live_server()
+        .and(volume.state().server_addr)
+        .filter(|&addr| sends_challenge(addr))
+}
+
 impl Paths {
     /// Fails if the witness or the replica names a leader that still responds.
     fn refuse_leader(&self) -> Result<(), MirrorError> {
-        let leader = |path: &Path| {
-            let volume = witness::open(path, witness::TIMEOUT).ok()?;
-            volume
-                .view()
-                .live_server()
-                .and(volume.state().server_addr)
-                .filter(|&addr| sends_challenge(addr))
-        };
-        match leader(&self.witness).or_else(|| leader(&self.copy)) {
+        match responding_leader(&self.witness).or_else(|| responding_leader(&self.copy)) {
             Some(addr) => Err(MirrorError::refused(format!(
                 "{}: the leader at {addr} is still running. Stop both voters first",
                 self.witness.display()

@@ -338,10 +338,11 @@ fn run_as_helper() -> Option<u8> {
         name(c"steward");
         return Some(program::service::run_steward(arguments));
     }
-    (first == reporter::REPORTER_ARGUMENT).then(|| {
+    if first == reporter::REPORTER_ARGUMENT {
         name(c"reporter");
-        reporter::report()
-    })
+        return Some(reporter::report());
+    }
+    None
 }
 
 /// The clap definition of the command line. Man pages and shell completions are generated from it.

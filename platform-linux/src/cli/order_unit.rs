@@ -94,14 +94,18 @@ fn mount_units(root: &Root, path: &Path) -> Vec<String> {
 /// Escapes an absolute path as systemd.unit(5) describes.
 fn mount_unit(directory: &Path) -> String {
     let relative: PathBuf = directory.components().skip(1).collect();
-    let escape = |(index, &byte): (usize, &u8)| match byte {
+    let bytes = relative.as_os_str().as_encoded_bytes();
+    let escaped = bytes.iter().enumerate().map(|(index, &byte)| escape(index, byte));
+    escaped.collect::<String>() + ".mount"
+}
+
+fn escape(index: usize, byte: u8) -> String {
+    match byte {
         b'/' => "-".to_owned(),
         b'.' if index > 0 => ".".to_owned(),
         b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'_' | b':' => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
-    };
-    let bytes = relative.as_os_str().as_encoded_bytes();
-    bytes.iter().enumerate().map(escape).collect::<String>() + ".mount"
+    }
 }
 
 #[cfg(test)]

@@ -100,27 +100,31 @@ pub(super) fn report(
     };
 
     let tls = tls_access(settings, &own_names(settings, voter, &found.names), found);
-    let not_valid = |name: &String| {
-        Problem::new(
-            format!(
-                "--cert-file: the certificate is not valid for {name}, so clients that use this name reject \
-                 it"
-            ),
-            "Reissue it with that subjectAltName",
-        )
-        .on("cert-file")
-    };
     if let Some(Some(name)) = tls.uncovered.get(&NameKind::Advertised) {
-        report.risk.get_or_insert(not_valid(name));
+        report.risk.get_or_insert(uncovered_name(name));
     } else if tls.uncovered.values().all(Option::is_some) {
         // Clients may use a DNS alias or a floating IP.
-        report
-            .warnings
-            .extend(tls.uncovered.values().flatten().next().map(not_valid));
+        report.warnings.extend(
+            tls.uncovered
+                .values()
+                .flatten()
+                .next()
+                .map(|name| uncovered_name(name)),
+        );
     }
 
     report.access.tls = Some(tls);
     report
+}
+
+fn uncovered_name(name: &str) -> Problem {
+    Problem::new(
+        format!(
+            "--cert-file: the certificate is not valid for {name}, so clients that use this name reject it"
+        ),
+        "Reissue it with that subjectAltName",
+    )
+    .on("cert-file")
 }
 
 /// The names by which TLS clients may address this host.

@@ -20,12 +20,7 @@ pub enum Retention {
 impl Retention {
     /// `None` if automatic compaction is off. As in etcd, a bare number means hours or revisions.
     pub(super) fn parse(mode: &str, retention: &str) -> Result<Option<Self>, String> {
-        let invalid = |expected: &str| -> String {
-            format!(
-                "--auto-compaction-retention: found \"{}\", expected {expected}",
-                printable(retention)
-            )
-        };
+        let invalid = |expected: &str| invalid_retention(retention, expected);
 
         let parsed = match mode {
             "periodic" => {
@@ -47,6 +42,13 @@ impl Retention {
 
         Ok(Some(parsed).filter(|parsed| !matches!(parsed, Self::Time(Duration::ZERO) | Self::Revisions(0))))
     }
+}
+
+fn invalid_retention(retention: &str, expected: &str) -> String {
+    format!(
+        "--auto-compaction-retention: found \"{}\", expected {expected}",
+        printable(retention)
+    )
 }
 
 impl fmt::Display for Retention {

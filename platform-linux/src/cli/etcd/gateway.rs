@@ -67,12 +67,6 @@ pub fn begin() -> Result<Job, Exit> {
     cli::prepare_process();
     cli::forbid_core_dumps()?;
 
-    let manual_start_error = || {
-        Exit::Usage.because(
-            "this program is started by `ostrakon etcd`, and cannot be run directly: \
-            see `ostrakon etcd --help`",
-        )
-    };
     let pause_ms = std::env::var(node::PAUSE_VARIABLE)
         .ok()
         .and_then(|text| text.parse().ok());
@@ -100,6 +94,13 @@ pub fn begin() -> Result<Job, Exit> {
         }),
         _ => Err(manual_start_error()),
     }
+}
+
+fn manual_start_error() -> Exit {
+    Exit::Usage.because(
+        "this program is started by `ostrakon etcd`, and cannot be run directly: \
+        see `ostrakon etcd --help`",
+    )
 }
 
 /// Enough for the copies of a few requests or responses of etcd's largest size.

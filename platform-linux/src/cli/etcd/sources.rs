@@ -81,13 +81,16 @@ fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
 static GATEWAY_OPTIONS: LazyLock<Command> = LazyLock::new(|| Settings::augment_args(Command::new("etcd")));
 
 fn find(name: &str) -> Option<&'static Arg> {
-    let has_name = |option: &&Arg| {
-        option.get_long() == Some(name)
-            || option
-                .get_all_aliases()
-                .is_some_and(|names| names.contains(&name))
-    };
-    GATEWAY_OPTIONS.get_arguments().find(has_name)
+    GATEWAY_OPTIONS
+        .get_arguments()
+        .find(|option| has_name(option, name))
+}
+
+fn has_name(option: &Arg, name: &str) -> bool {
+    option.get_long() == Some(name)
+        || option
+            .get_all_aliases()
+            .is_some_and(|names| names.contains(&name))
 }
 
 /// The option name in an argument. `None` if the argument is not an option.

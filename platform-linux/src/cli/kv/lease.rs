@@ -149,21 +149,22 @@ fn keep_alive(One { target, id }: &One) -> Result<Exit, CommandError> {
 }
 
 fn keys(One { target, id }: &One) -> Result<Exit, CommandError> {
-    let line = |key: &Vec<u8>| {
-        let mut object = json!({ "type": "key" });
-        set_bytes(&mut object, "key", key);
-        if target.json {
-            printable_json(&object.to_string())
-        } else {
-            printable(key)
-        }
-    };
-
     let keys = target.volume.join()?.keys_of(*id)?;
     if keys.is_empty() {
         return Ok(Exit::Done);
     }
-    Ok(print_text(&keys.iter().map(line).collect::<Vec<_>>().join("\n")))
+    let lines: Vec<String> = keys.iter().map(|key| key_line(key, target.json)).collect();
+    Ok(print_text(&lines.join("\n")))
+}
+
+fn key_line(key: &[u8], is_json: bool) -> String {
+    let mut object = json!({ "type": "key" });
+    set_bytes(&mut object, "key", key);
+    if is_json {
+        printable_json(&object.to_string())
+    } else {
+        printable(key)
+    }
 }
 
 fn list(target: &Target) -> Result<Exit, CommandError> {

@@ -134,17 +134,17 @@ impl Volume {
         let started = std::thread::Builder::new().spawn(move || sender.send(read(&device)).is_ok());
         started.map_err(|error| CommandError::failed("cannot start a thread", &error))?;
 
-        let late = |_| {
-            let device = self.device.display();
-            let time = self.timeout_ms;
-            let why = format!(
-                "{device} has not responded for {time} ms, and nothing was changed. Check the device"
-            );
-            CommandError::Because(Exit::NoServer, why)
-        };
         Ok(result
             .recv_timeout(Duration::from_millis(self.timeout_ms))
-            .map_err(late)??)
+            .map_err(|_| self.timeout_error())??)
+    }
+
+    fn timeout_error(&self) -> CommandError {
+        let device = self.device.display();
+        let time = self.timeout_ms;
+        let why =
+            format!("{device} has not responded for {time} ms, and nothing was changed. Check the device");
+        CommandError::Because(Exit::NoServer, why)
     }
 
     /// Rejects a request that exceeds one of the store's fixed limits.
@@ -179,7 +179,9 @@ impl Volume {
 
     fn connect(&self, intercept: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, CommandError> {
         // Fail early if the volume has no store that can be served: there may be no leader to report that.
-        self.layout()?.map(require_served).transpose()?;
+        if let Some(layout) = self.layout()? {
+            require_served(layout)?;
+        }
 
         let timeout = Duration::from_millis(self.timeout_ms);
         let connection = self.with_timeout(move |device| Connection::open_with_timeout(device, timeout))?;
@@ -228,16 +230,20 @@ fn handle_signals(
         signals.add_signal(SIGHUP)?;
     }
 
-    let handler = move || {
-        if let Some(signal) = signals.forever().find(|&signal| !intercept(signal)) {
-            connection.close();
-            // A shell stops its script only if the command has died of the signal.
-            let _ = signal_hook::low_level::emulate_default_handler(signal);
-            std::process::exit(128 + signal);
-        }
-    };
     let thread = std::thread::Builder::new().name("ostrakon-signal".to_owned());
-    thread.spawn(handler).map(drop)
+    thread
+        .spawn(move || exit_on_signal(signals, &connection, intercept))
+        .map(drop)
+}
+
+/// Waits for a signal that `intercept` does not consume, leaves the cluster, and ends the process.
+fn exit_on_signal(mut signals: Signals, connection: &Connection, intercept: impl Fn(i32) -> bool) {
+    if let Some(signal) = signals.forever().find(|&signal| !intercept(signal)) {
+        connection.close();
+        // A shell stops its script only if the command has died of the signal.
+        let _ = signal_hook::low_level::emulate_default_handler(signal);
+        std::process::exit(128 + signal);
+    }
 }
 
 /// A connection that is closed when this value is dropped, even if other threads share it.

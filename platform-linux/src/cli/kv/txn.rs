@@ -133,19 +133,20 @@ fn compare<'a>(&[field, key, relation, operand]: &[&'a [u8]; 4]) -> Result<Compa
 
 /// `input` is the value of `put-stdin`.
 fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8], lease: LeaseId) -> Result<Vec<Op<'a>>, String> {
+    list.iter()
+        .map(|option| operation(&byte_slices(option), input, lease))
+        .collect()
+}
+
+fn operation<'a>(words: &[&'a [u8]], input: &'a [u8], lease: LeaseId) -> Result<Op<'a>, String> {
     let delete = |keys| Op::Delete {
         keys,
         previous: false,
     };
-    let put = |key, value| Op::Put {
-        key,
-        value,
-        lease,
-        previous: false,
-    };
-    let operation = |words: Vec<&'a [u8]>| match words[..] {
-        [b"put", key, value] => Ok(put(key, value)),
-        [b"put-stdin", key] => Ok(put(key, input)),
+
+    match words[..] {
+        [b"put", key, value] => Ok(put(key, value, lease)),
+        [b"put-stdin", key] => Ok(put(key, input, lease)),
         [b"get", key] => Ok(Op::get(key)),
         [b"get-prefix", key] => Ok(Op::Range(Range::of(Keys::Prefix(key)))),
         [b"del", key] => Ok(delete(Keys::One(key))),
@@ -155,7 +156,14 @@ fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8], lease: LeaseId) ->
              or del-prefix with a KEY",
             printable(words.join(&b' '))
         )),
-    };
+    }
+}
 
-    list.iter().map(|option| operation(byte_slices(option))).collect()
+const fn put<'a>(key: &'a [u8], value: &'a [u8], lease: LeaseId) -> Op<'a> {
+    Op::Put {
+        key,
+        value,
+        lease,
+        previous: false,
+    }
 }

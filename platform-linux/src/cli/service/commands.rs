@@ -101,17 +101,6 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
 
     let is_replicated = cluster.open_for_control()?.mirror().is_some();
     let wait_limit = Duration::from_millis(common.wait_ms);
-    let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
-        let mut timeout = (Exit::Down, "no leader responds");
-        let result = cluster.follow_status(None, wait_limit, |snapshot| {
-            timeout = (
-                Exit::Failed,
-                "timed out waiting for the result. The command stays in effect: see `ostrakon status`",
-            );
-            decide(&snapshot.bulletin)
-        })?;
-        finish(&cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
-    };
 
     match command {
         Command::Move { host, force, .. } => {
@@ -127,18 +116,40 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
         }
         Command::Standby { off, node, .. } => {
             let (node, was_connected) = standby::set(&cluster, node.as_deref(), !off, wait_limit)?;
-            follow(&mut |bulletin| await_standby(bulletin, &node, !off, was_connected))
+            follow(&cluster, wait_limit, |bulletin| {
+                await_standby(bulletin, &node, !off, was_connected)
+            })
         }
-        Command::Maintenance { off, .. } => follow(&mut send_directive(Message::Maintenance(!off), |now| {
-            now.maintenance != *off
-        })),
+        Command::Maintenance { off, .. } => {
+            let decide = send_directive(Message::Maintenance(!off), |now| now.maintenance != *off);
+            follow(&cluster, wait_limit, decide)
+        }
         Command::Cleanup { .. } => {
             let mut before = None;
-            follow(&mut send_directive(Message::Cleanup, |now| {
+            let decide = send_directive(Message::Cleanup, |now| {
                 now.cleaned > *before.get_or_insert(now.cleaned)
-            }))
+            });
+            follow(&cluster, wait_limit, decide)
         }
     }
+}
+
+/// Passes each bulletin to `decide` until that is done or the time is over, and then prints the status.
+fn follow(
+    cluster: &Cluster,
+    wait_limit: Duration,
+    mut decide: impl FnMut(&Bulletin) -> Step,
+) -> Result<Exit, Exit> {
+    let mut timeout = (Exit::Down, "no leader responds");
+    let result = cluster.follow_status(None, wait_limit, |snapshot| {
+        timeout = (
+            Exit::Failed,
+            "timed out waiting for the result. The command stays in effect: see `ostrakon status`",
+        );
+        decide(&snapshot.bulletin)
+    })?;
+
+    finish(cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
 }
 
 /// Prints the status after a command, and then the command's error.
@@ -162,7 +173,12 @@ fn switch_over(
     is_replicated: bool,
     unclean_stop: UncleanStop,
 ) -> Outcome {
-    let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, timeout));
+    let resynced = if is_replicated {
+        Some(replicas::await_running_resync(cluster, timeout))
+    } else {
+        None
+    };
+
     // A rejected target is a more specific error than a failed resync, so it takes precedence.
     match (
         cluster

@@ -45,7 +45,11 @@ impl EnvironmentFile {
             let (name, tail) = rest.split_at(name_bytes.unwrap_or(rest.len()));
             let name = name.trim_matches(WHITESPACE);
             let mut letters = tail.chars();
-            let assigned = (letters.next() == Some('=')).then(|| value(&mut letters));
+            let assigned = if letters.next() == Some('=') {
+                Some(value(&mut letters))
+            } else {
+                None
+            };
             let entry: &str;
             (entry, rest) = rest.split_at(rest.len() - letters.as_str().len());
 
@@ -137,10 +141,9 @@ fn value(letters: &mut Chars<'_>) -> (String, bool) {
                 let next = letters
                     .next()
                     .filter(|&next| next != '\n' && (next != '\r' || quote.is_some()));
-                value.extend(
-                    next.filter(|&next| quote.is_some() && !"\"\\`$".contains(next))
-                        .map(|_| '\\'),
-                );
+                if quote.is_some() && next.is_some_and(|next| !"\"\\`$".contains(next)) {
+                    value.push('\\');
+                }
                 value.extend(next);
                 is_plain = quote.is_none();
             }

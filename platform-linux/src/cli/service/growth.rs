@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use ostrakon_core::format::ClientRecord;
 use ostrakon_core::platform::time::Duration;
 
 use super::cluster::Cluster;
@@ -110,6 +111,16 @@ fn response_to(command: GrowthCommand, voter: &Voter) -> Option<&GrowthResponse>
         .map(|(_, response)| response)
 }
 
+/// Whether each address among these client table records has a voter in the roster.
+fn all_have_reported(voters: &[ClientRecord], roster: &Roster) -> bool {
+    // A crashed voter's record stays until its eviction, although its host has restarted.
+    let has_reported = |addr| {
+        let mut records = voters.iter().filter(|record| record.addr == addr);
+        records.any(|record| roster.voters.contains_key(&record.rid.value()))
+    };
+    voters.iter().all(|record| has_reported(record.addr))
+}
+
 fn require_supported_releases(roster: &Roster) -> Result<(), AttemptEnd> {
     for voter in roster.voters.values() {
         if let Some(release) = voter.unsupported_release() {
@@ -200,14 +211,7 @@ impl Coordinator<'_> {
             .records(self.volume.state().unmount_barrier)
             .filter(|record| record.voter)
             .collect();
-        let is_complete = |roster: &Roster| {
-            // A crashed voter's record stays until its eviction, although its host has restarted.
-            let has_reported = |addr| {
-                let mut records = voters.iter().filter(|record| record.addr == addr);
-                records.any(|record| roster.voters.contains_key(&record.rid.value()))
-            };
-            voters.iter().all(|record| has_reported(record.addr))
-        };
+        let is_complete = |roster: &Roster| all_have_reported(&voters, roster);
 
         let reply = self
             .client()
@@ -254,13 +258,20 @@ impl Coordinator<'_> {
         }
 
         require_supported_releases(&roster)?;
-        let size = |voter: &Voter| match (response_to(command, voter), roster.name_of(voter)) {
+        participants(&roster, step)
+            .map(|voter| self.size_from(&roster, command, voter))
+            .collect()
+    }
+
+    /// The size in a voter's response. Any other response, or none, ends the attempt.
+    fn size_from(&self, roster: &Roster, command: GrowthCommand, voter: &Voter) -> Result<Size, AttemptEnd> {
+        match (response_to(command, voter), roster.name_of(voter)) {
             (Some(&GrowthResponse::Blocks(blocks)), name) => Ok((name, blocks)),
             (Some(GrowthResponse::Reached(store)), _) => Err(AttemptEnd::Reached(Outcome {
                 has_grown: self.has_sent_commit,
                 store: store.clone(),
             })),
-            (Some(GrowthResponse::Refused(why)), _) if matches!(step, GrowthStep::Plan(_)) => {
+            (Some(GrowthResponse::Refused(why)), _) if matches!(command.step, GrowthStep::Plan(_)) => {
                 Err(AttemptEnd::Refused(why.clone()))
             }
             (Some(GrowthResponse::Refused(why)), name) => {
@@ -269,8 +280,7 @@ impl Coordinator<'_> {
             (None, name) => Err(AttemptEnd::Failed(format!(
                 "{name} has not finished within --wait-ms"
             ))),
-        };
-        participants(&roster, step).map(size).collect()
+        }
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn set(
     if node != own {
         match host {
             Some(host) if snapshot.extras.profiles.contains_key(&host) => {
-                send(cluster, (host, node), on, timeout)?;
+                send(cluster, host, node, on, timeout)?;
             }
             // A host omits its profile, which carries the confirmation, if its report would be too long.
             Some(_) => {
@@ -61,7 +61,7 @@ pub(super) fn set(
 }
 
 /// Sends the setting through the leader, and waits until the host has persisted it.
-fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Duration) -> Result<(), Exit> {
+fn send(cluster: &Cluster, host: MountId, node: &str, on: bool, timeout: Duration) -> Result<(), Exit> {
     let command = StandbyCommand {
         number: entropy::rid().value(),
         host,

@@ -50,30 +50,31 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
 
 /// The text form of [`document`].
 pub(super) fn lines(mirror: &Value) -> Vec<String> {
-    let line = |copy: &Value| {
-        let meaning = if mirror["split_brain"] == true {
-            "diverged from the other replica (split brain)"
-        } else {
-            match copy["standing"].as_str() {
-                Some("alone") => "standalone: the only up-to-date replica",
-                Some("paired") => "in sync as of its host's last update",
-                _ => "out of date",
-            }
-        };
-        let at = copy["addr"]
-            .as_str()
-            .map(|addr| format!(", at {addr}"))
-            .unwrap_or_default();
-        match copy["seat"].as_u64() {
-            Some(seat) => format!("replica {seat}     {meaning}{at}"),
-            None => format!("replica       {meaning}, and no voter has used it yet"),
-        }
-    };
-
+    let is_split_brain = mirror["split_brain"] == true;
     mirror["copies"]
         .as_array()
         .into_iter()
         .flatten()
-        .map(line)
+        .map(|copy| line(copy, is_split_brain))
         .collect()
+}
+
+fn line(copy: &Value, is_split_brain: bool) -> String {
+    let meaning = if is_split_brain {
+        "diverged from the other replica (split brain)"
+    } else {
+        match copy["standing"].as_str() {
+            Some("alone") => "standalone: the only up-to-date replica",
+            Some("paired") => "in sync as of its host's last update",
+            _ => "out of date",
+        }
+    };
+    let at = copy["addr"]
+        .as_str()
+        .map(|addr| format!(", at {addr}"))
+        .unwrap_or_default();
+    match copy["seat"].as_u64() {
+        Some(seat) => format!("replica {seat}     {meaning}{at}"),
+        None => format!("replica       {meaning}, and no voter has used it yet"),
+    }
 }

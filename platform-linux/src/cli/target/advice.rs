@@ -61,7 +61,10 @@ pub(in crate::cli) fn complete_for(argument: &str, message: &str) -> String {
 
 impl Subject {
     pub(super) fn complete(&self, message: &str) -> String {
-        let Some(names) = message.contains(OPENING).then(|| self.names()).flatten() else {
+        if !message.contains(OPENING) {
+            return message.to_owned();
+        }
+        let Some(names) = self.names() else {
             return message.to_owned();
         };
 

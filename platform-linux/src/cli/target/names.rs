@@ -31,27 +31,28 @@ const UNDO_DIR: &str = "undo-dir";
 
 /// Adds `--undo-dir` to the offline commands that use a replica's undo file or exports. [`expand`] applies it.
 pub(in crate::cli) fn accept_undo_dir(root: Command) -> Command {
-    let add = |command: Command| {
-        let option = Arg::new("undo_dir").long(UNDO_DIR).value_name("DIR");
-        let help =
-            "The directory with the undo file of an interrupted resync, if this host has no record of it";
-        command.arg(option.value_parser(clap::value_parser!(PathBuf)).help(help))
-    };
-    let add_to = |parent: Command, names: &[&str]| {
-        parent.mut_subcommands(|command| {
-            if names.contains(&command.get_name()) {
-                add(command)
-            } else {
-                command
-            }
-        })
-    };
-
     root.mut_subcommands(|parent| match parent.get_name() {
-        "kv" => add_to(parent, &["verify", "export", "get", "usage"]),
-        "mirror" => add_to(parent, &["promote", "undo"]),
+        "kv" => add_undo_dir_to(parent, &["verify", "export", "get", "usage"]),
+        "mirror" => add_undo_dir_to(parent, &["promote", "undo"]),
         _ => parent,
     })
+}
+
+/// Adds the option to the subcommands with these names.
+fn add_undo_dir_to(parent: Command, names: &[&str]) -> Command {
+    parent.mut_subcommands(|command| {
+        if names.contains(&command.get_name()) {
+            add_undo_dir(command)
+        } else {
+            command
+        }
+    })
+}
+
+fn add_undo_dir(command: Command) -> Command {
+    let option = Arg::new("undo_dir").long(UNDO_DIR).value_name("DIR");
+    let help = "The directory with the undo file of an interrupted resync, if this host has no record of it";
+    command.arg(option.value_parser(clap::value_parser!(PathBuf)).help(help))
 }
 
 /// Takes the words after `ostrakon`. Returns them for clap, and the volume for the command's advice.

@@ -18,6 +18,15 @@ fn failed(why: impl ToString) -> CommandError {
     CommandError::Because(Exit::Failed, why.to_string())
 }
 
+fn read_failed(error: io::Error) -> CommandError {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => {
+            failed("the input could not be read completely, so nothing was imported")
+        }
+        _ => failed(error),
+    }
+}
+
 /// A snapshot, as the child's standard input.
 pub(super) enum ChildInput {
     File(File),
@@ -107,15 +116,9 @@ impl RunningEtcd {
 fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, CommandError> {
     let mut users = Users::default();
     let mut buffer = Vec::<u8>::new();
-    let broken = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => {
-            failed("the input could not be read completely, so nothing was imported")
-        }
-        _ => failed(error),
-    };
 
     loop {
-        match Copied::read(records, &mut buffer).map_err(broken)? {
+        match Copied::read(records, &mut buffer).map_err(read_failed)? {
             Copied::Key {
                 key,
                 value,

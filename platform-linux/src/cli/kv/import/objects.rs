@@ -58,16 +58,21 @@ struct Limited<'a, R> {
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.input.read(buffer)?;
-        let endless = || {
-            io::Error::other(format!(
-                "read {} MiB without finding a complete entry, which exceeds the limit of any store",
-                OBJECT_BYTES_MAX >> 20
-            ))
-        };
-        self.allowance
-            .set(self.allowance.get().checked_sub(length).ok_or_else(endless)?);
+        self.allowance.set(
+            self.allowance
+                .get()
+                .checked_sub(length)
+                .ok_or_else(endless_input)?,
+        );
         Ok(length)
     }
+}
+
+fn endless_input() -> io::Error {
+    io::Error::other(format!(
+        "read {} MiB without finding a complete entry, which exceeds the limit of any store",
+        OBJECT_BYTES_MAX >> 20
+    ))
 }
 
 /// A serde visitor that passes each object to `take`, and descends into arrays.

@@ -120,11 +120,14 @@ impl Drill {
         }
         require_client_access(&view).map_err(refused)?;
 
-        let key = tests_store
-            .then(|| TrialKey::open(&cluster.device, self.timeout))
-            .transpose()?;
-        // A full store is no fault of the first target.
-        key.as_ref().map(TrialKey::write).transpose().map_err(refused)?;
+        let key = if tests_store {
+            let key = TrialKey::open(&cluster.device, self.timeout)?;
+            // A full store is no fault of the first target.
+            key.write().map_err(refused)?;
+            Some(key)
+        } else {
+            None
+        };
 
         let mut names: BTreeSet<_> = view.standbys().map(|host| view.name_of(host)).collect();
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));

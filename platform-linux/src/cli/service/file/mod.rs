@@ -220,13 +220,13 @@ impl ServiceFile {
     }
 
     pub(in crate::cli) fn device(&self) -> Result<&str, String> {
-        let missing = || {
-            format!(
+        let Some(device) = self.values(DEVICE).next() else {
+            return Err(format!(
                 "{}: no device is configured; expected a line device = \"/dev/disk/by-id/...\"",
                 self.path.display()
-            )
+            ));
         };
-        self.values(DEVICE).next().ok_or_else(missing)
+        Ok(device)
     }
 
     /// The arguments of the daemon. Those in `given` override the file, as a host file does.
@@ -249,7 +249,11 @@ impl ServiceFile {
             }
         }
 
-        let dashes: Vec<_> = (!words.is_empty()).then(|| "--".into()).into_iter().collect();
+        let dashes: Vec<OsString> = if words.is_empty() {
+            Vec::new()
+        } else {
+            vec!["--".into()]
+        };
         Ok([&arguments, &options, program, &dashes, &words].concat())
     }
 

@@ -75,19 +75,22 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
     let text = text_file::decode_lossy(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
 
     parse_text(None, path, &text).or_else(|_| {
-        let head = text
-            .split(['\n', '\r'])
-            .map(str::trim)
-            .take_while(|line| !line.starts_with('['));
-        let of_key = |key| {
-            let lines: Vec<_> = head
-                .clone()
-                .filter(|line| line.trim_start_matches(['"', '\'']).starts_with(key))
-                .collect();
-            parse_text(None, path, &lines.join("\n"))
-        };
+        let of_key = |key: &str| parse_top_level_key(path, &text, key);
         Ok([of_key(DEVICE)?, of_key("node").unwrap_or_default()].concat())
     })
+}
+
+/// Parses only the lines before the first table that begin with `key`.
+fn parse_top_level_key(path: &Path, text: &str, key: &str) -> Result<Vec<Setting>, String> {
+    let head = text
+        .split(['\n', '\r'])
+        .map(str::trim)
+        .take_while(|line| !line.starts_with('['));
+
+    let lines: Vec<_> = head
+        .filter(|line| line.trim_start_matches(['"', '\'']).starts_with(key))
+        .collect();
+    parse_text(None, path, &lines.join("\n"))
 }
 
 /// Explains a copy-and-paste artifact in the line at `offset`, such as a typographic quote.

@@ -8,22 +8,13 @@ use crate::placement::{Activity, ClusterView, Subject};
 
 impl Health<'_> {
     pub(in crate::cli) fn document(&self) -> Value {
-        let of_service = || {
-            service_document(
-                self.verdict(),
-                &self.service_summary(),
-                &self.advice(),
-                &self.view(),
-                self.store_format,
-            )
-        };
         match self.subject {
             Subject::Voters => self.cluster_document(),
-            Subject::Service => of_service(),
+            Subject::Service => self.document_of_service(),
             // The reader may expect the fields of either document.
             Subject::Undetermined => {
                 let mut both = self.cluster_document();
-                for (name, value) in of_service().as_object().into_iter().flatten() {
+                for (name, value) in self.document_of_service().as_object().into_iter().flatten() {
                     if both.get(name).is_none() {
                         both[name] = value.clone();
                     }
@@ -31,6 +22,16 @@ impl Health<'_> {
                 both
             }
         }
+    }
+
+    fn document_of_service(&self) -> Value {
+        service_document(
+            self.verdict(),
+            &self.service_summary(),
+            &self.advice(),
+            &self.view(),
+            self.store_format,
+        )
     }
 
     fn cluster_document(&self) -> Value {

@@ -57,8 +57,11 @@ pub(in crate::cli) struct Health<'a> {
     device_advice: Option<String>,
 }
 
+/// A voter's address, and its ID if it is from the client table and not from a seat.
+type KnownVoter = (SocketAddr, Option<MountId>);
+
 /// The voters recorded on the volume: the holders of its seats (leader slots), and those in its client table.
-fn known_voters(volume: &Volume, table: &Table) -> Vec<(SocketAddr, Option<MountId>)> {
+fn known_voters(volume: &Volume, table: &Table) -> Vec<KnownVoter> {
     let owners = Seats::owners(volume).ok().flatten().into_iter().flatten();
     let seats = owners.filter_map(|owner| match owner {
         SeatOwner::Host(holder) => Some((holder.addr, None)),
@@ -70,6 +73,42 @@ fn known_voters(volume: &Volume, table: &Table) -> Vec<(SocketAddr, Option<Mount
     seats
         .chain(mounted.filter_map(|record| Some((record.addr?, Some(record.rid.value())))))
         .collect()
+}
+
+/// The addresses of the known voters that are not connected to the leader.
+fn absent_voters(view: &ClusterView<'_>, known: &[KnownVoter]) -> BTreeSet<SocketAddr> {
+    let is_connected = |addr, id| {
+        view.hosts
+            .iter()
+            .any(|host| host.addr() == Some(addr) || Some(host.id) == id)
+    };
+    // A roster that lacks even its leader says nothing about the others.
+    let is_complete = view.roster.and_then(Roster::leading).is_some();
+    let absent = known
+        .iter()
+        .filter(|&&(addr, id)| is_complete && !is_connected(addr, id));
+    absent.map(|&(addr, _)| addr).collect()
+}
+
+/// Whether the leader's view agrees with the volume, or there is no point in waiting for that.
+fn is_settled(view: &ClusterView<'_>, known: &[KnownVoter], has_store: bool, is_replicated: bool) -> bool {
+    // A voter that has left cleanly has no record in the client table, and will not report.
+    let is_mounted = |addr: &SocketAddr| known.iter().any(|(other, id)| other == addr && id.is_some());
+    let leader = view.leader().and_then(|host| host.voter);
+
+    // A stopping leader waits for this client to leave.
+    view.is_leader_stopping()
+        || (!absent_voters(view, known).iter().any(is_mounted)
+            && !view.hosts.iter().copied().any(HostView::is_checking)
+            && leader.is_none_or(|voter| voter.store.is_some() == has_store)
+            && view.replicas().is_some() == is_replicated)
+}
+
+fn is_in_sync(reply: &LeaderReply) -> bool {
+    reply
+        .view()
+        .replicas()
+        .is_some_and(|replicas| replicas.count == 2)
 }
 
 /// The absent voters that answer as leaders, while the leader that has replied is still in office.
@@ -98,33 +137,9 @@ impl<'a> Health<'a> {
         let head = disk.head.as_ref();
         let known = known_voters(&volume, &disk.table);
         let has_store = head.is_some();
-        let absent_from = |view: &ClusterView<'_>| -> BTreeSet<SocketAddr> {
-            let is_connected = |addr, id| {
-                view.hosts
-                    .iter()
-                    .any(|host| host.addr() == Some(addr) || Some(host.id) == id)
-            };
-            // A roster that lacks even its leader says nothing about the others.
-            let is_complete = view.roster.and_then(Roster::leading).is_some();
-            let absent = known
-                .iter()
-                .filter(|&&(addr, id)| is_complete && !is_connected(addr, id));
-            absent.map(|&(addr, _)| addr).collect()
-        };
-
         let is_replicated = volume.mirror().is_some();
-        // A voter that has left cleanly has no record in the client table, and will not report.
-        let is_mounted = |addr: &SocketAddr| known.iter().any(|(other, id)| other == addr && id.is_some());
-        let is_settled = |view: &ClusterView<'_>| {
-            let leader = view.leader().and_then(|host| host.voter);
-            // A stopping leader waits for this client to leave.
-            view.is_leader_stopping()
-                || (!absent_from(view).iter().any(is_mounted)
-                    && !view.hosts.iter().copied().any(HostView::is_checking)
-                    && leader.is_none_or(|voter| voter.store.is_some() == has_store)
-                    && view.replicas().is_some() == is_replicated)
-        };
-        let leader = LeaderStatus::query(&mut volume, client, is_settled)?;
+        let is_ready = |view: &ClusterView<'_>| is_settled(view, &known, has_store, is_replicated);
+        let leader = LeaderStatus::query(&mut volume, client, is_ready)?;
 
         let mut subject = client.subject;
         let mut absent = BTreeSet::new();
@@ -132,7 +147,7 @@ impl<'a> Health<'a> {
         let mut import = Import::None;
         if let LeaderStatus::Answers(_, reply) = &leader {
             import = Import::query(client.device, &reply.view());
-            absent = absent_from(&reply.view());
+            absent = absent_voters(&reply.view(), &known);
             other_leaders = rivals(&mut volume, reply, &absent);
             if subject == Subject::Undetermined && reply.view().has_service() {
                 subject = Subject::Service;
@@ -143,12 +158,6 @@ impl<'a> Health<'a> {
             }
         }
 
-        let is_in_sync = |reply: &LeaderReply| {
-            reply
-                .view()
-                .replicas()
-                .is_some_and(|replicas| replicas.count == 2)
-        };
         Ok(Self {
             device_advice: match &leader {
                 LeaderStatus::None | LeaderStatus::Unresponsive(_) => CloneRecord::find(&volume)

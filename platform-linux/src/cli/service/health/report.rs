@@ -184,15 +184,8 @@ impl Health<'_> {
             rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not connected"].map(printable));
         }
 
-        let line = |row: &[String; 5]| {
-            let columns =
-                (0..HEADINGS.len()).filter(|&at| HEADINGS[at] != "REPLICA" || view.replicas().is_some());
-            let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(0, Ord::max);
-            let cells =
-                columns.map(|at| row[at].clone() + &" ".repeat(width(at) + 2 - row[at].chars().count()));
-            cells.into_iter().collect::<String>().trim_end().to_owned()
-        };
-        rows.iter().map(line).collect()
+        let has_replicas = view.replicas().is_some();
+        rows.iter().map(|row| aligned(row, &rows, has_replicas)).collect()
     }
 
     /// Everything that needs the operator's attention, with its remedy.
@@ -216,7 +209,9 @@ impl Health<'_> {
         }
         advice.extend(self.quarantine_advice());
         advice.extend(self.import.advice());
-        advice.extend((self.store_format == Some(1)).then(|| StoreError::NeedsUpgrade.to_string()));
+        if self.store_format == Some(1) {
+            advice.push(StoreError::NeedsUpgrade.to_string());
+        }
 
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
@@ -303,10 +298,11 @@ impl Health<'_> {
             lines.push(Blocker::Checking.to_string());
         }
         // Such a voter can still be elected. An unfit one without a fault of its own could not fence.
-        if let Some(voter) = host
-            .voter
-            .filter(|voter| voter.plug.is_some() && !voter.cannot_lead)
-            && let (true, Some(why)) = (only_votes, &voter.unfit)
+        if only_votes
+            && let Some(voter) = host.voter
+            && voter.plug.is_some()
+            && !voter.cannot_lead
+            && let Some(why) = &voter.unfit
         {
             lines.push(format!(
                 "if this voter is elected, its fence may fail, which delays the failover: {why}"
@@ -360,7 +356,7 @@ impl Health<'_> {
             .hosts
             .iter()
             .filter(|other| other.report.is_some() && other.node() == report.node);
-        let differs = report
+        let has_other_file = report
             .file_hash
             .zip(self.file.hash)
             .is_some_and(|(theirs, ours)| theirs != ours)
@@ -381,7 +377,7 @@ impl Health<'_> {
                 "its self-test found that it cannot be fenced. See its log, or run `ostrakon check NAME` there",
             ),
             (
-                differs,
+                has_other_file,
                 "it started with a service file that differs from this host's current one. Sync the files, \
                  and restart ostrakon there",
             ),
@@ -405,11 +401,19 @@ impl Health<'_> {
         lines.extend(
             warnings
                 .into_iter()
-                .filter(|warning| warning.0)
-                .map(|warning| warning.1.to_owned()),
+                .filter(|(applies, _)| *applies)
+                .map(|(_, text)| text.to_owned()),
         );
         lines
     }
+}
+
+/// One line of the table, in which each column is as wide as its longest cell in `rows`.
+fn aligned(row: &[String; 5], rows: &[[String; 5]], has_replicas: bool) -> String {
+    let columns = (0..HEADINGS.len()).filter(|&at| HEADINGS[at] != "REPLICA" || has_replicas);
+    let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(0, Ord::max);
+    let cells = columns.map(|at| row[at].clone() + &" ".repeat(width(at) + 2 - row[at].chars().count()));
+    cells.into_iter().collect::<String>().trim_end().to_owned()
 }
 
 /// Adds the host's risks. `has_unfit` says that a line tells why the host is unfit, which may be one of them.
@@ -460,10 +464,11 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
         }
     };
 
-    let mut state: Vec<_> = (!state.is_empty())
-        .then(|| state.to_owned())
-        .into_iter()
-        .collect();
+    let mut state: Vec<String> = if state.is_empty() {
+        Vec::new()
+    } else {
+        vec![state.to_owned()]
+    };
     if let Some(report) = host.report {
         if host.stopping().is_none() && (host.leads || report.activity != Activity::Idle) {
             state.push(report.activity.to_string());
