@@ -148,7 +148,12 @@ impl Trial {
 }
 
 pub(super) fn problem_in(statuses: Vec<HostStatus>) -> Option<String> {
-    let problem_of = |status: HostStatus| match status.power {
+    let problems: Vec<_> = statuses.into_iter().filter_map(problem_of).collect();
+    (!problems.is_empty()).then(|| problems.join("; "))
+}
+
+fn problem_of(status: HostStatus) -> Option<String> {
+    match status.power {
         Power::On | Power::NoStatus => match status.slowness {
             Some(Slowness::Certain(why)) => Some(why),
             Some(Slowness::Possible(_)) | None => None,
@@ -158,7 +163,5 @@ pub(super) fn problem_in(statuses: Vec<HostStatus>) -> Option<String> {
             status.agent
         )),
         Power::Failed(why) => Some(why),
-    };
-    let problems: Vec<_> = statuses.into_iter().filter_map(problem_of).collect();
-    (!problems.is_empty()).then(|| problems.join("; "))
+    }
 }

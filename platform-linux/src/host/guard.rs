@@ -117,7 +117,9 @@ impl Guard {
     /// watchdog, it cannot start acting while the returned lock is held.
     pub(crate) fn release_watchdog(&self) -> impl Sized {
         let mut watchdog = self.shared.watchdog();
-        if let (Some(watchdog), true) = (&mut watchdog, self.is_quiesced()) {
+        if self.is_quiesced()
+            && let Some(watchdog) = &mut watchdog
+        {
             watchdog.disarm();
         }
         watchdog

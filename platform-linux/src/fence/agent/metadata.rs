@@ -22,6 +22,20 @@ struct Parameter {
     default: Option<String>,
 }
 
+impl Parameter {
+    fn parse(node: Node<'_, '_>) -> Option<Self> {
+        Some(Self {
+            name: attribute(node, "name")?,
+            obsoletes: attribute(node, "obsoletes"),
+            default: node.children().find_map(|content| attribute(content, "default")),
+        })
+    }
+}
+
+fn attribute(node: Node<'_, '_>, name: &str) -> Option<String> {
+    node.attribute(name).map(str::to_owned)
+}
+
 impl Metadata {
     /// `None` if this is no metadata, or if it lists no action.
     pub(super) fn parse(output: &str) -> Option<Self> {
@@ -30,21 +44,13 @@ impl Metadata {
         let document = Document::parse(xml).ok()?;
 
         let all = |tag: &'static str| document.descendants().filter(move |node| node.has_tag_name(tag));
-        let text = |node: Node<'_, '_>, name: &str| node.attribute(name).map(str::to_owned);
-        let parameter = |node: Node<'_, '_>| {
-            Some(Parameter {
-                name: text(node, "name")?,
-                obsoletes: text(node, "obsoletes"),
-                default: node.children().find_map(|content| text(content, "default")),
-            })
-        };
         let on = all("action").find(|action| action.attribute("name") == Some("on"));
         let says = |flag: &str| matches!(on.and_then(|on| on.attribute(flag)), Some("1" | "true"));
 
         let metadata = Self {
-            name: text(document.root_element(), "name").unwrap_or_default(),
-            parameters: all("parameter").filter_map(parameter).collect(),
-            actions: all("action").filter_map(|node| text(node, "name")).collect(),
+            name: attribute(document.root_element(), "name").unwrap_or_default(),
+            parameters: all("parameter").filter_map(Parameter::parse).collect(),
+            actions: all("action").filter_map(|node| attribute(node, "name")).collect(),
             needs_on: ["automatic", "required", "on_target"].into_iter().any(says),
         };
         (!metadata.actions.is_empty()).then_some(metadata)

@@ -47,6 +47,13 @@ pub(crate) enum Slowness {
     Possible(String),
 }
 
+/// The host that an agent is asked about.
+struct QueriedHost {
+    entry: LogEntry,
+    /// What messages call the host.
+    name: String,
+}
+
 impl HostStatus {
     fn failed(host: String, agent: &FenceAgent, why: String) -> Self {
         Self {
@@ -83,7 +90,14 @@ impl Chain<'_> {
             let sections = sections.as_ref()?;
             let params = sections.of(agent).find(host)?;
             let name = host.addr.ip().to_string();
-            Some(self.query(sections, agent, &params, (volume, *host, name), limit))
+            Some(self.query(
+                sections,
+                agent,
+                &params,
+                volume,
+                QueriedHost { entry: *host, name },
+                limit,
+            ))
         };
 
         HostCheck {
@@ -129,7 +143,17 @@ impl Chain<'_> {
                         let why = format!("{agent}: skipped, because it timed out for other hosts");
                         HostStatus::failed(name, agent, why)
                     }
-                    Ok(params) => self.query(&sections, agent, &params, (volume, host_of(line), name), limit),
+                    Ok(params) => {
+                        let entry = host_of(line);
+                        self.query(
+                            &sections,
+                            agent,
+                            &params,
+                            volume,
+                            QueriedHost { entry, name },
+                            limit,
+                        )
+                    }
                     Err(why) => HostStatus::failed(name, agent, why),
                 });
                 timeouts += usize::from(begun.elapsed() >= limit);
@@ -143,14 +167,16 @@ impl Chain<'_> {
         sections: &Sections,
         agent: &FenceAgent,
         params: &HostParams,
-        (volume, host, name): (VolumeId, LogEntry, String),
+        volume: VolumeId,
+        host: QueriedHost,
         limit: Duration,
     ) -> HostStatus {
+        let QueriedHost { entry, name } = host;
         let call = match agent
             .check_kind()
             .and_then(|()| self.pairs(sections, agent, params))
         {
-            Ok(pairs) => AgentCall::new(agent.clone(), volume, host, pairs, sections.secrets()),
+            Ok(pairs) => AgentCall::new(agent.clone(), volume, entry, pairs, sections.secrets()),
             Err(why) => return HostStatus::failed(name, agent, why.into()),
         };
 

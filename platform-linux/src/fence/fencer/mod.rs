@@ -174,6 +174,27 @@ struct Completion {
     tried: MethodResult,
 }
 
+/// How a method's thread reaches the event loop. [`Fencer::finish`] waits until all of these are dropped.
+struct Outbox {
+    serial: u64,
+    sender: mpsc::Sender<Completion>,
+    wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl Outbox {
+    fn send(&self, victim: Ballot, tried: MethodResult) {
+        let completion = Completion {
+            victim,
+            serial: self.serial,
+            tried,
+        };
+        // The receiver is gone once the fencer was dropped.
+        if self.sender.send(completion).is_ok() {
+            (self.wake)();
+        }
+    }
+}
+
 /// A request for which no method has succeeded yet.
 struct PendingFence {
     serial: u64,
@@ -352,35 +373,14 @@ impl Fencer {
     }
 
     fn spawn(&self, victim: LogEntry, method: FenceMethod, attempt: Arc<Attempt>) {
-        let send = self.completion_sender.clone();
-        let wake = Arc::clone(&self.wake);
-        let serial = self.serial;
         let config = Arc::clone(&self.config);
-        let body = move || {
-            // Core waits for every result, so report one even after a panic: a program that links this
-            // crate may unwind.
-            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&config, &victim, &attempt)));
-            let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fencing thread panicked"));
-            let restart = tried.restart.take();
-            let answer = Completion {
-                victim: victim.ballot,
-                serial,
-                tried,
-            };
-            // The receiver is gone once the fencer was dropped.
-            if send.send(answer).is_ok() {
-                wake();
-            }
-            let Some(call) = restart else { return };
-            if let Err(error) = call.switch_on(config.time_max + SWITCH_ON_TIME) {
-                log_error(format_args!(
-                    "the host at {} is fenced, but may stay powered off: {error}",
-                    victim.addr
-                ));
-            }
-            drop(call);
-            wake();
+        let outbox = Outbox {
+            serial: self.serial,
+            sender: self.completion_sender.clone(),
+            wake: Arc::clone(&self.wake),
         };
+        let body = move || run_method(method, &config, &victim, &attempt, &outbox);
+
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
         if let Err(error) = thread.spawn(body) {
             let why = format!("cannot create the fencing thread: {error}");
@@ -449,6 +449,37 @@ impl Fencer {
             });
         }
         None
+    }
+}
+
+/// The work of a fencing thread: one method, and then the second half of a reboot, if that is due.
+fn run_method(
+    method: FenceMethod,
+    config: &FenceConfig,
+    victim: &LogEntry,
+    attempt: &Attempt,
+    outbox: &Outbox,
+) {
+    // Core waits for every result, so report one even after a panic: a program that links this
+    // crate may unwind.
+    let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(config, victim, attempt)));
+    let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fencing thread panicked"));
+
+    // The failover needs only the power-off, so it gets its result before the victim is restarted.
+    let restart = tried.restart.take();
+    outbox.send(victim.ballot, tried);
+
+    if let Some(call) = restart {
+        if let Err(error) = call.switch_on(config.time_max + SWITCH_ON_TIME) {
+            log_error(format_args!(
+                "the host at {} is fenced, but may stay powered off: {error}",
+                victim.addr
+            ));
+        }
+
+        // The agent counts as rebooting until the call is gone. The woken loop must see that end.
+        drop(call);
+        (outbox.wake)();
     }
 }
 

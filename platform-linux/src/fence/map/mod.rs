@@ -48,6 +48,10 @@ const MAP_BYTES_MAX: u64 = 1 << 20;
 /// The most named sections in a map.
 const SECTIONS_MAX: usize = 100;
 
+/// Permission bits of the file's group and of all other users.
+const OTHERS_ANY_ACCESS: u32 = 0o077;
+const OTHERS_WRITE: u32 = 0o022;
+
 /// The operator's parameters for a victim.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct HostParams {
@@ -96,11 +100,11 @@ impl FenceMap {
         let map = Self(path.to_owned());
         // The first check is strict. Later a file that others can read does not prevent a fence,
         // but one that others can write does.
-        map.parse(0o077).map(|_| map)
+        map.parse(OTHERS_ANY_ACCESS).map(|_| map)
     }
 
     pub(super) fn read(&self) -> Result<Sections, Problem> {
-        self.parse(0o022)
+        self.parse(OTHERS_WRITE)
     }
 
     /// The addresses of the hosts that may be fenced as clients.
@@ -197,9 +201,9 @@ impl Sections {
         match syntax::parse(text)? {
             Parsed::Nothing => Ok(()),
             Parsed::AllHosts(pairs) => section.add_common(pairs, number),
-            Parsed::Host(selector_of_host, pairs) => section.add_line(Line {
+            Parsed::Host(selector, pairs) => section.add_line(Line {
                 number,
-                selector: selector_of_host,
+                selector,
                 pairs,
             }),
             Parsed::Client(selector, pairs) => {
@@ -259,8 +263,8 @@ impl Section {
         self.first_line.get_or_insert(number);
         self.common_line.get_or_insert(number);
         let common = self.common.get_or_insert_default();
-        for pair in pairs {
-            syntax::add(common, pair)?;
+        for (key, value) in pairs {
+            syntax::add(common, key, value)?;
         }
         Ok(())
     }

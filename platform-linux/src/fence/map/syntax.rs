@@ -125,14 +125,15 @@ fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), Problem>) -
         if value.is_empty() && keys::names_machine(key) {
             return Err(format!("{key}= has no value; expected one right after the =").into());
         }
-        add(&mut pairs, check(&format!("{key}={value}"))?)?;
+        let (key, value) = check(&format!("{key}={value}"))?;
+        add(&mut pairs, key, value)?;
         text = rest;
     }
     Ok(pairs)
 }
 
 /// Adds a pair, unless it is there already.
-pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(), Problem> {
+pub(super) fn add(pairs: &mut Pairs, key: String, value: String) -> Result<(), Problem> {
     match pairs.iter().find(|pair| pair.0 == key) {
         None if pairs.len() == PAIRS_MAX => {
             return Err(Problem::new(

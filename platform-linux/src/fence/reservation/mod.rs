@@ -45,7 +45,7 @@ mod unit;
 mod victims;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ostrakon_core::format::ids::HostId;
@@ -190,7 +190,9 @@ impl Reservation {
 
     /// Preempts the victim, and then all other hosts. On failure, they may be barred from only some disks.
     pub(super) fn bar(&self, victim: &LogEntry) -> Result<PreemptOutcome, String> {
-        self.mismatch(victim).map_or(Ok(()), Err)?;
+        if let Some(why) = self.mismatch(victim) {
+            return Err(why);
+        }
         let key = Key::of(victim);
         if key == self.key {
             return Err(
@@ -230,21 +232,23 @@ impl Reservation {
     /// If the thread cannot be spawned.
     pub(crate) fn watch(self: &Arc<Self>, wake: Arc<dyn Fn() + Send + Sync>) -> std::io::Result<()> {
         let watched = Arc::downgrade(self);
-        let body = move || {
-            loop {
-                std::thread::sleep(CHECK_INTERVAL);
-                let Some(this) = watched.upgrade() else { return };
-                if let Some(why) = this.check() {
-                    this.lost.get_or_init(|| why);
-                    return wake();
-                }
-                if this.victims.has_report() {
-                    wake();
-                }
-            }
-        };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
-        thread.spawn(body).map(drop)
+        thread.spawn(move || Self::monitor(&watched, &*wake)).map(drop)
+    }
+
+    /// Checks periodically, until the reservation is dropped or a registration is lost.
+    fn monitor(watched: &Weak<Self>, wake: &dyn Fn()) {
+        loop {
+            std::thread::sleep(CHECK_INTERVAL);
+            let Some(this) = watched.upgrade() else { return };
+            if let Some(why) = this.check() {
+                this.lost.get_or_init(|| why);
+                return wake();
+            }
+            if this.victims.has_report() {
+                wake();
+            }
+        }
     }
 
     /// If the node must remount in order to register again, the reason.

@@ -194,10 +194,11 @@ impl Unit {
 
         let renew_all = || paths.iter().try_for_each(|path| self.renew(&**path));
         renew_all()?;
-        earlier.into_iter().try_for_each(|key| {
-            self.remove(first, key, self.victims_commands)
-                .and_then(|_| renew_all())
-        })
+        for key in earlier {
+            self.remove(first, key, self.victims_commands)?;
+            renew_all()?;
+        }
+        Ok(())
     }
 
     /// Replaces the registration of a path by a new one. The path that holds the reservation keeps
@@ -293,18 +294,8 @@ impl Unit {
     pub(super) fn detect_loss(&self) -> Option<String> {
         let check = self.path_check();
         let name = self.name.clone();
-        let ask = move |path: &dyn UnitPath| match check(path).and_then(|()| path.held()) {
-            Err(CommandError::Conflict) => Some(format!(
-                "the path {} has no registration: this host was fenced, or the path is new",
-                path.name()
-            )),
-            Ok(None) => Some(format!("{name} has lost its reservation")),
-            Ok(Some(_)) if path.has_unflushed_cache() => Some(format!(
-                "the kernel does not flush the write cache of {}",
-                path.name()
-            )),
-            Ok(Some(_)) | Err(_) => None,
-        };
+        let ask =
+            move |path: &dyn UnitPath| describe_loss(&name, path, check(path).and_then(|()| path.held()));
         self.query_all(ask).find_map(|(_, loss)| loss)
     }
 
@@ -484,6 +475,26 @@ where
             .into_iter()
             .map(move |path| (Arc::clone(&path), ask(&*path))),
     )
+}
+
+/// What the unit `name` has lost, according to one path's response. A path that fails proves no loss.
+fn describe_loss(
+    name: &str,
+    path: &dyn UnitPath,
+    response: Result<Option<Held>, CommandError>,
+) -> Option<String> {
+    match response {
+        Err(CommandError::Conflict) => Some(format!(
+            "the path {} has no registration: this host was fenced, or the path is new",
+            path.name()
+        )),
+        Ok(None) => Some(format!("{name} has lost its reservation")),
+        Ok(Some(_)) if path.has_unflushed_cache() => Some(format!(
+            "the kernel does not flush the write cache of {}",
+            path.name()
+        )),
+        Ok(Some(_)) | Err(_) => None,
+    }
 }
 
 /// Checks the capabilities, and returns whether reservations can outlast a loss of power.
