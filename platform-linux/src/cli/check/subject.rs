@@ -1,6 +1,10 @@
 //! Resolves what `ostrakon check` should check: a plain command line, or a configuration as its systemd
 //! unit will see it. For a configuration, infers the daemon and reconstructs the unit's arguments and
 //! environment.
+//!
+//! A configuration has up to two kinds of file. `NAME.toml` (`file` below) has the daemon's options.
+//! `NAME.conf` (`conf`) is the unit's environment file. The unit passes `OSTRAKON_ARGS` to the daemon, which
+//! is just NAME unless `NAME.conf` or a drop-in sets it.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -22,7 +26,9 @@ pub(super) struct Subject {
     pub(super) daemon: Daemon,
     /// The daemon's arguments, with those from its file.
     pub(super) arguments: Vec<OsString>,
+    /// Empty without a `NAME.toml`.
     pub(super) file: ServiceFile,
+    /// The unit's environment, or that of this process for a plain command line.
     pub(super) variables: Vec<(OsString, OsString)>,
     /// `None` for a plain command line.
     pub(super) unit: Option<OwnUnit>,
@@ -42,6 +48,7 @@ impl Subject {
             conf.refuse_trailing_comment().map_err(invalid)?;
         }
 
+        // The unit's arguments replace the typed NAME. Further typed options must precede the program.
         let arguments = conf.as_ref().map_or(typed.to_vec(), |conf| {
             let (options, program) = split_program(&conf.arguments);
             [&subject_first(options), &typed[1..], program].concat()
@@ -49,6 +56,7 @@ impl Subject {
         let by_arguments = implied_by(&arguments);
         let file = Daemon::find_file(by_arguments, &arguments)?;
 
+        // Without either file there is no unit, so the command line is checked as it is.
         let path = conf
             .as_ref()
             .map(|conf| conf.path.clone())
@@ -65,6 +73,7 @@ impl Subject {
             });
         };
 
+        // The unit reads the variables in NAME.conf even if its arguments come from NAME.toml.
         let conf_path = path.with_extension("conf");
         let is_installed = path.parent() == Some(CONFIG_DIR.as_ref());
         // Outside /etc/ostrakon, NAME.conf may be the managed program's own configuration.
@@ -72,6 +81,8 @@ impl Subject {
             conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
         }
 
+        // Choose the daemon by the strongest evidence: the file's keys, the arguments, the enabled unit, and
+        // last any hint of etcd.
         let instance = path.file_stem().unwrap_or_default().to_string_lossy();
         let enabled = if is_installed {
             enabled_daemons(&instance)
@@ -117,6 +128,7 @@ impl Subject {
         let environment = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
         let (arguments, file) = daemon.expand(&arguments, file)?;
 
+        // A single path means that this host has no NAME.host.toml, where its address would be.
         let is_voter = arguments
             .iter()
             .any(|word| etcd::option_name(word) == Some("server-addr"));
@@ -164,12 +176,14 @@ pub(super) fn split_program(words: &[OsString]) -> (&[OsString], &[OsString]) {
     words.split_at(words.iter().position(|word| word == "--").unwrap_or(words.len()))
 }
 
+/// The daemon that these arguments are meant for. `None` if they suit all three.
 fn implied_by(words: &[OsString]) -> Option<Daemon> {
     let (options, program) = split_program(words);
     let names = options.iter().filter_map(|word| etcd::option_name(word));
     Daemon::implied_by(names.chain(program.first().map(|_| file::PROGRAM)))
 }
 
+/// The daemons whose packaged unit is enabled for this NAME.
 fn enabled_daemons(instance: &str) -> Vec<Daemon> {
     let is_enabled = |daemon: &Daemon| Path::new(ENABLED_UNITS).join(daemon.unit(instance)).is_symlink();
     Daemon::ALL.into_iter().filter(is_enabled).collect()
@@ -189,6 +203,7 @@ fn examine_environment(
     let environment = environment_of(unit, conf)?;
     for SkippedLine { text, message } in &environment.skipped {
         unit.problems.push(UnitProblem {
+            // Without such a line, the daemon would lack arguments or an access restriction.
             is_fatal: text.contains(ARGUMENTS)
                 || text.trim_start().starts_with('-')
                 || (daemon == Daemon::Etcd && etcd::mentions_restriction(text)),
@@ -196,6 +211,7 @@ fn examine_environment(
         });
     }
 
+    // `%i` is the packaged default, which systemd replaces with NAME.
     let is_checked = |used: &String| match &checked {
         Some(checked) => used == checked,
         None => used == "%i" || daemon.unit(used) == unit.name,
@@ -212,6 +228,7 @@ fn examine_environment(
     Ok(environment)
 }
 
+/// Whether the file is meant for the etcd gateway, even if systemd skips the lines that show it.
 fn has_etcd_variables(conf: &UnitFile) -> bool {
     let EnvironmentFile { variables, skipped } = &conf.environment;
     variables.keys().any(|name| name.starts_with("ETCD_"))

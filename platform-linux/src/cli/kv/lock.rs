@@ -246,6 +246,7 @@ fn run_program(
     drop(prepared.take_if(|holder| !holder.is_prepared()));
     let mut holder = prepared.map_or_else(|| Holder::prepare(&args.program, &args.name), Ok)?;
 
+    // Start under the mutex, so that a signal either prevents the start or reaches the program.
     let mut slot = signal_target.slot();
     holder.start(lock.token(), until);
     *slot = Program::Running(holder.socket());

@@ -1,8 +1,8 @@
 //! `ostrakon kv` and `ostrakon lock`: the key-value store's command-line client.
 //!
-//! - `keys`, `txn`, `lease`: ordinary requests. `lock` and `holder` run a program under a lock.
+//! - `keys`, `txn`, `lease`: ordinary requests. `lock` runs a program under a lock.
 //! - `session`, `print`, `progress`, `hyphens`, `limits`: the connection, output and argument checks.
-//! - `export`, `import`: backups, built on `offline::archive`, `destination`, `sorted`, `users` and `window`.
+//! - `export`, `import`: backups, built on `offline::archive`, `destination` and `users`.
 //! - `offline`: runs some of these commands without a leader.
 //! - `verify`: finds and repairs corruption.
 

@@ -140,6 +140,7 @@ fn follow(
     wait_limit: Duration,
     mut decide: impl FnMut(&Bulletin) -> Step,
 ) -> Result<Exit, Exit> {
+    // The error for a timeout depends on whether a leader has responded at all.
     let mut timeout = (Exit::Down, "no leader responds");
     let result = cluster.follow_status(None, wait_limit, |snapshot| {
         timeout = (

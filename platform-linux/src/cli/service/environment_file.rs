@@ -35,6 +35,7 @@ impl EnvironmentFile {
         let mut file = Self::default();
         let mut rest: &str = &text;
         let mut line: usize = 1;
+        // Whether the previous line is a comment that ends with a backslash.
         let mut continues_comment = false;
         while !rest.is_empty() {
             let is_comment = rest
@@ -130,6 +131,7 @@ fn why_skipped(name: &str) -> Problem {
 fn value(letters: &mut Chars<'_>) -> (String, bool) {
     let mut value = String::new();
     let mut quote = None;
+    // Whether an unquoted character was read, after which quotes and blanks are literal.
     let mut is_plain = false;
     while let Some(letter) = letters.next() {
         match (quote, letter) {
@@ -138,6 +140,8 @@ fn value(letters: &mut Chars<'_>) -> (String, bool) {
             (None, '\'' | '"') if !is_plain => quote = Some(letter),
             (None, ' ' | '\t') if !is_plain => {}
             (None | Some('"'), '\\') => {
+                // A backslash joins two lines. Within double quotes, it stays unless it escapes a special
+                // character.
                 let next = letters
                     .next()
                     .filter(|&next| next != '\n' && (next != '\r' || quote.is_some()));

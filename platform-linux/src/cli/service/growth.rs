@@ -61,6 +61,8 @@ struct Coordinator<'a> {
     cluster: &'a Cluster,
     volume: Volume,
     request: Request,
+    /// Whether any attempt has reached step 5. A store that has the requested size has then grown through
+    /// this command.
     has_sent_commit: bool,
 }
 
@@ -80,6 +82,7 @@ pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, E
 
     let fail = |exit: Exit, why: &str| Err(exit.because(printable(format!("{}: {why}", device.display()))));
     for _ in 0..ATTEMPTS_MAX {
+        // `attempt` has no `Ok` value: even success is an `AttemptEnd`.
         let Err(end) = coordinator.attempt();
         cluster.fail_if_interrupted()?;
         match end {
@@ -103,6 +106,7 @@ fn participants(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Vote
         .filter(|voter| voter.role != Role::OnlyVotes)
 }
 
+/// The voter's response, unless it belongs to another command.
 fn response_to(command: GrowthCommand, voter: &Voter) -> Option<&GrowthResponse> {
     voter
         .growth
@@ -175,13 +179,16 @@ impl Coordinator<'_> {
             blocks: self.request.device_blocks.unwrap_or(smallest),
             options: self.request.options,
         };
+        // Without --size, unequal sizes suggest that the storage of one host was not enlarged or rescanned.
+        // After a commit, the growth only needs to be completed.
         let uneven = if self.request.device_blocks.is_none() && !self.has_sent_commit {
             shortfall(&sizes)
         } else {
             None
         };
 
-        // Replicas may differ in size, as long as the smaller one has space to grow into.
+        // Replicas may differ in size, as long as the smaller one has space to grow into. A shared disk must
+        // have one size on all hosts. Only the leader plans, so the first response is the only one.
         let needed = match (self.run_step(GrowthStep::Plan(goal)), uneven) {
             (Err(AttemptEnd::Reached(_)), Some(refusal)) => return Err(refusal),
             (_, Some(refusal)) if !is_replicated => return Err(refusal),
@@ -201,6 +208,8 @@ impl Coordinator<'_> {
 
         self.has_sent_commit = true;
         self.run_step(GrowthStep::Commit(goal))?;
+        // A completed commit responds with `Reached`, which has ended the attempt above. Otherwise start
+        // over.
         Err(AttemptEnd::LeaderLost)
     }
 
@@ -239,6 +248,7 @@ impl Coordinator<'_> {
             id: entropy::rid().value(),
             step,
         };
+        // Stop waiting early if the leader no longer has this command, or a release blocks it.
         let is_over = |roster: &Roster| {
             roster.growth != Some(command)
                 || require_supported_releases(roster).is_err()
@@ -251,6 +261,7 @@ impl Coordinator<'_> {
         let roster = roster
             .map_err(AttemptEnd::Failed)?
             .ok_or(AttemptEnd::LeaderLost)?;
+        // A roster without any command means that the leadership has changed, so start over.
         if roster.growth.ok_or(AttemptEnd::LeaderLost)? != command {
             return Err(AttemptEnd::Refused(
                 "another `grow` command has taken over".to_owned(),

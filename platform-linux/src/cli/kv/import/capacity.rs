@@ -165,6 +165,7 @@ pub(super) fn check_empty_store(
     }
 
     let refusal = size.shortage(needed, 0);
+    // Only input with a revision counts as a backup.
     if origin.revision.is_none() || estimate.packing.bytes() > layout.restore_capacity_bytes() {
         return Err(refused(refusal));
     }
@@ -231,6 +232,7 @@ pub(super) fn check_beside_keys(
     size: StoreSize,
 ) -> Result<bool, CommandError> {
     let layout = size.layout;
+    // Both lists are sorted, so one pass finds the keys that only one of them has.
     let mut stored = entries(store, b"", Detail::Keys);
     let mut next = stored.next().transpose()?;
     let mut new = SpaceEstimate::default();

@@ -217,6 +217,7 @@ fn prepare(
     };
     let is_empty = store.txn(&[], &[Op::Range(first)], &[])?.entries.is_empty();
     let mark = store.import_mark()?;
+    // The mark identifies the input of an unfinished import. Repeating that import needs no --force.
     let is_rerun = mark == content.fingerprint;
     let force = force || is_rerun;
 

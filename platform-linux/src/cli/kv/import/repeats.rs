@@ -1,7 +1,11 @@
 //! Detects piped `kv import` input that repeats its keys endlessly, and so would never fill the store.
 //!
 //! Each new key adds to a byte allowance, and each duplicate draws from it. Memory is bounded, because
-//! only recent keys and a sample of all keys are remembered.
+//! only recent keys and a sample of all keys are remembered:
+//!
+//! - The table of recent keys catches short cycles, and counts each of their duplicates.
+//! - The sample catches cycles that are too long for that table. A key's hash decides whether it is sampled,
+//!   so a sampled key is recognized each time. It is weighted to stand for the keys outside the sample.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -18,11 +22,14 @@ const REPEATS_PER_KEY: u64 = 8;
 
 pub(super) struct Repeats {
     hasher: RandomState,
+    /// Key hashes, indexed by their remainder. Each replaces the previous one in its slot.
     recent: Vec<u64>,
     /// The hashes that begin with `sample_bits` zeros. Each stands for 2^`sample_bits` keys.
     sample: HashSet<u64>,
     sample_bits: u32,
+    /// The weight in bytes that further duplicates may have.
     allowance: u64,
+    /// The duplicates that were detected, for the error message.
     count: u64,
 }
 
@@ -43,6 +50,7 @@ impl Repeats {
         let hash = self.hasher.hash_one(key);
         let weight = KEY_WEIGHT_BYTES + (key.len() + value.len()) as u64;
         let is_recent = std::mem::replace(&mut self.recent[hash as usize % REMEMBERED], hash) == hash;
+        // Any key but a recent one is accounted for through the sample, so scale its weight.
         let weight = if is_recent {
             weight
         } else {
@@ -50,10 +58,13 @@ impl Repeats {
         };
 
         if !is_recent && hash.leading_zeros() < self.sample_bits {
+            // The key is outside the sample, so it is unknown whether it is new.
             return Ok(());
         } else if !is_recent && self.sample.insert(hash) {
+            // The key is new.
             self.allowance = self.allowance.saturating_add(REPEATS_PER_KEY * weight);
             if self.sample.len() > REMEMBERED {
+                // One more leading zero halves the sample, and doubles the weight of each key in it.
                 self.sample_bits += 1;
                 self.sample
                     .retain(|hash| hash.leading_zeros() >= self.sample_bits);
@@ -61,6 +72,7 @@ impl Repeats {
             return Ok(());
         }
 
+        // The key is a duplicate: either a recent one, or one that the sample already had.
         self.count += 1;
         self.allowance = self.allowance.checked_sub(weight).ok_or_else(|| {
             format!(

@@ -37,6 +37,7 @@ pub(super) struct SpooledKey {
 }
 
 impl SpooledKey {
+    /// Takes an index entry. Its `location` has four big-endian numbers, as [`Spool::add`] writes them.
     fn decode((key, location): (Vec<u8>, Vec<u8>)) -> Self {
         let number = |index: usize| u64::from_be_bytes(location.as_chunks().0[index]);
         Self {

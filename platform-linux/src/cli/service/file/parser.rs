@@ -12,7 +12,7 @@ use crate::cli::{etcd, time};
 use crate::text_file;
 use crate::untrusted::shell_line;
 
-/// The keys of the tables `[program]` and `[check]`, and their options.
+/// The keys of the tables `[program]` and `[check]`. Each row has the table, the key and its option.
 const TABLES: [(&str, &str, &str); 17] = [
     ("program", "exec", PROGRAM),
     ("program", "ocf", "ocf"),

@@ -1,5 +1,8 @@
 //! The text output of `ostrakon status`: the verdict, a table of hosts, and recommended actions.
 //! [`ClusterView`] decides which hosts could take over; this file presents the result.
+//!
+//! A host can have two reports: `voter` describes its disk, network and replica, and `report` its service.
+//! A [`Blocker`] is the reason why it could not take over.
 
 use std::fmt;
 
@@ -45,6 +48,7 @@ const RECOVERED_MS: u64 = 10_000;
 impl Health<'_> {
     pub(in crate::cli) fn verdict(&self) -> Verdict {
         let view = self.view();
+        // In these cases a leader may be serving, but has not told this command how well.
         let is_unknown = match &self.leader {
             LeaderStatus::Unreachable(_) | LeaderStatus::CutOff(_) | LeaderStatus::TableFull(_) => true,
             LeaderStatus::Answers(_, reply) => {
@@ -191,6 +195,7 @@ impl Health<'_> {
     /// Everything that needs the operator's attention, with its remedy.
     fn findings(&self) -> Vec<String> {
         let view = self.view();
+        // Findings about single hosts come first, then those about the cluster.
         let mut advice = Vec::<String>::new();
         for &host in &view.hosts {
             let lines = self.host_advice(&view, host).into_iter();
@@ -228,6 +233,7 @@ impl Health<'_> {
             advice
                 .push("there is no standby. Start ostrakon on another host, or check its network".to_owned());
         }
+        // A quorum of 1 fails only if no follower can vote, which the findings above explain.
         let is_implied = |blocker: &Blocker<'_>| matches!(blocker, Blocker::NoQuorum { quorum: 1, .. });
         advice.extend(
             view.cluster_blocker()
@@ -264,6 +270,7 @@ impl Health<'_> {
             ));
         }
 
+        // This command's own check of the disk adds nothing if a voter has reported the copy.
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
         let is_reported = view
             .hosts
@@ -282,6 +289,8 @@ impl Health<'_> {
             .collect()
     }
 
+    /// The findings about one host. Several fields of its reports can name the same cause, so later steps
+    /// skip what `lines` already has.
     fn host_advice(&self, view: &ClusterView<'_>, host: HostView<'_>) -> Vec<String> {
         let mut lines: Vec<_> = host.faults().map(|(_, why)| why.to_owned()).collect();
         if let Some(stopping) = host.stopping() {
@@ -297,7 +306,8 @@ impl Health<'_> {
         if only_votes && host.is_checking() {
             lines.push(Blocker::Checking.to_string());
         }
-        // Such a voter can still be elected. An unfit one without a fault of its own could not fence.
+        // A voter that only votes can still be elected. If it has fence agents (a `plug`), and is unfit
+        // although a planned switchover would work, then its fence is what would fail.
         if only_votes
             && let Some(voter) = host.voter
             && voter.plug.is_some()
@@ -309,6 +319,8 @@ impl Health<'_> {
             ));
         }
 
+        // Only voting is a role and no fault. A lost link is named only if no fault explains it. The leader
+        // need not take over, so of its blockers only ineligibility matters.
         let blocker = view.host_blocker(host).filter(|blocker| match blocker {
             Blocker::NoSeat | Blocker::NoService => false,
             Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),
@@ -333,6 +345,7 @@ impl Health<'_> {
                 .filter(|why| !lines.contains(why)),
         );
 
+        // A leader also reports a filesystem that it has refused, and the filter above may have dropped that.
         let refusing = host.voter.filter(|voter| voter.has_refused_filesystem);
         let refusal = refusing.and_then(|voter| voter.unfit.clone());
         lines.extend(refusal.filter(|why| !lines.contains(why)));
@@ -351,6 +364,7 @@ impl Health<'_> {
         let too_old = host.unsupported_release().map(|release| release.to_string());
         lines.extend(too_old.filter(|why| !lines.contains(why)));
 
+        // The remaining findings concern the service.
         let Some(report) = host.report else { return lines };
         let namesakes = view
             .hosts
@@ -445,6 +459,7 @@ fn failover_advice(failover: PendingFailover) -> String {
     }
 }
 
+/// The cells of one host, in the order of `HEADINGS`.
 fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     let (role, state) = if host.leads && host.stopping().is_some() {
         ("leader", "stopping")
@@ -510,7 +525,8 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
     [host.node(), &addr, role, &replica, &state.join("; ")].map(printable)
 }
 
-/// Whether the leader is in sync with another standby. Its report does not say which one that is.
+/// Whether another standby has replaced this host as the leader's peer. The leader's report says only that
+/// both replicas are in sync (a `count` of 2), so the standbys' own counts must show which one is the peer.
 fn is_replaced(view: &ClusterView<'_>, host: HostView<'_>) -> bool {
     let replica_count = |host: &HostView<'_>| Some(host.voter?.copies.as_ref()?.count);
     !host.leads
