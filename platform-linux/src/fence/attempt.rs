@@ -109,6 +109,7 @@ impl Attempt {
         let begun = Instant::now();
         let mut state = self.wait_while(self.state(), delay.min(limit), |state| state.obstacle().is_none());
 
+        // After a delay or an earlier agent, the last check is too old, so ask for a new one.
         let is_outdated = std::mem::replace(&mut state.has_started_agent, true) || !delay.is_zero();
         if is_outdated && state.obstacle().is_none() {
             state.ready_at = clock::now();

@@ -172,6 +172,7 @@ type Writes = BTreeMap<usize, Option<WriteNr>>;
 fn has_written(first: &Writes, now: &Writes, role: &str) -> Result<bool, String> {
     let newest = first.values().copied().max().flatten();
     let newer = || now.iter().filter(|(_, write)| **write > newest);
+    // A newer write in a block that the first read missed may have been there all along.
     let is_sure = newer().any(|(block, _)| first.contains_key(block));
     if !is_sure && newer().next().is_some() {
         return Err(format!(

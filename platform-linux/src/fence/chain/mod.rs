@@ -137,6 +137,7 @@ impl<'a> Chain<'a> {
 
             needs -= need(&call);
             let section = sections.of(&call.agent);
+            // If neither the map nor the victim names a plug, that is the likely cause of the failure.
             let has_line = section.find(&host).is_some_and(|params| !params.line.is_empty());
             if !has_line && claim.text.is_empty() && !is_local_address(host.addr.ip(), parties.own.addr.ip())
             {
@@ -233,6 +234,7 @@ impl Parties<'_> {
         }
 
         let is_here = || is_local_address(self.victim.addr.ip(), self.own.addr.ip());
+        // Compare by the most specific evidence: the map's line, the published plug, or else the address.
         if let Some(target) = victim.target() {
             let own = own.and_then(|own| own.target());
             return own.is_some_and(|own| {

@@ -144,6 +144,7 @@ struct MethodResult {
     failures: Vec<String>,
     /// The call that powers the victim on again, once the result has been reported.
     restart: Option<AgentCall>,
+    /// See [`FenceReport::covers_address`].
     covers_address: bool,
 }
 
@@ -211,6 +212,7 @@ pub(crate) struct Fencer {
     completions: mpsc::Receiver<Completion>,
     completion_sender: mpsc::Sender<Completion>,
     running: BTreeMap<Ballot, PendingFence>,
+    /// The number of the latest request.
     serial: u64,
     supervisor: Supervisor,
 }
@@ -290,6 +292,7 @@ impl Fencer {
         let running = PendingFence {
             serial: self.serial,
             attempt: Arc::clone(&attempt),
+            // Without a method, the failure below is the one result.
             methods_left: methods.len().max(1),
             failures: Vec::new(),
         };
@@ -316,6 +319,7 @@ impl Fencer {
     /// because it would power off this host.
     fn methods(&self, victim: &LogEntry) -> Vec<FenceMethod> {
         let has_agents = !self.config.agents.is_empty();
+        // The victim's note says that it may have left writes in the kernel.
         let left_writes = self
             .config
             .runtime

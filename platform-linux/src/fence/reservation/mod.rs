@@ -101,13 +101,15 @@ pub(crate) struct Reservation {
     /// The timeout of each command, which is W.
     limit: Duration,
     victims: Victims,
+    /// The volume has rejected a write with a reservation conflict.
     has_conflict: AtomicBool,
+    /// Why this mount must register again.
     lost: OnceLock<String>,
 }
 
 impl Reservation {
     /// Registers at all disks, and creates any missing reservation. Call this only after
-    /// [`Covered::remains`] has found no leftovers.
+    /// [`Covered::prove_free`] has found no leftovers.
     ///
     /// # Errors
     /// The reason why a disk was refused, and what to do.
@@ -207,8 +209,10 @@ impl Reservation {
             return Ok(PreemptOutcome::OwnHost);
         }
 
-        // An in-flight write under one of these keys may land within W, which assumption A4 allows.
+        // An in-flight write under one of these keys may land within W. Assumption A4 allows that: a
+        // confirmed fence only rules out new writes.
         self.on_each_unit(Unit::bar_all_others)?;
+        // Unless all units agree, assume that commands of the victim may still be in flight.
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));
         Ok(same.copied().unwrap_or(PreemptOutcome::Removed))
     }
