@@ -3,6 +3,11 @@
 //!
 //! The loop must never block, because a stalled leader is deposed and fenced. W is the longest time that
 //! a write can stay in flight.
+//!
+//! - [`Host`] owns the mount and the `System`, which has the sockets, the disk threads and the fencer.
+//! - `Driver` borrows the `System`, and is the [`Platform`] through which the mount makes its requests.
+//! - The *guard* is a thread that aborts this process if a turn outlasts the leader's lease.
+//! - The *mirror* replicates the store between two hosts, if the volume is replicated.
 
 use std::fmt;
 use std::io;
@@ -104,6 +109,8 @@ impl<S: Service> Host<S> {
         }
 
         let environment = environment(&config, &fence_config);
+        // This file exists while --on-deposed is due, so that a successor on this host can run the command if
+        // this node is killed.
         let hooked = fence_config
             .as_ref()
             .filter(|fence_config| fence_config.on_deposed.is_some());
@@ -125,6 +132,7 @@ impl<S: Service> Host<S> {
         let planned_step_down_time = step_down_time(StopKind::Planned);
         config.step_down_time = step_down_time(StopKind::Unplanned);
 
+        // The program and the hook may leave writes in the kernel, which a stop or a fence must find.
         if writers > 0 {
             hooks.disks.remember(&hooks.volume);
             if let Some(lock) = &lock {
@@ -336,9 +344,11 @@ impl Platform for Driver<'_> {
         let beat_at = self.heartbeat.as_ref().map(|&(_, at)| at);
         let wait = system.begin_wait(earliest(&[deadline, beat_at]));
 
+        // The loop decides nothing while it waits, so the guard does not time the wait.
         if let Some(guard) = &system.guard {
             guard.end_round();
         }
+        // With real-time priority, a loop that never waits would starve other threads.
         if let Some(share) = &mut self.cpu_share
             && let Some(pause) = share.pause_before(clock::now(), wait)
         {
@@ -386,6 +396,7 @@ impl Platform for Driver<'_> {
         self.system.waits.handle_event(&event);
         self.system.rejoin.handle_event(&event);
 
+        // For a fence by an earlier candidate, this node has no evidence that the writes have drained.
         let waits_for_drain = match event {
             Event::Silenced {
                 how: Silenced::Fenced,
@@ -465,6 +476,7 @@ impl Platform for Driver<'_> {
 
     fn disk(&mut self, request: DiskRequest) {
         if let (Some(mirror), Some(buffer)) = (&mut self.system.mirror, &self.system.buffer) {
+            // The mirror copies from the buffer, whereas the pool takes it along.
             mirror.submit(request, buffer.bytes());
         } else if let Some(buffer) = self.system.buffer.take() {
             self.system.pool.submit(clock::now(), request, buffer);
@@ -494,15 +506,18 @@ impl<'a> Driver<'a> {
     ) -> ControlFlow<Unmounted, Option<Instant>> {
         mount.turn(self);
 
+        // The fence agents wait for core to confirm that their fence is still needed.
         if let Some(fencer) = &self.system.fencer {
             fencer.supervise(|victim, ready_at| mount.fence_status(victim, ready_at));
             self.system.fence_log.update(mount, fencer, &mut self.emitted);
         }
+        // While this node waits for an earlier candidate, no other cause applies.
         if !self.system.fence_log.is_waiting() {
             self.report_waiting(mount);
         }
 
         for event in self.emitted.drain(..) {
+            // The extension may consume an event, which the caller then does not see.
             if !extension.hear(&event) {
                 on_event(event);
             }
@@ -554,6 +569,7 @@ impl<'a> Driver<'a> {
         if steering.switches_over {
             system.switch_over(mount);
         }
+        // After a change of policy, the mount must be polled at once.
         system.program_changed |=
             std::mem::replace(&mut system.tasks.policy, steering.course) != steering.course;
 

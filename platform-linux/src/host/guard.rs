@@ -3,8 +3,8 @@
 //!
 //! - A round must finish within the lease that was valid when it began. Otherwise the guard aborts,
 //!   because the round's next write would be too late.
-//! - If a leader's write is still in flight after W, the guard aborts. Other hosts assume that it has
-//!   completed (A3), and only a watchdog reset can stop it.
+//! - If a leader's write is still in flight after W, the guard aborts. Other hosts assume that a write
+//!   takes effect within W or never (A3), and only a watchdog reset can stop it.
 //! - The guard feeds the watchdog, if any, while this host is not acting as leader or is within its
 //!   lease. Otherwise the watchdog resets the host within its *linger* time, which other hosts also wait
 //!   out.
@@ -148,6 +148,7 @@ impl Guard {
             watchdog.set_acting(until.is_some() || !self.shared.writes().is_empty());
         }
 
+        // 0 is `NONE`, so the earliest expiry that can be stored is 1.
         let until = until.map_or(NONE, |until| until.0.max(1));
         self.shared.acting_until.store(until, Ordering::SeqCst);
         // Decisions from here on depend on the new lease.
