@@ -261,7 +261,7 @@ impl Coordinator<'_> {
         let roster = roster
             .map_err(AttemptEnd::Failed)?
             .ok_or(AttemptEnd::LeaderLost)?;
-        // A roster without any command means that the leadership has changed, so start over.
+        // After a failover or a lost connection, the roster has no command, so start over.
         if roster.growth.ok_or(AttemptEnd::LeaderLost)? != command {
             return Err(AttemptEnd::Refused(
                 "another `grow` command has taken over".to_owned(),
