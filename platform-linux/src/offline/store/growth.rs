@@ -48,11 +48,13 @@ pub(super) enum Mode {
 pub(super) fn plan_growth(
     present: &Layout,
     geometry: &Geometry,
-    (options, leaders): (StoreOptions, Leaders),
+    options: StoreOptions,
+    leaders: Leaders,
     mode: Mode,
 ) -> Result<Layout, StoreError> {
-    let plan = |options: StoreOptions| plan_with_exact_limit(present, geometry, (options, leaders), mode);
+    let plan = |options: StoreOptions| Planner::new(present, geometry, options, leaders, mode)?.plan();
     let padded = options.with_encoding_margin();
+
     // Without space for the whole margin, keep what the store has of it.
     plan(padded).or_else(|error| match options.request_bytes.zip(padded.request_bytes) {
         Some((chosen, with_margin)) if chosen < with_margin => plan(StoreOptions {
@@ -63,126 +65,203 @@ pub(super) fn plan_growth(
     })
 }
 
-fn plan_with_exact_limit(
-    present: &Layout,
-    geometry: &Geometry,
-    (options, leaders): (StoreOptions, Leaders),
+/// Plans one growth, without adding a margin to the request limit.
+///
+/// A grown store takes its log, allocation zones and request limit from a *model*. That is usually a new
+/// store of the grown size. If its log would use up a small step, the log is *held back*: the model is then
+/// a smaller store, or the present one (see `growth_yield`).
+struct Planner<'a> {
+    present: &'a Layout,
+    geometry: &'a Geometry,
+    options: StoreOptions,
+    /// Either `Firmware` or `Linux`.
+    leaders: Leaders,
     mode: Mode,
-) -> Result<Layout, StoreError> {
-    let leaders = if present.is_for_small_caches() || leaders == Leaders::Firmware {
-        Leaders::Firmware
-    } else {
-        Leaders::Linux
-    };
-    check_format(present, options, leaders)?;
+}
 
-    let is_request_chosen = options.request_bytes.is_some();
-    // Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
-    let scales_limit = !is_request_chosen
-        && leaders != Leaders::Firmware
-        && (present.has_default_request_bytes() || is_held_back(present));
-    let new_store_for = |reserved_blocks: u64, request_bytes: Option<usize>| -> Option<Layout> {
-        let geometry = Geometry {
-            reserved_blocks,
-            ..*geometry
+impl<'a> Planner<'a> {
+    /// Fails if the store's format rules out the request at any size.
+    fn new(
+        present: &'a Layout,
+        geometry: &'a Geometry,
+        options: StoreOptions,
+        leaders: Leaders,
+        mode: Mode,
+    ) -> Result<Self, StoreError> {
+        let leaders = if present.is_for_small_caches() || leaders == Leaders::Firmware {
+            Leaders::Firmware
+        } else {
+            Leaders::Linux
         };
-        StoreOptions {
-            request_bytes,
-            bytes: None,
-            ..options
+        check_format(present, options, leaders)?;
+
+        Ok(Self {
+            present,
+            geometry,
+            options,
+            leaders,
+            mode,
+        })
+    }
+
+    fn plan(&self) -> Result<Layout, StoreError> {
+        let present = self.present;
+        let blocks = self.options.blocks(self.geometry);
+        // Planning keeps the operator's request limit within the store's fixed limits.
+        let chosen_limit = self.options.request_bytes.map(|bytes| {
+            self.usual_model(blocks)
+                .map_or(bytes, |model| model.request_bytes())
+        });
+
+        let keeps_limits = chosen_limit.is_none_or(|bytes| bytes == present.request_bytes())
+            && self.with_history(*present) == *present;
+        if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS {
+            return Ok(self.without_added_space(blocks));
         }
-        .plan(&geometry, leaders)
-        .ok()
-    };
 
-    // The layout that `format` would choose for this size. It is the model for the grown store's limits.
-    let new_store = |reserved_blocks: u64| {
-        let plan = |request_bytes: Option<usize>| new_store_for(reserved_blocks, request_bytes);
-        match plan(
-            options
-                .request_bytes
-                .or((!scales_limit).then_some(present.request_bytes())),
-        )? {
-            new if !present.is_large() && new.request_bytes() > REQUEST_BYTES_LIMIT => {
-                plan(Some(REQUEST_BYTES_LIMIT))
-            }
-            new => Some(new),
+        if let Some(new) = self
+            .grown(blocks)
+            .or_else(|| self.with_limit_in_place(chosen_limit?))
+        {
+            return Ok(self.with_history(new));
         }
-    };
 
-    let grown_like = |blocks: u64, like: &Layout| match mode {
-        Mode::Offline => present.grown(blocks, like),
-        Mode::Online => present.grown_online(blocks, like),
-    };
-
-    // A default limit that failed to scale would look like the operator's choice from then on.
-    let may_keep_log = !(is_request_chosen || (scales_limit && present.is_large()));
-    let smaller_store = |blocks: u64| -> Option<Layout> {
-        match new_store(blocks)? {
-            new if scales_limit => new_store_for(
-                blocks,
-                Some(held_back(new.request_bytes().max(present.request_bytes()))),
-            ),
-            new => Some(new),
+        let first = self.geometry.reserved.0;
+        match smallest_device(first + blocks, |device| self.grown(device - first).is_some()) {
+            Some(device) => Err(StoreError::GrownTooLittle(device * BLOCK_BYTES as u64)),
+            // The store is already at its maximum size.
+            None => Ok(*present),
         }
-    };
+    }
 
-    let may_hold_back = mode == Mode::Online || is_held_back(present);
-    let grown = |blocks: u64| -> Option<Layout> {
-        let kept = grown_like(blocks, present);
-        let usual = match grown_like(blocks, &new_store(blocks)?) {
-            None if may_keep_log => kept,
+    /// The present layout, except that an offline run reclaims the logs that online growths have left.
+    fn without_added_space(&self, blocks: u64) -> Layout {
+        let reclaims_logs = self.mode == Mode::Offline && self.present.online_growths() > 0;
+        match self.grown_like(blocks, self.present) {
+            Some(new) if reclaims_logs => new,
+            _ => *self.present,
+        }
+    }
+
+    /// The present blocks with a higher request limit, if the log holds such requests.
+    fn with_limit_in_place(&self, request_bytes: usize) -> Option<Layout> {
+        match self.mode {
+            Mode::Offline => self.present.with_longer_requests(request_bytes),
+            Mode::Online => None,
+        }
+    }
+
+    /// Applies the operator's history size, if there is one.
+    fn with_history(&self, layout: Layout) -> Layout {
+        self.options
+            .history_bytes
+            .map_or(layout, |bytes| layout.with_history(bytes))
+    }
+
+    /// The store grown to `blocks`, with the model that suits the step. `None` if the step is too small.
+    fn grown(&self, blocks: u64) -> Option<Layout> {
+        let with_present_log = self.grown_like(blocks, self.present);
+        let usual = match self.grown_like(blocks, &self.usual_model(blocks)?) {
+            None if self.may_keep_log() => with_present_log,
             usual => usual,
         };
-        let percent = |new: &Layout| -> u64 { yield_percent(present, new) };
+
+        let percent = |new: &Layout| -> u64 { yield_percent(self.present, new) };
+        let may_hold_back = self.mode == Mode::Online || is_held_back(self.present);
         if !may_hold_back || usual.is_some_and(|new| percent(&new) >= MOST_PERCENT) {
             return usual;
         }
 
-        let is_kept_valid = may_keep_log || (scales_limit && is_held_back(present));
-        let smaller = kept
-            .and_then(|kept| {
-                with_affordable_log(present, &kept, smaller_store, |like| grown_like(blocks, like))
-            })
-            .filter(|new| percent(new) >= MOST_PERCENT || !is_kept_valid)
-            .or(if is_kept_valid { kept } else { None });
         // Holding the log back must not turn a refusal into a step that is mostly wasted.
         let percent_min = usual.as_ref().map_or(MOST_PERCENT / 2, percent);
-        smaller.filter(|new| percent(new) > percent_min).or(usual)
-    };
-    let with_history = |layout: Layout| {
-        options
-            .history_bytes
-            .map_or(layout, |bytes| layout.with_history(bytes))
-    };
-
-    let first = geometry.reserved.0;
-    let blocks = options.blocks(geometry);
-    let chosen = options
-        .request_bytes
-        .map(|bytes| new_store(blocks).map_or(bytes, |new| new.request_bytes()));
-    let keeps_limits =
-        chosen.is_none_or(|bytes| bytes == present.request_bytes()) && with_history(*present) == *present;
-    if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS {
-        let reclaims_logs = mode == Mode::Offline && present.online_growths() > 0;
-        return Ok(match grown_like(blocks, present) {
-            Some(new) if reclaims_logs => new,
-            _ => *present,
-        });
+        with_present_log
+            .and_then(|with_present_log| self.with_log_held_back(blocks, with_present_log))
+            .filter(|new| percent(new) > percent_min)
+            .or(usual)
     }
 
-    let in_place = || match mode {
-        Mode::Offline => present.with_longer_requests(chosen?),
-        Mode::Online => None,
-    };
-    if let Some(new) = grown(blocks).or_else(in_place) {
-        return Ok(with_history(new));
+    /// The growth with a smaller store's log. If that yields too little as well, it is `with_present_log`,
+    /// provided that the store may keep its limits.
+    fn with_log_held_back(&self, blocks: u64, with_present_log: Layout) -> Option<Layout> {
+        let affordable = with_affordable_log(
+            self.present,
+            &with_present_log,
+            |model_blocks| self.held_back_model(model_blocks),
+            |model| self.grown_like(blocks, model),
+        );
+
+        // A limit that is already marked as held back still counts as a default if it stays.
+        let may_keep_limits = self.may_keep_log() || (self.scales_limit() && is_held_back(self.present));
+        if !may_keep_limits {
+            return affordable;
+        }
+
+        affordable
+            .filter(|new| yield_percent(self.present, new) >= MOST_PERCENT)
+            .or(Some(with_present_log))
     }
 
-    match smallest_device(first + blocks, |device| grown(device - first).is_some()) {
-        Some(device) => Err(StoreError::GrownTooLittle(device * BLOCK_BYTES as u64)),
-        // The store is already at its maximum size.
-        None => Ok(*present),
+    /// The store grown to `blocks`, with the limits of `model`. `None` if that adds no capacity.
+    fn grown_like(&self, blocks: u64, model: &Layout) -> Option<Layout> {
+        match self.mode {
+            Mode::Offline => self.present.grown(blocks, model),
+            Mode::Online => self.present.grown_online(blocks, model),
+        }
+    }
+
+    /// A new store of this size, with the request limit that the grown store should have.
+    fn usual_model(&self, blocks: u64) -> Option<Layout> {
+        let request_bytes = match self.options.request_bytes {
+            None if !self.scales_limit() => Some(self.present.request_bytes()),
+            chosen => chosen,
+        };
+        let model = self.new_store(blocks, request_bytes)?;
+
+        // Growing keeps the store's format, and only format 4 allows longer requests.
+        if !self.present.is_large() && model.request_bytes() > REQUEST_BYTES_LIMIT {
+            self.new_store(blocks, Some(REQUEST_BYTES_LIMIT))
+        } else {
+            Some(model)
+        }
+    }
+
+    /// Like `usual_model`, but a default request limit is marked as held back, and is at least the present one.
+    fn held_back_model(&self, blocks: u64) -> Option<Layout> {
+        let model = self.usual_model(blocks)?;
+        if !self.scales_limit() {
+            return Some(model);
+        }
+
+        let request_bytes = held_back(model.request_bytes().max(self.present.request_bytes()));
+        self.new_store(blocks, Some(request_bytes))
+    }
+
+    /// The layout that `format` would choose for this size and request limit.
+    fn new_store(&self, blocks: u64, request_bytes: Option<usize>) -> Option<Layout> {
+        let geometry = Geometry {
+            reserved_blocks: blocks,
+            ..*self.geometry
+        };
+        let options = StoreOptions {
+            request_bytes,
+            bytes: None,
+            ..self.options
+        };
+        options.plan(&geometry, self.leaders).ok()
+    }
+
+    /// Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
+    fn scales_limit(&self) -> bool {
+        self.options.request_bytes.is_none()
+            && self.leaders != Leaders::Firmware
+            && (self.present.has_default_request_bytes() || is_held_back(self.present))
+    }
+
+    /// Whether the present store may serve as the model. A default request limit that failed to scale would
+    /// look like the operator's choice from then on.
+    fn may_keep_log(&self) -> bool {
+        let must_scale_limit = self.scales_limit() && self.present.is_large();
+        self.options.request_bytes.is_none() && !must_scale_limit
     }
 }
 
@@ -200,8 +279,14 @@ pub(crate) fn volume_mib_for(present: &Layout, mut geometry: Geometry, quota_byt
         .chain([VOLUME_GIB_MAX << 10])
         .find(|mib| {
             geometry.reserved_blocks = mib * GROWTH_STEP_BLOCKS - geometry.reserved.0;
-            plan_growth(present, &geometry, Default::default(), mode)
-                .is_ok_and(|grown| grown.capacity_bytes() >= quota_bytes)
+            plan_growth(
+                present,
+                &geometry,
+                StoreOptions::default(),
+                Leaders::default(),
+                mode,
+            )
+            .is_ok_and(|grown| grown.capacity_bytes() >= quota_bytes)
         })
 }
 
@@ -288,7 +373,7 @@ pub(crate) fn plan_online(
             base.request_bytes()
         ))
     } else {
-        plan_growth(&base, &geometry, (options, Leaders::Linux), Mode::Online).map_err(|error| {
+        plan_growth(&base, &geometry, options, Leaders::Linux, Mode::Online).map_err(|error| {
             match (&error, worthwhile_mib(&base, &geometry, options)) {
                 (StoreError::GrownTooLittle(_), Some(mib)) => {
                     format!(
@@ -303,22 +388,22 @@ pub(crate) fn plan_online(
 
 /// The smallest volume size to which an online growth adds most of its step as capacity.
 fn worthwhile_mib(present: &Layout, geometry: &Geometry, options: StoreOptions) -> Option<u64> {
-    let requested = (
-        StoreOptions {
-            bytes: None,
-            ..options
-        },
-        Leaders::Linux,
-    );
-    let is_worthwhile = |device: u64| -> bool {
-        let larger = Geometry {
-            reserved_blocks: device - geometry.reserved.0,
-            ..*geometry
-        };
-        plan_growth(present, &larger, requested, Mode::Online)
-            .is_ok_and(|new| yield_percent(present, &new) >= MOST_PERCENT)
+    let options = StoreOptions {
+        bytes: None,
+        ..options
     };
-    Some(smallest_device(geometry.reserved.0 + present.blocks(), is_worthwhile)? / GROWTH_STEP_BLOCKS)
+    let suffices = |device_blocks: u64| is_worthwhile(present, geometry, options, device_blocks);
+    Some(smallest_device(geometry.reserved.0 + present.blocks(), suffices)? / GROWTH_STEP_BLOCKS)
+}
+
+/// Whether an online growth to a device of this size adds most of its step as capacity.
+fn is_worthwhile(present: &Layout, geometry: &Geometry, options: StoreOptions, device_blocks: u64) -> bool {
+    let larger = Geometry {
+        reserved_blocks: device_blocks - geometry.reserved.0,
+        ..*geometry
+    };
+    plan_growth(present, &larger, options, Leaders::Linux, Mode::Online)
+        .is_ok_and(|new| yield_percent(present, &new) >= MOST_PERCENT)
 }
 
 /// What the operator should know about a finished online growth: a poor yield, or a lagging request limit.
@@ -408,7 +493,7 @@ mod tests {
             request_bytes,
             ..StoreOptions::default()
         };
-        plan_growth(present, &geometry(blocks), (options, Leaders::Linux), mode)
+        plan_growth(present, &geometry(blocks), options, Leaders::Linux, mode)
     }
 
     fn plan(present: &Layout, blocks: u64, request_bytes: Option<usize>) -> Result<Layout, StoreError> {
@@ -483,9 +568,15 @@ mod tests {
     #[test]
     fn rejects_growth_beyond_firmware_limits() {
         let large = Layout::plan_large(4_000, None).unwrap();
-        let requested = (StoreOptions::default(), Leaders::Firmware);
+        let options = StoreOptions::default();
         assert!(matches!(
-            plan_growth(&large, &geometry(GIB_BLOCKS), requested, Mode::Offline),
+            plan_growth(
+                &large,
+                &geometry(GIB_BLOCKS),
+                options,
+                Leaders::Firmware,
+                Mode::Offline
+            ),
             Err(StoreError::NotForFirmware)
         ));
         assert!(matches!(

@@ -286,7 +286,8 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
     let layout = plan_growth(
         old.layout(),
         &geometry,
-        (growth.options, growth.leaders),
+        growth.options,
+        growth.leaders,
         Mode::Offline,
     )?;
     let grown = SuperBlock {
