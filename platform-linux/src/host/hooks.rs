@@ -95,6 +95,52 @@ struct ElectedEffects {
     in_use: Option<String>,
 }
 
+/// Runs the jobs of one queue on a thread of its own. See [`Hooks::start`] for the fields.
+#[derive(Clone)]
+struct HookRunner {
+    hooked: Option<PathBuf>,
+    disks: Disks,
+    volume: PathBuf,
+    write_time_max: Duration,
+    reports: mpsc::Sender<HookReport>,
+    wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl HookRunner {
+    /// Returns the queue. Unless it `has_work`, no thread is started, and the queue refuses every job.
+    fn start(self, has_work: bool, disk_errors: Option<DiskErrors>) -> io::Result<mpsc::Sender<Job>> {
+        let (jobs, due) = mpsc::channel::<Job>();
+        if has_work {
+            std::thread::Builder::new()
+                .name("ostrakon-hooks".to_owned())
+                .spawn(move || self.run(due, disk_errors.as_ref()))?;
+        }
+        Ok(jobs)
+    }
+
+    /// Runs and reports each job, until the [`Hooks`] are dropped.
+    fn run(&self, due: mpsc::Receiver<Job>, disk_errors: Option<&DiskErrors>) {
+        let mut effects = ElectedEffects::default();
+        for job in due {
+            let occasion = job.occasion;
+            let footprint = Footprint {
+                errors: disk_errors,
+                ..Footprint::on(
+                    &self.volume,
+                    &self.disks,
+                    clock::std_duration(self.write_time_max),
+                )
+            };
+            let error = run_recorded(job, self.hooked.as_deref(), &mut effects, footprint);
+
+            if self.reports.send(HookReport { occasion, error }).is_err() {
+                return;
+            }
+            (self.wake)();
+        }
+    }
+}
+
 /// Runs the hooks of one node.
 pub(crate) struct Hooks {
     commands: HookCommands,
@@ -121,45 +167,25 @@ impl Hooks {
         write_time_max: Duration,
         wake: Arc<dyn Fn() + Send + Sync>,
     ) -> io::Result<Self> {
-        let (send, ended) = mpsc::channel();
-        let thread = |has_work: bool, disk_errors: Option<DiskErrors>| {
-            let (jobs, due) = mpsc::channel::<Job>();
-            let hooked = hooked.clone();
-            let send = send.clone();
-            let wake = Arc::clone(&wake);
-            let disks = commands.disks.clone();
-            let volume = commands.volume.clone();
-            let run_all = move || {
-                let mut effects = ElectedEffects::default();
-                for job in due {
-                    let occasion = job.occasion;
-                    let footprint = Footprint {
-                        errors: disk_errors.as_ref(),
-                        ..Footprint::on(&volume, &disks, clock::std_duration(write_time_max))
-                    };
-                    let error = run_recorded(job, hooked.as_deref(), &mut effects, footprint);
-                    if send.send(HookReport { occasion, error }).is_err() {
-                        return;
-                    }
-                    wake();
-                }
-            };
-
-            if has_work {
-                std::thread::Builder::new()
-                    .name("ostrakon-hooks".to_owned())
-                    .spawn(run_all)?;
-            }
-            io::Result::Ok(jobs)
+        let (reports, ended) = mpsc::channel();
+        let runner = HookRunner {
+            hooked,
+            disks: commands.disks.clone(),
+            volume: commands.volume.clone(),
+            write_time_max,
+            reports,
+            wake,
         };
 
-        let disk_errors = commands.deposed.is_some().then(DiskErrors::watch);
+        let has_leader_hook = commands.elected.is_some() || commands.deposed.is_some();
+        let disk_errors = if commands.deposed.is_some() {
+            Some(DiskErrors::watch())
+        } else {
+            None
+        };
         Ok(Self {
-            leader_jobs: thread(
-                commands.elected.is_some() || commands.deposed.is_some(),
-                disk_errors,
-            )?,
-            connected_jobs: thread(commands.connected.is_some(), None)?,
+            leader_jobs: runner.clone().start(has_leader_hook, disk_errors)?,
+            connected_jobs: runner.start(commands.connected.is_some(), None)?,
             commands,
             environment,
             ended,

@@ -31,7 +31,8 @@ impl Keeper {
     /// A reset is due if the marker file `note` begins with `due`. The reset comes within `linger`.
     pub(super) fn start(
         watchdog: &File,
-        (note, due): (&Path, &str),
+        note: &Path,
+        due: &str,
         nowayout: &Path,
         linger: Duration,
     ) -> io::Result<Self> {

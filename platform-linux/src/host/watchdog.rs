@@ -34,6 +34,9 @@ const LATE_FEEDINGS_MAX: u64 = 2;
 /// `WDIOF_MAGICCLOSE`: the watchdog keeps running after its process exits, unless it was disarmed.
 const MAGIC_CLOSE: u32 = 0x100;
 
+/// The kernel's "magic character": it stops the watchdog if this was written before the device is closed.
+const STOP_REQUEST: &[u8] = b"V";
+
 /// `WDIOF_ALARMONLY`: the watchdog does not reset the host.
 const ALARM_ONLY: u32 = 0x400;
 
@@ -183,9 +186,9 @@ impl Watchdog {
         now: Instant,
     ) -> Result<Self, WatchdogError> {
         let state = sysfs_dir(&Root::default(), path).map(|dir| dir.join("state"));
-        state
-            .iter()
-            .try_for_each(|_| check_reboot(&Root::default(), path))?;
+        if state.is_some() {
+            check_reboot(&Root::default(), path)?;
+        }
 
         // Before the device is opened, because the kernel feeds it then.
         let note = ResetNote::take(path, runtime, state)?;
@@ -206,7 +209,7 @@ impl Watchdog {
         let seconds = seconds.map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
         let timeout = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
 
-        Self::with(path, (device, note), timeout, lease, now)
+        Self::with(path, device, note, timeout, lease, now)
     }
 
     /// A dry run of [`start`](Self::start), based on sysfs. Does not open the watchdog, because that
@@ -262,12 +265,13 @@ impl Watchdog {
     ) -> Result<Self, WatchdogError> {
         let state = Some(path.with_extension("state")).filter(|state| state.exists());
         let note = ResetNote::take(path, runtime, state)?;
-        Self::with(path, (open(path)?, note), timeout, lease, now)
+        Self::with(path, open(path)?, note, timeout, lease, now)
     }
 
     fn with(
         path: &Path,
-        (device, note): (File, ResetNote),
+        device: File,
+        note: ResetNote,
         timeout: Duration,
         lease: Duration,
         now: Instant,
@@ -285,13 +289,15 @@ impl Watchdog {
         let linger = watchdog.linger();
         let nowayout =
             sysfs_dir(&Root::default(), path).map_or("/dev/null".into(), |dir| dir.join("nowayout"));
-        let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout, linger);
+        let keeper = Keeper::start(&device, &note.path, DUE, &nowayout, linger);
         watchdog.device = Some(device);
-        watchdog.keeper = Some(
-            keeper
-                .map_err(WatchdogError::Keeper)
-                .inspect_err(|_| watchdog.disarm())?,
-        );
+        match keeper {
+            Ok(keeper) => watchdog.keeper = Some(keeper),
+            Err(error) => {
+                watchdog.disarm();
+                return Err(WatchdogError::Keeper(error));
+            }
+        }
 
         if timeout == Duration::ZERO || timeout > lease {
             watchdog.disarm();
@@ -329,7 +335,7 @@ impl Watchdog {
     /// and the host is then reset.
     pub(crate) fn disarm(&mut self) {
         if let Some(mut device) = self.device.take() {
-            let _ = device.write_all(b"V");
+            let _ = device.write_all(STOP_REQUEST);
             self.note.set(false);
         }
 
@@ -470,9 +476,12 @@ fn check_reboot(root: &Root, watchdog: &Path) -> Result<(), WatchdogError> {
 
 /// A watchdog that only the firmware has started counts as inactive.
 fn check_stopped(state: &Path) -> Result<(), WatchdogError> {
-    match (read_setting(state), state.to_owned()) {
-        (found, _) if found == "inactive" => Ok(()),
-        (found, state) => Err(WatchdogError::Unexplained { state, found }),
+    match read_setting(state) {
+        found if found == "inactive" => Ok(()),
+        found => Err(WatchdogError::Unexplained {
+            state: state.to_owned(),
+            found,
+        }),
     }
 }
 

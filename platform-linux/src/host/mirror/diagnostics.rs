@@ -26,12 +26,34 @@ use crate::untrusted::shell_word;
 const DEBOUNCE_TIME: Duration = Duration::from_secs(2);
 const SLOW_DEBOUNCE_TIME: Duration = Duration::from_secs(6);
 
+/// Indices into `Diagnostics::faulty_since`.
+const REPLICA: usize = 0;
+const WITNESS: usize = 1;
+const VERIFICATION: usize = 2;
+
 /// The replication status, and the failed components.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct MirrorHealth {
     /// `None` until the mirror has had time to find out.
     pub(crate) copies: Option<Copies>,
     pub(crate) impaired: BTreeMap<Part, String>,
+}
+
+/// What decides the published health, besides the mirror's report. Each change of it is published.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Conditions {
+    /// A fault of the replica has lasted long enough to be reported.
+    reports_replica: bool,
+    /// So has a fault of the witness, or the witness is unverified.
+    reports_witness: bool,
+    /// The mirror has had time to find out the replication status.
+    is_status_known: bool,
+    is_stopping: bool,
+    /// A verification has run long enough to be reported.
+    is_verifying: bool,
+    has_extension_error: bool,
+    /// The witness has an error with a remedy, as when a share that hung returns stale.
+    has_witness_remedy: bool,
 }
 
 /// Debounces faults, and detects changes in the report.
@@ -44,8 +66,8 @@ pub(super) struct Diagnostics {
     /// since. A failover could fail until then, so each problem is reported at once.
     is_witness_unverified: bool,
     has_witness_worked: bool,
-    /// The previous report, and its `reportable` flags (see `update`).
-    last: Option<(Report, [bool; 7])>,
+    /// The previous report, and the conditions at that time.
+    last: Option<(Report, Conditions)>,
     undo: UndoHealth,
     pub(super) is_stopping: bool,
 }
@@ -68,7 +90,7 @@ impl Diagnostics {
         self.last = None;
     }
 
-    /// Returns the health to publish, or `None` if the report and its debounced flags are unchanged.
+    /// Returns the health to publish, or `None` if the report and the conditions are unchanged.
     pub(super) fn update(
         &mut self,
         now: Instant,
@@ -93,34 +115,26 @@ impl Diagnostics {
             self.faulty_since[index].is_some_and(|at| now.since(at) >= time)
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
-        let is_verifying = has_lasted(2, export.is_verifying, DEBOUNCE_TIME);
-        // 0: a replica fault has lasted. 1: so has a witness fault. 2: the replication status is known.
-        // The others are only there so that a change of them is published.
-        let reportable = [
-            has_lasted(
-                0,
-                report.replica.is_some() || report.corrupt.or(report.mismatched).is_some(),
-                DEBOUNCE_TIME,
-            ),
-            has_lasted(
-                1,
-                report.witness.is_some(),
-                if is_slow {
-                    SLOW_DEBOUNCE_TIME
-                } else {
-                    DEBOUNCE_TIME
-                },
-            ) || self.is_witness_unverified,
-            now.since(self.started_at) >= DEBOUNCE_TIME || !matches!(report.replicas, Redundancy::One(_)),
-            self.is_stopping,
-            is_verifying,
-            replica.extension_error.is_some(),
-            // An error with a remedy, as when a share that hung returns stale.
-            witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
-        ];
-        self.is_witness_unverified |= reportable[1] && !is_slow;
+        let witness_debounce_time = if is_slow {
+            SLOW_DEBOUNCE_TIME
+        } else {
+            DEBOUNCE_TIME
+        };
+        let is_replica_faulty = report.replica.is_some() || report.corrupt.or(report.mismatched).is_some();
+        let conditions = Conditions {
+            reports_replica: has_lasted(REPLICA, is_replica_faulty, DEBOUNCE_TIME),
+            reports_witness: has_lasted(WITNESS, report.witness.is_some(), witness_debounce_time)
+                || self.is_witness_unverified,
+            is_status_known: now.since(self.started_at) >= DEBOUNCE_TIME
+                || !matches!(report.replicas, Redundancy::One(_)),
+            is_stopping: self.is_stopping,
+            is_verifying: has_lasted(VERIFICATION, export.is_verifying, DEBOUNCE_TIME),
+            has_extension_error: replica.extension_error.is_some(),
+            has_witness_remedy: witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
+        };
+        self.is_witness_unverified |= conditions.reports_witness && !is_slow;
 
-        if self.last.replace((report, reportable)) == Some((report, reportable)) {
+        if self.last.replace((report, conditions)) == Some((report, conditions)) {
             return None;
         }
 
@@ -131,7 +145,7 @@ impl Diagnostics {
                 format!("the replica must grow with the store, but {reason}"),
             );
         }
-        if reportable[0] {
+        if conditions.reports_replica {
             if let Some(block) = report.mismatched {
                 impaired.insert(Part::Copy, describe_mismatch(block));
             }
@@ -151,15 +165,22 @@ impl Diagnostics {
             }
         }
 
-        if reportable[1]
+        if conditions.reports_witness
             && let Some(fault) = report.witness
         {
             impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
         }
 
         Some(MirrorHealth {
-            copies: reportable[2]
-                .then(|| replication_status(&report, self.is_stopping, is_verifying, &self.undo, export)),
+            copies: conditions.is_status_known.then(|| {
+                replication_status(
+                    &report,
+                    self.is_stopping,
+                    conditions.is_verifying,
+                    &self.undo,
+                    export,
+                )
+            }),
             impaired,
         })
     }
@@ -224,15 +245,6 @@ fn describe_replica(
 fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Option<Obstacle>) -> String {
     const RISK: &str = "The store stops if the other host fails too";
     let path = driver.path.display();
-    // A new witness cannot break a tie until both hosts have used it.
-    let replacement_advice = |advice: &'static str| -> &'static str {
-        match obstacle {
-            Some(Obstacle::Unconfirmed | Obstacle::NeedsPeer) => {
-                "A new witness does not help without the other host"
-            }
-            _ => advice,
-        }
-    };
 
     match fault {
         WitnessTrouble::Fails => format!(
@@ -241,12 +253,15 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
                 .error
                 .clone()
                 .unwrap_or_else(|| "it does not respond".into()),
-            replacement_advice("If both hosts have lost it, run `ostrakon mirror witness`")
+            replacement_advice(
+                obstacle,
+                "If both hosts have lost it, run `ostrakon mirror witness`"
+            )
         ),
         WitnessTrouble::Invalid => {
             format!(
                 "{path} is corrupt, or is not the witness of this replica. {RISK}. Check the path. {}",
-                replacement_advice("If the path is correct, run `ostrakon mirror witness`")
+                replacement_advice(obstacle, "If the path is correct, run `ostrakon mirror witness`")
             )
         }
         WitnessTrouble::NotShared => format!(
@@ -262,6 +277,17 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
                  the witness on the other host"
             )
         }
+    }
+}
+
+/// Withholds the `advice` to replace the witness while this host needs the other one. A new witness cannot break
+/// a tie until both hosts have used it.
+const fn replacement_advice(obstacle: Option<Obstacle>, advice: &'static str) -> &'static str {
+    match obstacle {
+        Some(Obstacle::Unconfirmed | Obstacle::NeedsPeer) => {
+            "A new witness does not help without the other host"
+        }
+        _ => advice,
     }
 }
 

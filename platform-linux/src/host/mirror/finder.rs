@@ -56,6 +56,28 @@ impl Sources {
     fn lock(&self) -> MutexGuard<'_, Vec<Source>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Reads one source, and wakes those who wait for it. The lock is not held during the read, which may hang.
+    fn refresh(&self, index: usize, path: &Path, volume: VolumeId) {
+        let found = read_both(path, volume);
+        self.lock()[index] = Source {
+            is_busy: false,
+            found,
+        };
+        self.changed.notify_all();
+    }
+}
+
+fn is_any_busy(sources: &[Source]) -> bool {
+    sources.iter().any(|source| source.is_busy)
+}
+
+/// Whether a read is still running, and none that has finished has found this copy of the superblock.
+fn lacks_response(sources: &[Source], copy: usize) -> bool {
+    is_any_busy(sources)
+        && sources
+            .iter()
+            .all(|source| source.is_busy || source.found[copy].is_none())
 }
 
 pub(in crate::host) struct SuperblockFinder {
@@ -88,9 +110,12 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
     copies.map(|copy| {
         let (state, bytes) = copy?;
         // The device is read without the lock.
-        let shown = Followed::with(volume, |followed| followed.is_other(state.server)).then(|| *rivalry);
-        let is_of_rival = shown
-            .is_some_and(|shown| Followed::with(volume, |followed| followed.is_rival(state.server, shown)));
+        let is_of_rival = if Followed::with(volume, |followed| followed.is_other(state.server)) {
+            let shown = *rivalry;
+            Followed::with(volume, |followed| followed.is_rival(state.server, shown))
+        } else {
+            false
+        };
         Some(Found {
             state,
             bytes,
@@ -127,15 +152,9 @@ impl SuperblockFinder {
         let path = self.paths[index].clone();
         let volume = self.volume;
         let thread = std::thread::Builder::new().name("ostrakon-disk".to_owned());
-        let read = move || {
-            let found = read_both(&path, volume);
-            sources.lock()[index] = Source {
-                is_busy: false,
-                found,
-            };
-            sources.changed.notify_all();
-        };
-        thread.spawn(read).is_ok()
+        thread
+            .spawn(move || sources.refresh(index, &path, volume))
+            .is_ok()
     }
 }
 
@@ -156,18 +175,11 @@ impl BlockIo for SuperblockFinder {
             source.is_busy = self.start_read(index);
         }
 
-        let is_any_busy = |all: &mut Vec<Source>| all.iter().any(|source| source.is_busy);
-        let lacks_response = |all: &mut Vec<Source>| {
-            is_any_busy(all)
-                && all
-                    .iter()
-                    .all(|source| source.is_busy || source.found[copy].is_none())
-        };
-        let waited = changed.wait_timeout_while(sources, RESPONSE_TIMEOUT, lacks_response);
+        let waited = changed.wait_timeout_while(sources, RESPONSE_TIMEOUT, |all| lacks_response(all, copy));
         let waited = changed.wait_timeout_while(
             waited.unwrap_or_else(PoisonError::into_inner).0,
             STRAGGLER_WAIT,
-            is_any_busy,
+            |all| is_any_busy(all),
         );
         let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);
 

@@ -47,7 +47,8 @@ impl Connection {
         now: Instant,
         mut stream: TcpStream,
         tunnel: Tunnel,
-        (registry, token): (&Registry, Token),
+        registry: &Registry,
+        token: Token,
     ) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
@@ -143,7 +144,7 @@ impl Link {
             self.candidates.pop_front();
         }
         self.candidates
-            .extend(Connection::new(now, stream, tunnel, (&self.registry, self.token)));
+            .extend(Connection::new(now, stream, tunnel, &self.registry, self.token));
     }
 
     pub(super) fn connect(&mut self, now: Instant, to: SocketAddr) {

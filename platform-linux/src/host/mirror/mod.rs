@@ -19,7 +19,7 @@ mod link;
 mod undo;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -42,6 +42,7 @@ use self::link::Link;
 use self::undo::UndoDriver;
 use crate::disk::{Access, DeviceFile};
 use crate::offline::mirror::{UndoStorage, open_replica};
+use crate::problem::Problem;
 use crate::{clock, entropy};
 
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
@@ -118,19 +119,7 @@ impl MirrorDriver {
             let device_path = path.clone();
             let stall = stall_files[device as usize].clone();
             let open = move || {
-                crate::offline::witness::prime_name_cache(&device_path);
-                let mut file = match device {
-                    Device::Copy => open_replica(
-                        &device_path,
-                        settings.codec.identity,
-                        &settings.state,
-                        settings.seat,
-                    )?,
-                    // The replication rules tolerate late writes to the witness, so a restart need not wait.
-                    _ => DeviceFile::open(&device_path, Access::ReadWrite)
-                        .inspect(DeviceFile::abandon_at_exit)
-                        .map_err(|error| crate::offline::witness::explain(&error))?,
-                };
+                let mut file = open_device(device, &device_path, &settings)?;
                 file.set_stall(stall.clone());
                 file.set_delay(io_delay);
                 Ok(file)
@@ -291,4 +280,17 @@ impl MirrorDriver {
             self.mirror.next_deadline()
         }
     }
+}
+
+/// Opens the replica or the witness. Blocks while its path hangs.
+fn open_device(device: Device, path: &Path, settings: &Settings) -> Result<DeviceFile, Problem> {
+    crate::offline::witness::prime_name_cache(path);
+    let file = match device {
+        Device::Copy => open_replica(path, settings.codec.identity, &settings.state, settings.seat)?,
+        // The replication rules tolerate late writes to the witness, so a restart need not wait.
+        _ => DeviceFile::open(path, Access::ReadWrite)
+            .inspect(DeviceFile::abandon_at_exit)
+            .map_err(|error| crate::offline::witness::explain(&error))?,
+    };
+    Ok(file)
 }
