@@ -27,16 +27,26 @@ impl Added {
         hooked: Option<&Path>,
         command: impl FnOnce() -> Option<String>,
     ) -> Option<String> {
-        let watch = || {
-            let devices = mounted::mounted_here();
-            let addresses = Addresses::now()?;
-            let error = command();
-            self.devices.extend(&mounted::mounted_here() - &devices);
-            self.addresses.extend(Addresses::now()?.added_since(&addresses));
-            hooked.map_or(Ok(()), |hooked| self.write(hooked))?;
-            io::Result::Ok(error)
-        };
-        watch().unwrap_or_else(|error| Some(format!("cannot record its mounts and addresses: {error}")))
+        self.run_and_record(hooked, command)
+            .unwrap_or_else(|error| Some(format!("cannot record its mounts and addresses: {error}")))
+    }
+
+    /// Returns the command's error, and fails if its effects cannot be recorded.
+    fn run_and_record(
+        &mut self,
+        hooked: Option<&Path>,
+        command: impl FnOnce() -> Option<String>,
+    ) -> io::Result<Option<String>> {
+        let devices = mounted::mounted_here();
+        let addresses = Addresses::now()?;
+        let error = command();
+
+        self.devices.extend(&mounted::mounted_here() - &devices);
+        self.addresses.extend(Addresses::now()?.added_since(&addresses));
+        if let Some(hooked) = hooked {
+            self.write(hooked)?;
+        }
+        Ok(error)
     }
 
     pub(super) fn note(hooked: &Path) -> PathBuf {

@@ -3,10 +3,10 @@
 //! a hook is still running, and whether --on-deposed is still due.
 
 use std::fs;
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::probes::Probes;
@@ -39,21 +39,22 @@ pub(crate) enum HookOwner<'a> {
 
 impl DueHook<'_> {
     pub(super) fn run(&self, host: &dyn Probes) -> Option<Leftover> {
-        let undo = |hooked: Option<&Path>, added: &Added| {
-            let command = || match self.command {
-                Some(command) => run(command, self.environment.clone(), hooked, true),
-                None => Some("not given".to_owned()),
-            };
-            unmount(host, hooked, added, command).map(Leftover::HookFailed)
-        };
-
         match self.owner {
-            HookOwner::ThisNode { hooked, added } => undo(hooked, added),
+            HookOwner::ThisNode { hooked, added } => self.undo(host, hooked, added),
             HookOwner::DeadNode { hooked, .. } if !inspect::exists(hooked) => None,
             HookOwner::DeadNode { hooked, timeout } => {
-                await_end(hooked, timeout).or_else(|| undo(Some(hooked), &Added::read(hooked)))
+                await_end(hooked, timeout).or_else(|| self.undo(host, Some(hooked), &Added::read(hooked)))
             }
         }
+    }
+
+    /// Runs the command, and checks that what --on-elected has `added` is gone.
+    fn undo(&self, host: &dyn Probes, hooked: Option<&Path>, added: &Added) -> Option<Leftover> {
+        let command = || match self.command {
+            Some(command) => run(command, self.environment.clone(), hooked, true),
+            None => Some("not given".to_owned()),
+        };
+        unmount(host, hooked, added, command).map(Leftover::HookFailed)
     }
 }
 
@@ -78,41 +79,47 @@ pub(crate) fn run(
     note: Option<&Path>,
     undoes: bool,
 ) -> Option<String> {
-    let run = || {
-        let mut shell = Command::new("/bin/sh")
-            // The shell waits for a line that we send after writing the note. If this process is killed
-            // first, the command never runs.
-            .args(["-c", "read -r word && exec /bin/sh -c \"$0\" </dev/null", command])
-            .env_clear()
-            .envs(inherited_environment())
-            .envs(environment)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(crate::sys::output_buffers::stderr_for_hook())
-            // If the command fails, its whole process group is killed.
-            .process_group(0)
-            .spawn()?;
-
-        let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
-        let noted = if undoes { Ok(()) } else { noted };
-        let released = match shell.stdin.take() {
-            Some(mut stdin) if noted.is_ok() => stdin.write_all(b"begin\n"),
-            _ => Ok(()),
-        };
-
-        let status = shell.wait()?;
-        if !status.success() {
-            // The hook counts as running until its group is gone. This delays the clean stop.
-            processes::end_group(shell.id());
-        }
-        noted.and(released).map(|()| status)
-    };
-
-    match run() {
+    match run_shell(command, environment, note, undoes) {
         Ok(status) if status.success() => None,
         Ok(status) => Some(status.to_string()),
         Err(error) => Some(format!("cannot be run: {error}")),
     }
+}
+
+/// Like [`run`], but returns the exit status.
+fn run_shell(
+    command: &str,
+    environment: impl IntoIterator<Item = (&'static str, String)>,
+    note: Option<&Path>,
+    undoes: bool,
+) -> io::Result<ExitStatus> {
+    let mut shell = Command::new("/bin/sh")
+        // The shell waits for a line that we send after writing the note. If this process is killed
+        // first, the command never runs.
+        .args(["-c", "read -r word && exec /bin/sh -c \"$0\" </dev/null", command])
+        .env_clear()
+        .envs(inherited_environment())
+        .envs(environment)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(crate::sys::output_buffers::stderr_for_hook())
+        // If the command fails, its whole process group is killed.
+        .process_group(0)
+        .spawn()?;
+
+    let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
+    let noted = if undoes { Ok(()) } else { noted };
+    let released = match shell.stdin.take() {
+        Some(mut stdin) if noted.is_ok() => stdin.write_all(b"begin\n"),
+        _ => Ok(()),
+    };
+
+    let status = shell.wait()?;
+    if !status.success() {
+        // The hook counts as running until its group is gone. This delays the clean stop.
+        processes::end_group(shell.id());
+    }
+    noted.and(released).map(|()| status)
 }
 
 /// Runs an --on-deposed command, and returns its error. Also describes a device that the command

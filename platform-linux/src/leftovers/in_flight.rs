@@ -182,15 +182,8 @@ impl Requests {
 
     /// `probe` reads the disk, and returns `false` if it is inaccessible.
     fn await_writes(&self, probe: impl Fn() -> bool) {
-        let path_errors = || {
-            let paths = self.0.below().into_iter();
-            paths
-                .map(|path| path.text("device/ioerr_cnt"))
-                .collect::<Vec<_>>()
-        };
-
         wait_while(|_| {
-            let before = path_errors();
+            let before = self.path_errors();
             if !probe() {
                 return false;
             }
@@ -198,8 +191,14 @@ impl Requests {
             let was_idle = !self.may_write();
             // In this order, because the kernel counts the error before it stops counting the request.
             wait_while(|_| self.may_write() | self.may_retry(Instant::now()));
-            !before.is_empty() && (!was_idle || before != path_errors())
+            !before.is_empty() && (!was_idle || before != self.path_errors())
         });
+    }
+
+    /// The error counter of each path below this device.
+    fn path_errors(&self) -> Vec<Option<String>> {
+        let paths = self.0.below().into_iter();
+        paths.map(|path| path.text("device/ioerr_cnt")).collect()
     }
 
     /// Whether a command may have failed within [`RETRY_TIME`].

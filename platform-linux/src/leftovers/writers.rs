@@ -78,26 +78,29 @@ fn living_thread(process: &Path) -> Option<PathBuf> {
 
 /// Links to the files that a thread has mapped as shared. It may have closed these files since.
 fn shared_mappings(thread: &Path) -> Vec<PathBuf> {
-    let link = |line: &str| {
-        let (range, rest) = line.split_once(' ')?;
-        if rest.get(3..4) != Some("s") {
-            return None;
-        }
-        let (start, end) = range.split_once('-')?;
-        // The name of the link has no leading zeros.
-        let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).ok());
-        Some(thread.join(format!("map_files/{:x}-{:x}", start?, end?)))
-    };
-
     // Line by line, because any user can make this file very large.
     let links = inspect::retry_on_shortage(thread, |thread| {
         let mut links = Vec::new();
         for line in BufReader::new(File::open(thread.join("maps"))?).split(b'\n') {
-            links.extend(link(&String::from_utf8_lossy(&line?)));
+            links.extend(shared_mapping(thread, &String::from_utf8_lossy(&line?)));
         }
         io::Result::Ok(links)
     });
     links.unwrap_or_default()
+}
+
+/// The link for this line of a thread's `maps` file, if the mapping is shared.
+fn shared_mapping(thread: &Path, line: &str) -> Option<PathBuf> {
+    let (range, rest) = line.split_once(' ')?;
+    // The permissions come next, such as `rw-s`.
+    if rest.get(3..4) != Some("s") {
+        return None;
+    }
+
+    let (start, end) = range.split_once('-')?;
+    // The name of the link has no leading zeros.
+    let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).ok());
+    Some(thread.join(format!("map_files/{:x}-{:x}", start?, end?)))
 }
 
 /// The path of this open file, if it is one of the devices and is open for writing.
