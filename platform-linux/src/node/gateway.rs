@@ -88,15 +88,19 @@ impl Running {
         let socket = self.socket.try_clone()?;
         let process = pidfd_open(Pid::from_child(&self.process), PidfdFlags::empty())?;
         let thread = std::thread::Builder::new().name("ostrakon-front".to_owned());
-        let watch = move || {
-            if misses_heartbeats(socket, is_ready, &health) {
-                log_error(format_args!(
-                    "the etcd gateway has hung for {HEARTBEATS_MISSED_MAX} s or more; killing it"
-                ));
-                let _ = pidfd_send_signal(process, Signal::KILL);
-            }
-        };
-        thread.spawn(watch).map(drop)
+        thread
+            .spawn(move || kill_if_hung(&process, socket, is_ready, &health))
+            .map(drop)
+    }
+}
+
+/// Follows the gateway's heartbeats until its socket closes, and kills it if they stop. `process` is its pidfd.
+fn kill_if_hung(process: &OwnedFd, socket: UnixStream, is_ready: bool, health: &GatewayHealth) {
+    if misses_heartbeats(socket, is_ready, health) {
+        log_error(format_args!(
+            "the etcd gateway has hung for {HEARTBEATS_MISSED_MAX} s or more; killing it"
+        ));
+        let _ = pidfd_send_signal(process, Signal::KILL);
     }
 }
 

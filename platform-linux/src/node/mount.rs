@@ -86,8 +86,8 @@ impl Node {
         notices.extend(claim.as_ref().err().cloned());
 
         let seat = match options.seat() {
-            Some(seat) if mirror.is_none() => {
-                let Some(seat) = self.take_seat(seat, &volume, rid)? else {
+            Some((number, holder)) if mirror.is_none() => {
+                let Some(seat) = self.take_seat(number, holder, &volume, rid)? else {
                     return Ok(Unmounted::NeverMounted);
                 };
                 Some(seat)
@@ -98,7 +98,7 @@ impl Node {
         let replicated = ReplicatedVolume::of(&volume);
         let barrier = volume.state().unmount_barrier;
         self.reporter.begin(rid, id, options.server_addr);
-        let leader = options.is_scsi().then(|| leader(&volume)).flatten();
+        let leader = if options.is_scsi() { leader(&volume) } else { None };
 
         let mut host = HostOptions {
             claim: claim.ok().flatten(),
@@ -124,7 +124,7 @@ impl Node {
             }
         }
 
-        self.run_event_loop(host, application, (seat.as_ref(), mirror), &notices, barrier)
+        self.run_event_loop(host, application, seat.as_ref(), mirror, &notices, barrier)
     }
 
     /// Opens the volume. `None` if shutdown was requested meanwhile.
@@ -265,7 +265,8 @@ impl Node {
         &mut self,
         mut host: HostOptions,
         application: Option<ApplicationServer>,
-        (seat, mirror): (Option<&HeldSeat>, Option<MirrorOptions>),
+        seat: Option<&HeldSeat>,
+        mirror: Option<MirrorOptions>,
         notices: &[Notice],
         barrier: u64,
     ) -> Result<Unmounted, Failure> {

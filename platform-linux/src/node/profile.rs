@@ -120,10 +120,13 @@ pub(super) fn self_check(
 ) -> SelfCheckFn {
     SelfCheckFn(Arc::new(move |scope| {
         let has_fence = scope == CheckScope::HostAndFence && !setup.options.lacks_fence;
-        let volume = has_fence.then(|| Volume::open(&setup.options.device, Access::Read));
-        let volume = match volume.transpose() {
-            Ok(volume) => volume,
-            Err(error) => return vec![error.to_string().into()],
+        let volume = if has_fence {
+            match Volume::open(&setup.options.device, Access::Read) {
+                Ok(volume) => Some(volume),
+                Err(error) => return vec![error.to_string().into()],
+            }
+        } else {
+            None
         };
         let leader = volume.as_ref().and_then(leader);
 

@@ -60,7 +60,8 @@ impl Node {
     /// 4. Write a new signature, which invalidates such records in other runtime directories.
     pub(super) fn take_seat(
         &self,
-        (number, holder): (SeatNumber, SeatHolder),
+        number: SeatNumber,
+        holder: SeatHolder,
         volume: &Volume,
         rid: Rid,
     ) -> Result<Option<HeldSeat>, Failure> {
