@@ -361,7 +361,9 @@ impl LoopExtension<Caller> for Dispatcher {
         let mut probe_at = None;
         if self.timeout_scope == TimeoutScope::Responses && self.shared.orders.standing() == Order::Stay {
             idle_since = Self::oldest_idle_since(now, &mut client.application);
-            probe_at = idle_since.is_none().then(|| self.probe(now, client)).flatten();
+            if idle_since.is_none() {
+                probe_at = self.probe(now, client);
+            }
         }
         let until =
             earliest(&[self.leaderless_since, idle_since]).and_then(|since| self.check_timeout(now, since));

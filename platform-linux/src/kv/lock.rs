@@ -125,9 +125,13 @@ impl Connection {
 
     /// Revokes a lease, unless it has expired or is the connection's own.
     fn end_lease(&self, lease: LeaseId) -> Result<(), Error> {
-        match (!lease.is_of_mount()).then(|| self.revoke(lease)) {
-            None | Some(Err(Error::Store(Failure::NoSuchLease))) => Ok(()),
-            Some(result) => result,
+        if lease.is_of_mount() {
+            return Ok(());
+        }
+
+        match self.revoke(lease) {
+            Err(Error::Store(Failure::NoSuchLease)) => Ok(()),
+            result => result,
         }
     }
 }
@@ -150,9 +154,12 @@ impl Lock {
     /// have passed already. Any client can still delete the key.
     pub fn confirm(&self, connection: &Connection) -> Result<Option<Instant>, Error> {
         let asked_at = clock::now();
-        match (self.tenure != Tenure::Mount).then(|| connection.keep_alive(self.lease)) {
-            Some(Err(Error::Store(Failure::NoSuchLease))) => return Ok(None),
-            kept => drop(kept.transpose()?),
+        if self.tenure != Tenure::Mount {
+            let kept = connection.keep_alive(self.lease);
+            if matches!(kept, Err(Error::Store(Failure::NoSuchLease))) {
+                return Ok(None);
+            }
+            kept?;
         }
 
         let has_lease = Compare {

@@ -67,7 +67,10 @@ impl PolledMount {
     }
 
     fn take_turn(&mut self) -> Option<Duration> {
-        (!self.has_failed).then(|| self.event_loop.turn(&mut self.dispatcher))?
+        if self.has_failed {
+            return None;
+        }
+        self.event_loop.turn(&mut self.dispatcher)
     }
 
     fn wait_for_input(&mut self, wait: Duration) {
