@@ -43,18 +43,20 @@ pub(super) fn write_all(
 /// or two that differ but both record the last leader's clean stop.
 pub(super) fn completed_view(volume: &Volume) -> SuperView {
     let mut view = *volume.view();
-    let has_same_stop = |copy: usize| {
-        let decode = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
-        volume.read_with_retries(SUPER_COPIES[copy], 1, decode)[0].is_ok_and(|older| {
-            older.silent_up_to == view.state.silent_up_to
-                || (older.server == view.state.server && older.live_server().is_none())
-        })
-    };
-
-    if !matches!(view.copies, Copies::Newer(newer) if !has_same_stop(1 - newer)) {
+    if !matches!(view.copies, Copies::Newer(newer) if !has_same_stop(volume, 1 - newer)) {
         view.copies = Copies::Equal;
     }
     view
+}
+
+/// Whether this older copy of the superblock records the same clean stop as the newer one.
+fn has_same_stop(volume: &Volume, copy: usize) -> bool {
+    let newer = &volume.view().state;
+    let decode = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
+    volume.read_with_retries(SUPER_COPIES[copy], 1, decode)[0].is_ok_and(|older| {
+        older.silent_up_to == newer.silent_up_to
+            || (older.server == newer.server && older.live_server().is_none())
+    })
 }
 
 /// Fails unless the device shows that nobody is mounted. It tolerates what an interrupted command leaves behind.

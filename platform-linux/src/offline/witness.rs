@@ -117,14 +117,7 @@ pub(crate) fn probe(path: &Path) -> Result<(), OfflineError> {
 /// Like [`probe`], for a device that need not be a witness.
 pub(crate) fn require_response(path: &Path, limit: Duration) -> Result<(), OfflineError> {
     const TIMED_OUT: IoError = IoError::Os(Errno::TIMEDOUT);
-    let read = |path: &Path| {
-        let device = DeviceFile::open(path, Access::Read).ok()?;
-        device
-            .read_at(SUPER_COPIES[0], AlignedBuffer::blocks(1).bytes_mut())
-            .err()
-    };
-
-    match call(path, limit, read) {
+    match call(path, limit, read_error) {
         Err(_) | Ok(Some(TIMED_OUT)) => Err(OfflineError::Io {
             path: path.to_owned(),
             block: SUPER_COPIES[0].0,
@@ -132,6 +125,14 @@ pub(crate) fn require_response(path: &Path, limit: Duration) -> Result<(), Offli
         }),
         Ok(_) => Ok(()),
     }
+}
+
+/// The error of a superblock read. `None` also if the device cannot be opened.
+fn read_error(path: &Path) -> Option<IoError> {
+    let device = DeviceFile::open(path, Access::Read).ok()?;
+    device
+        .read_at(SUPER_COPIES[0], AlignedBuffer::blocks(1).bytes_mut())
+        .err()
 }
 
 /// [`probe`], if a voter on this host has used `path` as its witness.

@@ -27,13 +27,7 @@ type OpenReplica<'a> = &'a dyn Fn() -> std::result::Result<Volume, OfflineError>
 
 /// Executes [`Output::Verify`](ostrakon_mirror::Output::Verify), which decides whether the peer is exported.
 pub(crate) fn verify_replica(replica: &Path, open: OpenReplica<'_>, first_checkpoint: u64) -> Verification {
-    let scan = || -> Result<Option<BlockNo>> {
-        let volume = open()?;
-        Ok(online::find_corrupt_page(
-            &Source::open(&volume)?,
-            first_checkpoint,
-        )?)
-    };
+    let scan = || find_corrupt_page(open, first_checkpoint);
 
     // An online growth ends a scan.
     match scan().or_else(|_| scan()) {
@@ -46,6 +40,12 @@ pub(crate) fn verify_replica(replica: &Path, open: OpenReplica<'_>, first_checkp
             Verification::Failed
         }
     }
+}
+
+fn find_corrupt_page(open: OpenReplica<'_>, first_checkpoint: u64) -> Result<Option<BlockNo>> {
+    let volume = open()?;
+    let source = Source::open(&volume)?;
+    Ok(online::find_corrupt_page(&source, first_checkpoint)?)
 }
 
 /// The exports beside one path of the undo file.

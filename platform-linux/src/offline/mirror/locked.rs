@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{
     CopyLabel, Identity, Label, ReplicaHistories, SLOTS, SeatHistories, StatusRecord, WitnessView,
@@ -129,34 +130,30 @@ impl LockedReplica {
         let index = Rules::ALL.slot(head.epoch, SLOTS);
         let [ours, theirs] =
             [seat, other(seat)].map(|seat| slot_block(&self.volume.state().geometry, seat, index));
-        let passes = |reading: Reading| -> Result<bool> {
-            let bytes = read(&device, theirs, 1).map_err(|error| device_error(&device, theirs, error))?;
-            Ok(codec
-                .read_slot(theirs, &bytes)
-                .is_some_and(|found| Rules::ALL.passes(reading, &head, found)))
-        };
 
         // C4: each host makes its own slot durable before it rereads the other's. So of two concurrent
         // claims, at least one sees the other, and at most one replica becomes standalone.
-        if passes(Reading::Before)? {
-            write(
-                &device,
-                ours,
-                &codec.slot(
-                    ours,
-                    Slot {
-                        witness: id,
-                        epoch: head.epoch,
-                    },
-                ),
-            )?;
+        if self.may_claim(&device, theirs, Reading::Before)? {
+            let slot = Slot {
+                witness: id,
+                epoch: head.epoch,
+            };
+            write(&device, ours, &codec.slot(ours, slot))?;
             flush(&device)?;
-            if passes(Reading::After)? {
+            if self.may_claim(&device, theirs, Reading::After)? {
                 self.begin_branch();
                 self.write_head(head.with(Standing::Alone))?;
             }
         }
         Ok(())
+    }
+
+    /// Reads the other host's slot on the witness, and returns whether it lets this replica's claim proceed.
+    fn may_claim(&self, witness: &DeviceFile, theirs: BlockNo, reading: Reading) -> Result<bool> {
+        let bytes = read(witness, theirs, 1).map_err(|error| device_error(witness, theirs, error))?;
+        Ok(codec(self.identity)
+            .read_slot(theirs, &bytes)
+            .is_some_and(|found| Rules::ALL.passes(reading, &self.label.head, found)))
     }
 
     /// A replica that no voter has used yet has no seat.
@@ -321,7 +318,7 @@ impl LockedReplica {
     }
 
     /// Publishes this replica's history and rank, so that an older replica finds itself out of date (C10).
-    pub(super) fn write_card(&self, witness: &Path) -> Result<()> {
+    pub(super) fn write_status_record(&self, witness: &Path) -> Result<()> {
         if !self.has_witness {
             return Ok(());
         }

@@ -248,7 +248,7 @@ fn confirm(witness: &Path, mut locked: LockedReplica, inspection: &Inspection) -
     locked.write_label()?;
     Ok(Completed {
         outcome: Outcome::Confirmed(inspection.kept_revision()),
-        witness_error: locked.write_card(witness).err(),
+        witness_error: locked.write_status_record(witness).err(),
     })
 }
 
@@ -411,7 +411,7 @@ fn promote_locked(
     // took effect, and neither could lead.
     let published = locked
         .supersede_peer(witness)
-        .and_then(|()| locked.write_card(witness));
+        .and_then(|()| locked.write_status_record(witness));
     Ok(Completed {
         outcome: Outcome::Promoted(Promotion {
             revisions: [kept_revision, revision],

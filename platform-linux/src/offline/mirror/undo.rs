@@ -120,7 +120,7 @@ fn commit(
     })?;
     drop(source);
 
-    let witness = is_own.then(|| open_locked(witness)).transpose()?;
+    let witness = if is_own { Some(open_locked(witness)?) } else { None };
     let target = if onto_witness { witness.as_ref() } else { None };
     if let Some(device) = &witness {
         locked.require_writable(device)?;
@@ -205,12 +205,7 @@ fn resume_move(
     on_replica: Content,
     onto_witness: bool,
 ) -> Result<(Volume, Spare)> {
-    let refuse = |advice: &str| {
-        MirrorError::refused(format!(
-            "{} already holds this volume in unreplicated form. {advice}",
-            witness.display()
-        ))
-    };
+    let refuse = |advice: &str| already_moved(witness, advice);
     let plain = open_plain(witness, replica)?;
 
     let spare = match on_replica {
@@ -246,6 +241,13 @@ fn resume_move(
         ));
     }
     Ok((plain, spare))
+}
+
+fn already_moved(witness: &Path, advice: &str) -> MirrorError {
+    MirrorError::refused(format!(
+        "{} already holds this volume in unreplicated form. {advice}",
+        witness.display()
+    ))
 }
 
 fn open_zeroed(path: &Path) -> Result<Option<Spare>> {

@@ -50,13 +50,8 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
         );
     }
 
-    let truncated = |expected: usize| {
-        format!(
-            "the export is truncated: it has {} bytes, expected at least {expected}. Use another copy",
-            bytes.len()
-        )
-    };
-    let (version, label, length) = split_header(&bytes).ok_or_else(|| truncated(HEADER_BYTES))?;
+    let (version, label, length) =
+        split_header(&bytes).ok_or_else(|| truncated(bytes.len(), HEADER_BYTES))?;
     if version != VERSION {
         return Err(format!(
             "the export has format version {version}, expected {VERSION}. Import it with the release that wrote it"
@@ -66,7 +61,7 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
     let end = HEADER_BYTES.saturating_add(length as usize);
     let (covered, (crc, rest)) = (bytes.split_at_checked(end))
         .and_then(|(covered, rest)| Some((covered, rest.split_at_checked(CHECKSUM_BYTES)?)))
-        .ok_or_else(|| truncated(end.saturating_add(CHECKSUM_BYTES)))?;
+        .ok_or_else(|| truncated(bytes.len(), end.saturating_add(CHECKSUM_BYTES)))?;
     if crc != checksum(covered).to_le_bytes() {
         return Err("the export is corrupt: its checksum does not match. Use another copy".to_owned());
     }
@@ -84,6 +79,11 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
     })
 }
 
+fn truncated(found: usize, expected: usize) -> String {
+    format!("the export is truncated: it has {found} bytes, expected at least {expected}. Use another copy")
+}
+
+/// The format version, the label and the image's length.
 fn split_header(bytes: &[u8]) -> Option<(u32, Label, u32)> {
     let (version, rest) = bytes.get(MAGIC.len()..)?.split_first_chunk()?;
     let (label, rest) = rest.split_first_chunk()?;

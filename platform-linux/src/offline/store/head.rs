@@ -4,8 +4,8 @@
 
 use std::cell::RefCell;
 
-use ostrakon_core::format::BlockError;
 use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::format::{BlockError, SuperBlock};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, RootSummary};
 
@@ -50,15 +50,6 @@ impl StoreHead {
         }
 
         let torn = RefCell::new(Vec::new());
-        let torn_checkpoint = |at, bytes: &[u8]| match HeadBlock::decode(
-            &super::unfinished::torn_checkpoint(bytes)?,
-            at,
-            state,
-            checksum,
-        ) {
-            Ok(HeadBlock::Root(record)) => Some(record),
-            _ => None,
-        };
 
         // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
         let decode = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
@@ -69,7 +60,7 @@ impl StoreHead {
                 Ok(Ok(None))
             }
             Err(error @ BlockError::Checksum { .. }) => {
-                let record = torn_checkpoint(at, bytes).ok_or(error)?;
+                let record = torn_record(state, at, bytes).ok_or(error)?;
                 torn.borrow_mut().push((at, record, error));
                 Ok(Ok(None))
             }
@@ -171,5 +162,13 @@ impl StoreHead {
         self.blocks
             .iter()
             .filter_map(|(at, block)| Some((*at, block.as_ref().err()?)))
+    }
+}
+
+/// The checkpoint record in this block, if a torn write explains its wrong checksum.
+fn torn_record(state: &SuperBlock, at: BlockNo, bytes: &[u8]) -> Option<RootSummary> {
+    match HeadBlock::decode(&super::unfinished::torn_checkpoint(bytes)?, at, state, checksum) {
+        Ok(HeadBlock::Root(record)) => Some(record),
+        _ => None,
     }
 }

@@ -4,6 +4,7 @@
 //! `format` and one `grow` could have produced is tested against the allocation maps and pages.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::SuperBlock;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, REQUEST_BYTES_LIMIT};
@@ -90,23 +91,6 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     let state = device.volume.state();
     let first = state.geometry.reserved.0;
     let all = state.geometry.reserved_blocks;
-    let seats = u64::from(state.geometry.has_seats()) * Layout::SEAT_BLOCKS;
-    let plans = move |blocks: u64, request_bytes: Option<usize>| {
-        let blocks = blocks.saturating_sub(seats);
-        let small =
-            request_bytes.map_or_else(|| Layout::plan(blocks), |bytes| Layout::plan_for(blocks, bytes));
-        let large = if request_bytes.is_none() {
-            Layout::plan_large(blocks, None).ok()
-        } else {
-            None
-        };
-        let both = small
-            .into_iter()
-            .flat_map(|small| [small.for_large_caches(), small])
-            .chain(large);
-        both.map(move |layout| if seats > 0 { layout.with_seats() } else { layout })
-            .filter_map(|layout| Codec::of_layout(state, checksum, layout.in_second_format()))
-    };
 
     let whole_mib = move || (1..=all.min(STORE_BLOCKS_MAX) / MIB_BLOCKS).map(|mib| mib * MIB_BLOCKS);
     // Largest first: of the request limits that give the same log size, only that can read every record.
@@ -114,12 +98,33 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     let of_device = [None]
         .into_iter()
         .chain(limits)
-        .flat_map(move |limit| plans(all, limit));
-    let of_chosen_size = whole_mib().flat_map(move |blocks| plans(blocks, None));
+        .flat_map(move |limit| plans(state, all, limit));
+    let of_chosen_size = whole_mib().flat_map(move |blocks| plans(state, blocks, None));
     let grown = whole_mib()
-        .flat_map(move |device| plans(device.saturating_sub(first), None))
-        .flat_map(move |old| plans(all, None).filter_map(move |like| old.grown(all, like.layout(), None)));
+        .flat_map(move |device| plans(state, device.saturating_sub(first), None))
+        .flat_map(move |old| {
+            plans(state, all, None).filter_map(move |like| old.grown(all, like.layout(), None))
+        });
     of_device.chain(of_chosen_size).chain(grown)
+}
+
+/// The layouts that `format` could have chosen for this size and request limit.
+fn plans(state: &SuperBlock, blocks: u64, request_bytes: Option<usize>) -> impl Iterator<Item = Codec> {
+    let seats = u64::from(state.geometry.has_seats()) * Layout::SEAT_BLOCKS;
+    let blocks = blocks.saturating_sub(seats);
+    let small = request_bytes.map_or_else(|| Layout::plan(blocks), |bytes| Layout::plan_for(blocks, bytes));
+    let large = if request_bytes.is_none() {
+        Layout::plan_large(blocks, None).ok()
+    } else {
+        None
+    };
+
+    let both = small
+        .into_iter()
+        .flat_map(|small| [small.for_large_caches(), small])
+        .chain(large);
+    both.map(move |layout| if seats > 0 { layout.with_seats() } else { layout })
+        .filter_map(move |layout| Codec::of_layout(state, checksum, layout.in_second_format()))
 }
 
 /// Detects the format version from the blocks on disk. Formats 3 and 4 have the same layout, so it picks

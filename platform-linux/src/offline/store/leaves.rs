@@ -51,16 +51,10 @@ impl<'a> Leaves<'a> {
 
     /// Reads this leaf, and as many after it as are already in memory just before it.
     fn read_from(&mut self, first: usize) -> Result<()> {
-        let unread = |index: usize| -> Option<(usize, Link)> {
-            match self.draft.leaves[index].1 {
-                DraftPage::Stored(link) if self.cache[index].is_none() => Some((index, link)),
-                _ => None,
-            }
-        };
         let earlier = (0..first).rev().take(AHEAD_MAX);
-        let ahead = earlier.take_while(|&index| unread(index).is_none()).count();
+        let ahead = earlier.take_while(|&index| self.unread(index).is_none()).count();
         let window = (first..self.cache.len()).take(1 + ahead);
-        let (indices, links): (Vec<usize>, Vec<Link>) = window.filter_map(unread).unzip();
+        let (indices, links): (Vec<usize>, Vec<Link>) = window.filter_map(|index| self.unread(index)).unzip();
 
         let excess = (self.cached.len() + links.len()).saturating_sub(CACHED_MAX);
         for oldest in self.cached.drain(..excess) {
@@ -71,6 +65,14 @@ impl<'a> Leaves<'a> {
             self.cache[indices[position]] = Some(Box::new(page));
             self.cached.push_back(indices[position]);
         })
+    }
+
+    /// This leaf's index and link, unless it is in memory already.
+    fn unread(&self, index: usize) -> Option<(usize, Link)> {
+        match self.draft.leaves[index].1 {
+            DraftPage::Stored(link) if self.cache[index].is_none() => Some((index, link)),
+            _ => None,
+        }
     }
 
     /// The first row that is not below this key.

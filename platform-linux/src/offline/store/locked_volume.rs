@@ -148,7 +148,8 @@ impl LockedVolume {
         &self,
         source: &mut Source<'_>,
         scope: Scope,
-        (mut survey, mut draft): (Survey, Draft),
+        mut survey: Survey,
+        mut draft: Draft,
         write: &mut Write<'_>,
     ) -> Result<(Survey, Draft)> {
         for policy in [CorruptionPolicy::Keep, CorruptionPolicy::Drop] {
@@ -190,7 +191,8 @@ impl LockedVolume {
     pub(super) fn commit_without_garbage(
         &self,
         source: &mut Source<'_>,
-        (mut survey, mut draft): (Survey, Draft),
+        mut survey: Survey,
+        mut draft: Draft,
         write: &mut Write<'_>,
     ) -> Result<()> {
         let garbage = std::mem::take(&mut draft.garbage);
@@ -326,7 +328,7 @@ impl LockedVolume {
 
         let draft = Draft::build(source, &survey)?;
         let (mut survey, mut draft) =
-            self.ensure_space(source, Scope::WithoutLeaves, (survey, draft), write)?;
+            self.ensure_space(source, Scope::WithoutLeaves, survey, draft, write)?;
 
         // The new layout may use the first pages for other blocks. So move the tree out of them, and mark
         // them as used, which keeps the new checkpoint from allocating them.
@@ -382,7 +384,7 @@ impl LockedVolume {
         let survey = survey_for_rewrite(&source)?;
         let draft = Draft::build(&mut source, &survey)?;
         let (survey, mut draft) =
-            self.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;
+            self.ensure_space(&mut source, Scope::WithoutLeaves, survey, draft, write)?;
 
         // An interrupted run may have left the new checkpoint record without its second copy.
         if clear_private(&source, &mut draft, tokens_slot)?

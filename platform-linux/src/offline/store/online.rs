@@ -138,7 +138,7 @@ impl<'a> TreeScan<'a> {
         while restarts < RESTARTS_MAX {
             let checkpoint = newest_checkpoint(self.source)?;
             let before = self.resume_at.clone();
-            if self.visit(&checkpoint, checkpoint.tree, None, (&[], None))? == Traversal::Complete {
+            if self.visit(&checkpoint, checkpoint.tree, None, &[], None)? == Traversal::Complete {
                 return Ok(());
             }
             restarts = if self.resume_at == before { restarts + 1 } else { 0 };
@@ -152,7 +152,8 @@ impl<'a> TreeScan<'a> {
         checkpoint: &Root,
         link: Link,
         level: Option<u8>,
-        (from, below): (&[u8], Option<&[u8]>),
+        from: &[u8],
+        below: Option<&[u8]>,
     ) -> Result<Traversal> {
         let is_new = Codec::seq_of(link, self.first_seq + 1) <= checkpoint.name.seq;
         let is_done = below.is_some_and(|below| below <= &self.resume_at[..]);
@@ -177,8 +178,9 @@ impl<'a> TreeScan<'a> {
         match self.source.page(link)?.filter(fits) {
             Some(page) if page.level() == 0 => {}
             Some(page) => {
-                for (child, range) in child_ranges(&page, (from, below)) {
-                    if self.visit(checkpoint, child, Some(page.level() - 1), range)? == Traversal::Interrupted
+                for (child, (from, below)) in child_ranges(&page, from, below) {
+                    if self.visit(checkpoint, child, Some(page.level() - 1), from, below)?
+                        == Traversal::Interrupted
                     {
                         return Ok(Traversal::Interrupted);
                     }

@@ -136,15 +136,16 @@ fn sparse_parents(survey: &Survey) -> Vec<Merge> {
     let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
     starts.push(survey.leaves.len());
 
-    let fits = |bounds: &&[usize]| {
-        let mut page = Sheet::new(1);
-        let children = &survey.leaves[bounds[0]..bounds[2]];
-        children
-            .iter()
-            .all(|(from, link)| page.push(from, &link.to_bytes()))
-    };
+    let fits = |bounds: &&[usize]| fit_one_parent(&survey.leaves[bounds[0]..bounds[2]]);
     let merge = |bounds: &[usize]| Merge::Parents([0, 1].map(|side| survey.leaves[bounds[side]].1));
     starts.windows(3).filter(fits).map(merge).collect()
+}
+
+fn fit_one_parent(leaves: &[(Vec<u8>, Link)]) -> bool {
+    let mut page = Sheet::new(1);
+    leaves
+        .iter()
+        .all(|(from, link)| page.push(from, &link.to_bytes()))
 }
 
 /// Up to `runs_max` runs of leaves, each of which shrinks to at most `leaves_max`.

@@ -142,9 +142,9 @@ pub(crate) fn repair(
         || !garbage.is_empty()
     {
         let (survey, mut draft) =
-            locked.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
+            locked.ensure_space(&mut source, Scope::Everything, survey, draft, write)?;
         draft.garbage.extend(garbage);
-        locked.commit_without_garbage(&mut source, (survey, draft), write)?;
+        locked.commit_without_garbage(&mut source, survey, draft, write)?;
     }
 
     Ok(Repaired {
@@ -186,7 +186,7 @@ pub(crate) fn advance_counters(
     let region = Region::read(&volume);
     let locked = LockedVolume { volume, region };
     let mut source = Source::open(&locked.volume)?;
-    let (survey, mut draft) = locked.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
+    let (survey, mut draft) = locked.ensure_space(&mut source, Scope::Everything, survey, draft, write)?;
 
     let position = StorePosition {
         revision: draft.revision(),
@@ -196,7 +196,7 @@ pub(crate) fn advance_counters(
     draft.advance_counters(&source, plan(position))?;
 
     let new_revision = draft.revision();
-    locked.commit_without_garbage(&mut source, (survey, draft), write)?;
+    locked.commit_without_garbage(&mut source, survey, draft, write)?;
     drop(source);
     Ok((locked.volume, new_revision))
 }

@@ -56,7 +56,7 @@ pub(crate) fn change<T, E: From<StoreError>>(
     source.open_layout()?;
     let survey = survey_for_rewrite(&source)?;
     let draft = Draft::build(&mut source, &survey)?;
-    let (survey, _) = locked.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;
+    let (survey, _) = locked.ensure_space(&mut source, Scope::WithoutLeaves, survey, draft, write)?;
 
     Draft::replay_in_overlay(&mut source, &survey)?;
     let mut leader = LocalLeader::start(&mut source, &mut Target::Memory)?;

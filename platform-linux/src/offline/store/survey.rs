@@ -131,26 +131,50 @@ impl Survey {
 
         let mut best = stored.is_some().then_some(self);
         let rescue = Rescue::new(source, stored)?;
-        let mut try_all = |best: &mut Option<Self>, candidates: Vec<Candidate>| {
-            for candidate in candidates {
-                let mut pass = Pass::after(&Self::default(), source, Scope::Everything, progress);
-                pass.found.stored = stored;
-                let other = pass.run_from(candidate)?;
-                if best
-                    .as_ref()
-                    .is_none_or(|best| other.cost(lacks_checkpoint) < best.cost(lacks_checkpoint))
-                {
-                    *best = Some(other);
-                }
-            }
-            Ok::<(), StoreError>(())
-        };
+        best = Self::least_lossy(
+            best,
+            rescue.by_maps()?,
+            source,
+            stored,
+            lacks_checkpoint,
+            progress,
+        )?;
 
-        try_all(&mut best, rescue.by_maps()?)?;
+        // This reads all pages, so it is the last resort.
         if lacks_checkpoint && best.as_ref().is_none_or(|best| best.lacks_changes) {
-            try_all(&mut best, rescue.by_page_scan()?)?;
+            best = Self::least_lossy(
+                best,
+                rescue.by_page_scan()?,
+                source,
+                stored,
+                lacks_checkpoint,
+                progress,
+            )?;
         }
         best.ok_or(StoreError::Unrecoverable(first_slot))
+    }
+
+    /// Scans from each candidate, and returns the survey with the lowest cost. `best` wins a tie.
+    fn least_lossy(
+        mut best: Option<Self>,
+        candidates: Vec<Candidate>,
+        source: &Source<'_>,
+        stored: Option<Root>,
+        lacks_checkpoint: bool,
+        progress: Progress<'_>,
+    ) -> Result<Option<Self>> {
+        for candidate in candidates {
+            let mut pass = Pass::after(&Self::default(), source, Scope::Everything, progress);
+            pass.found.stored = stored;
+            let other = pass.run_from(candidate)?;
+            if best
+                .as_ref()
+                .is_none_or(|best| other.cost(lacks_checkpoint) < best.cost(lacks_checkpoint))
+            {
+                best = Some(other);
+            }
+        }
+        Ok(best)
     }
 
     fn cost(&self, lacks_checkpoint: bool) -> Cost {
@@ -325,7 +349,7 @@ impl<'a> Pass<'a> {
         }
 
         let mut gaps = Vec::new();
-        self.visit(self.found.checkpoint.tree, None, (&[], None), &mut gaps)?;
+        self.visit(self.found.checkpoint.tree, None, &[], None, &mut gaps)?;
         self.check_leaves()?;
         self.find_unlinked_leaves(gaps, map.as_deref())?;
         self.add_reported();
@@ -465,7 +489,8 @@ impl<'a> Pass<'a> {
         &mut self,
         link: Link,
         level: Option<u8>,
-        (from, below): (&[u8], Option<&[u8]>),
+        from: &[u8],
+        below: Option<&[u8]>,
         gaps: &mut Vec<LostSubtree>,
     ) -> Result<()> {
         if self.scope == Scope::Quick && self.found.pages() >= QUICK_PAGES {
@@ -497,8 +522,8 @@ impl<'a> Pass<'a> {
                 self.found
                     .parents
                     .extend(page.children().next().map(|(_, first)| (first, link)));
-                for (child, range) in child_ranges(&page, (from, below)) {
-                    self.visit(child, Some(page.level() - 1), range, gaps)?;
+                for (child, (from, below)) in child_ranges(&page, from, below) {
+                    self.visit(child, Some(page.level() - 1), from, below, gaps)?;
                 }
             }
         }
@@ -640,7 +665,8 @@ type KeyRange<'a> = (&'a [u8], Option<&'a [u8]>);
 /// The children of an inner page that holds the keys `from..below`, each with its own range.
 pub(super) fn child_ranges<'a>(
     page: &'a Sheet,
-    (from, below): KeyRange<'a>,
+    from: &'a [u8],
+    below: Option<&'a [u8]>,
 ) -> impl Iterator<Item = (Link, KeyRange<'a>)> {
     let bounds = || page.children().skip(1).map(|(key, _)| key);
     let ranges = [from]

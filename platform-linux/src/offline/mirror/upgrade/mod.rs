@@ -52,7 +52,7 @@ fn upgrade_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
     // a crash, a resync that trusted the bitmap would skip the changed blocks (C11).
     locked.write_head(locked.label.head)?;
     // From this, the other host learns that its replica is out of date (C10).
-    locked.write_card(witness)?;
+    locked.write_status_record(witness)?;
 
     let witness = Volume::on(open_exclusive(witness)?)?;
     let replica = rewrite::upgrade_replica(locked.volume, write)?;
