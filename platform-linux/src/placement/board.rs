@@ -97,7 +97,11 @@ impl Board {
     /// Without a service: the name of the switchover target, once this leader may resign for it.
     pub(super) fn take_switchover_target(&mut self, now: Instant) -> Option<String> {
         let is_ready = self.roster_server.pending_target().is_some() && self.prepare_stop(now);
-        is_ready.then(|| self.roster_server.take_target())?
+        if is_ready {
+            self.roster_server.take_target()
+        } else {
+            None
+        }
     }
 
     /// The switchover target, once every host has fetched the bulletin that names it.

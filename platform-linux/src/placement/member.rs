@@ -346,8 +346,13 @@ impl Member {
         let target = view.move_target(None).ok().filter(|host| !host.is_checking())?;
         let is_due = view.leader()?.id == mount.rid().value() && view.target().is_none();
         // Only once per bulletin, which will show the target.
-        (is_due && self.exchange.is_free() && !std::mem::replace(&mut self.has_asked_to_move, true))
-            .then(|| self.exchange.post(&Message::Move(target.id)))
+        if !is_due || !self.exchange.is_free() || self.has_asked_to_move {
+            return None;
+        }
+
+        self.has_asked_to_move = true;
+        self.exchange.post(&Message::Move(target.id));
+        Some(())
     }
 
     /// The first half of a loop iteration: acts on the bulletin.

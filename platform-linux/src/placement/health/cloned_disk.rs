@@ -179,14 +179,19 @@ impl ClonedDisk {
         mount.distrust_disk();
     }
 
-    fn poll_recheck(&mut self, now: Instant, mount: &mut VoterMount) -> Option<()> {
-        let seq = mount.super_view()?.state.seq;
+    /// Applies the result of the last recheck, or begins the next one while there is any doubt.
+    fn poll_recheck(&mut self, now: Instant, mount: &mut VoterMount) {
+        let Some(seq) = mount.super_view().map(|view| view.state.seq) else {
+            return;
+        };
         let is_provisional = self.trusted_seq == Some(seq);
+
+        // A result is void if the record has changed since its check began.
         let evidence = self
             .recheck
             .take()
-            .filter(|recheck| recheck.0 == self.record)
-            .and_then(|recheck| recheck.1);
+            .filter(|(checked, _)| *checked == self.record)
+            .and_then(|(_, evidence)| evidence);
 
         match (mount.connected_to(), evidence) {
             // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
@@ -211,32 +216,36 @@ impl ClonedDisk {
                 && (is_provisional || self.record.is_some() || self.unproven.is_some()) =>
             {
                 self.recheck_at = now + RECHECK_INTERVAL;
-                let volume = self.volume;
-                let own = self.own;
-                let record = self.record;
-                let device = self.device.clone()?;
-                let suspect = match record {
-                    Some(record) if self.is_same_rival => record.leader(),
-                    Some(_) => None,
-                    None => self.unproven,
-                };
-
-                self.recheck.begin(move || {
-                    if is_provisional {
-                        return (record, rival(&device, Some(own)).map(Evidence::Rival));
-                    }
-                    if record.is_some() && suspect.is_some_and(|addr| !is_listening(addr)) {
-                        return (record, Some(Evidence::RivalGone));
-                    }
-                    let is_refuted = |addr: SocketAddr| -> bool {
-                        serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)
-                    };
-                    let is_cleared = StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);
-                    (record, is_cleared.then_some(Evidence::Cleared))
-                });
+                self.begin_recheck(seq, is_provisional);
             }
             _ => {}
         }
-        Some(())
+    }
+
+    /// Looks for [`Evidence`] on another thread, because that reads the disk and contacts other hosts.
+    fn begin_recheck(&mut self, seq: u64, is_provisional: bool) {
+        let volume = self.volume;
+        let own = self.own;
+        let record = self.record;
+        let Some(device) = self.device.clone() else { return };
+        let suspect = match record {
+            Some(record) if self.is_same_rival => record.leader(),
+            Some(_) => None,
+            None => self.unproven,
+        };
+
+        self.recheck.begin(move || {
+            if is_provisional {
+                return (record, rival(&device, Some(own)).map(Evidence::Rival));
+            }
+            if record.is_some() && suspect.is_some_and(|addr| !is_listening(addr)) {
+                return (record, Some(Evidence::RivalGone));
+            }
+            let is_refuted = |addr: SocketAddr| -> bool {
+                serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)
+            };
+            let is_cleared = StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);
+            (record, is_cleared.then_some(Evidence::Cleared))
+        });
     }
 }

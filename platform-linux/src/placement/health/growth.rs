@@ -124,12 +124,13 @@ impl Grower {
         }
 
         let is_repeated = self.begun.replace((id, next)) == Some((id, next));
-        (is_repeated || mount.service().store().grow(next).is_err()).then(|| {
-            refused(
+        if is_repeated || mount.service().store().grow(next).is_err() {
+            return Some(refused(
                 "the store expansion was aborted. See this host's log, and run `ostrakon kv verify`"
                     .to_owned(),
-            )
-        })
+            ));
+        }
+        None
     }
 
     /// In replicated mode, the leader writes the store's current limits to the witness.

@@ -57,19 +57,21 @@ impl Successor {
 /// A host that may not run the service now counts too: `cleanup`, `standby` and `maintenance` need a
 /// leader with the service.
 fn service_host_can_lead(view: &ClusterView<'_>, bulletin: &Bulletin) -> bool {
-    let is_unfit = |id: MountId| -> bool {
-        (view.hosts.iter().filter(|host| host.id == id)).any(|host| {
-            !host.can_vote()
-                || host
-                    .faults()
-                    .any(|(part, _)| matches!(part, Part::Port | Part::Store))
-        })
-    };
     // A new leader would start the service before it learns of maintenance or of a manual mount.
     bulletin.mounted_by_hand().is_none()
         && (bulletin.hosts.values()).all(|host| host.directives == bulletin.directives)
         && (bulletin.hosts.iter())
-            .any(|(&id, host)| !matches!(host.obstacle, Some(Obstacle::NoLink(_))) && !is_unfit(id))
+            .any(|(&id, host)| !matches!(host.obstacle, Some(Obstacle::NoLink(_))) && !is_unfit(view, id))
+}
+
+/// Whether this host cannot vote, or has a faulty port or store.
+fn is_unfit(view: &ClusterView<'_>, id: MountId) -> bool {
+    view.hosts.iter().filter(|host| host.id == id).any(|host| {
+        !host.can_vote()
+            || host
+                .faults()
+                .any(|(part, _)| matches!(part, Part::Port | Part::Store))
+    })
 }
 
 /// Delays and spaces the attempts. It outlives a term.

@@ -312,7 +312,8 @@ impl HealthMonitor {
             notices.extend(mirror.copies.clone().map(Box::new).map(Notice::Copies));
             self.own.copies = mirror.copies;
         }
-        if std::mem::replace(&mut self.own.store, self.space.published) != self.own.store {
+        let previous_fill = std::mem::replace(&mut self.own.store, self.space.published);
+        if previous_fill != self.own.store {
             notices.push(Notice::StoreFill(self.own.store));
         }
         notices
@@ -475,7 +476,12 @@ impl HealthMonitor {
             || self.awaits_probe();
         self.own.cannot_lead = self.self_check.has_own_fault();
         self.own.unfit = reasons.iter().flatten().next().map(|why| truncate_reason(why));
-        self.reasons = reasons.filter(|reasons| *reasons != self.reasons)?;
+
+        let reasons = reasons?;
+        if reasons == self.reasons {
+            return None;
+        }
+        self.reasons = reasons;
         Some(Notice::Fitness(self.reasons.clone()))
     }
 
@@ -632,7 +638,12 @@ impl HealthMonitor {
             );
         }
 
-        let bulletin = (has_service && member.is_none()).then(|| self.bulletin.send(now, mount));
+        let bulletin_due_at = if has_service && member.is_none() {
+            self.bulletin.send(now, mount)
+        } else {
+            None
+        };
+
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
             self.exchange
                 .post(&self.posted.insert(self.own.clone()).to_message());
@@ -643,13 +654,15 @@ impl HealthMonitor {
             self.exchange.post(&request);
         }
 
-        let is_asked = mount.connected_to().is_some() && !self.exchange.is_unsupported();
+        let can_ask_leader = mount.connected_to().is_some() && !self.exchange.is_unsupported();
+        let roster_due_at = if can_ask_leader {
+            self.exchange.send(now, mount)
+        } else {
+            None
+        };
         Steering {
             notices,
-            next_turn: earliest(&[
-                is_asked.then(|| self.exchange.send(now, mount)).flatten(),
-                bulletin.flatten(),
-            ]),
+            next_turn: earliest(&[roster_due_at, bulletin_due_at]),
             ..Steering::default()
         }
     }

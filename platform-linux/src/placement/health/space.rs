@@ -83,10 +83,12 @@ impl HistoryDrops {
     pub(super) fn report(&mut self, now: Instant, count: u64) -> Option<u64> {
         let before = std::mem::replace(&mut self.seen, count);
         self.unreported += count.checked_sub(before).unwrap_or(count);
-        (self.unreported > 0 && now >= self.report_at).then(|| {
-            self.report_at = now + Self::INTERVAL;
-            std::mem::take(&mut self.unreported)
-        })
+        if self.unreported == 0 || now < self.report_at {
+            return None;
+        }
+
+        self.report_at = now + Self::INTERVAL;
+        Some(std::mem::take(&mut self.unreported))
     }
 }
 
