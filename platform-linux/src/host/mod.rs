@@ -53,7 +53,6 @@ pub(crate) use embedded::EmbeddedClient;
 pub use events::HostEvent;
 pub(crate) use events::Notice;
 pub(crate) use extension::ExtensionPair;
-/// The released names of these two.
 pub(crate) use extension::{LoopExtension, ServicePolicy, Steering};
 pub use fence_log::AwaitedRequest;
 pub(crate) use fence_log::CANDIDATE_REPORT_DELAY;

@@ -185,6 +185,8 @@ impl Watchdog {
         lease: Duration,
         now: Instant,
     ) -> Result<Self, WatchdogError> {
+        // Without a sysfs directory, this is no kernel watchdog, so the kernel's reboot setting does not
+        // apply.
         let state = sysfs_dir(&Root::default(), path).map(|dir| dir.join("state"));
         if state.is_some() {
             check_reboot(&Root::default(), path)?;
@@ -228,6 +230,7 @@ impl Watchdog {
         };
         check_reboot(root, path)?;
 
+        // A running node holds the lock on the note. Without one, the note tells whether a reset is due.
         if let Some(note) = runtime.map(|runtime| runtime.watchdog_note_path(number.into())) {
             let is_held = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_err();
             if File::open(&note).is_ok_and(is_held) {
@@ -268,6 +271,8 @@ impl Watchdog {
         Self::with(path, open(path)?, note, timeout, lease, now)
     }
 
+    /// Starts the keeper for an opened watchdog, and feeds it. If that fails, or if the timeout is unusable,
+    /// it disarms the watchdog, which the open has started.
     fn with(
         path: &Path,
         device: File,
@@ -363,6 +368,7 @@ impl ResetNote {
     fn take(watchdog: &Path, runtime: &RuntimeDir, state: Option<PathBuf>) -> Result<Self, WatchdogError> {
         let found =
             fs::metadata(watchdog).map_err(|error| WatchdogError::Open(watchdog.to_owned(), error))?;
+        // A file in place of a watchdog has no device number, so its inode names the note.
         let number = number(&found).map_or(found.ino(), u64::from);
         let path = runtime.watchdog_note(number).map_err(WatchdogError::Note)?;
 
@@ -458,6 +464,7 @@ fn sysfs_dir(root: &Root, watchdog: &Path) -> Option<PathBuf> {
 /// Longest time from a feeding until the reset, for the watchdog with this sysfs directory.
 fn reset_time(settings: &Path, timeout: Duration) -> Duration {
     let counts_once = COUNT_ONCE.contains(&read_setting(&settings.join("identity")).as_str());
+    // An unknown watchdog may count down twice: see `COUNT_ONCE`.
     let counted = timeout.times(if counts_once { 1 } else { 2 });
     counted + Duration(counted.0 / CLOCK_ERROR_PARTS)
 }

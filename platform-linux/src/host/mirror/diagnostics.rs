@@ -65,6 +65,7 @@ pub(super) struct Diagnostics {
     /// The witness was missing or hung at the start, or has been reported, and in-sync replicas have not used it
     /// since. A failover could fail until then, so each problem is reported at once.
     is_witness_unverified: bool,
+    /// Some report since the start has shown no trouble with the witness.
     has_witness_worked: bool,
     /// The previous report, and the conditions at that time.
     last: Option<(Report, Conditions)>,
@@ -104,6 +105,8 @@ impl Diagnostics {
             self.invalidate();
         }
 
+        // A witness that fails before it has ever worked is unverified, until it works with both replicas in
+        // sync.
         self.has_witness_worked |= report.witness.is_none();
         self.is_witness_unverified = match report.witness {
             Some(_) => self.is_witness_unverified || (!self.has_witness_worked && witness.error.is_some()),
@@ -138,6 +141,7 @@ impl Diagnostics {
             return None;
         }
 
+        // Each part has one message, so a later fault of the replica below replaces an earlier one.
         let mut impaired = BTreeMap::new();
         if let Some(reason) = &replica.extension_error {
             impaired.insert(
@@ -426,6 +430,7 @@ fn replication_status(
         format!("the other host ({addr})")
     });
     let is_out_of_date = report.standing == Some(Standing::Behind);
+    // The number of up-to-date replicas, the resync's progress, and the text for the operator.
     let (count, swept_percent, message): (u8, Option<u8>, String) = match report.replicas {
         Redundancy::Two => (2, None, "both replicas are in sync".to_owned()),
         Redundancy::Resyncing(percent) if is_stopping && !is_out_of_date => (
