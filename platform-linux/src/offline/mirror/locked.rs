@@ -1,7 +1,18 @@
 //! Locks a replica for an offline command, checks what the command needs, and updates the replica's state.
 //!
-//! The replica header (`Head`) says whether it is standalone, paired or out of date. Its *history* says
-//! what it contains. Each host publishes both on the witness, the header in its status record.
+//! On the replica:
+//!
+//! - The *label* ([`CopyLabel`]) holds the replica's metadata, including its header.
+//! - The *header* ([`Head`]) says whether it is standalone (`Alone`), paired or out of date (`Behind`).
+//! - The *history* says what it contains. It has its own blocks, which the label declares valid.
+//!
+//! On the witness, each host has:
+//!
+//! - A *status record*, with its address and its *rank*, which orders headers by recency.
+//! - A copy of its history, which the status record declares valid.
+//! - *Slots*, in which it claims the right to continue without the other host.
+//!
+//! Rules such as C4 are in docs/internals.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -61,6 +72,7 @@ impl LockedReplica {
         };
 
         let witness = open_witness(witness, identity);
+        // The witness is informed if the header names it, or if the other host has written to it.
         let is_named = (witness.as_ref().and_then(Volume::mirror))
             .is_some_and(|(_, found)| found == Label::Witness(label.head.witness));
         let view = witness.and_then(|witness| witness.witness_view());
@@ -127,6 +139,7 @@ impl LockedReplica {
 
         let device = open_exclusive(witness)?;
         let codec = codec(self.identity);
+        // Both hosts claim in the slot of the epoch in which they were paired.
         let index = Rules::ALL.slot(head.epoch, SLOTS);
         let [ours, theirs] =
             [seat, other(seat)].map(|seat| slot_block(&self.volume.state().geometry, seat, index));

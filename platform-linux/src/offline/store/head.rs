@@ -49,6 +49,8 @@ impl StoreHead {
             return None;
         }
 
+        // A torn checkpoint record counts as unwritten, unless `report_durable` finds that it was complete
+        // once.
         let torn = RefCell::new(Vec::new());
 
         // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.

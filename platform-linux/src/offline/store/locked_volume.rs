@@ -199,6 +199,7 @@ impl LockedVolume {
         let mut is_committed = false;
         let mut rest: &[Vec<u8>] = &garbage;
         loop {
+            // Halve the number of rows to remove until the draft fits into the free pages.
             let mut count = rest.len();
             while count > 0 {
                 let mut smaller = draft.clone();

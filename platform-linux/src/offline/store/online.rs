@@ -72,6 +72,7 @@ pub(crate) fn find_corrupt_page(source: &Source<'_>, first_checkpoint: u64) -> R
         return Ok(Some(source.volume_block(lost.at)));
     }
 
+    // List the leaves first, and read them together. Only if one is invalid must the tree be traversed again.
     let mut ignore_progress = |_, _| {};
     let mut scan = TreeScan::new(source, &mut ignore_progress, first_checkpoint)?;
     scan.unread_leaves = Some(Vec::new());
@@ -186,6 +187,7 @@ impl<'a> TreeScan<'a> {
                     }
                 }
             }
+            // The leader may have reused this page. It is corrupt only if the next traversal reaches it too.
             None if self.suspects.insert(link) => {
                 self.resume_at = from.max(&self.resume_at).to_vec();
                 return Ok(Traversal::Interrupted);

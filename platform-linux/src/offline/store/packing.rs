@@ -53,6 +53,7 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
 
     // Stop if the survey has met corrupt pages, because a checkpoint would silently drop them.
     while survey.checkpoint.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
+        // Strategy 0 merges parents. The others merge leaves, in the runs of `RUN_LEAVES`.
         let run_leaves = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
         let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {
             strategy = (strategy + 1) % (RUN_LEAVES.len() + 1);
@@ -133,6 +134,7 @@ fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite:
 /// Adjacent pairs of leaf parents that fit into one page.
 fn sparse_parents(survey: &Survey) -> Vec<Merge> {
     let has_parent = |&index: &usize| survey.parents.contains_key(&survey.leaves[index].1);
+    // The index of each parent's first leaf. So a window of three bounds the leaves of two parents.
     let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
     starts.push(survey.leaves.len());
 

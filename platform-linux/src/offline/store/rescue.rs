@@ -91,6 +91,8 @@ impl Pages {
             }
         }
 
+        // The map also marks the allocation zones: free pages that are reserved for leaders, and not in the
+        // tree.
         let zones: HashSet<u32> = codec.zones(&map).collect();
         let mut page_at = source.page_ahead();
         for page_no in codec.taken(&map).filter(|page_no| !zones.contains(page_no)) {
@@ -163,6 +165,8 @@ pub(super) fn fits_layout(source: &Source<'_>) -> Result<bool> {
         .into_iter()
         .filter(|name| name.generation.number > 0);
     for name in names.take(2) {
+        // Under the right layout, most pages that a map names link up into a tree. Only its root has no
+        // parent.
         let fits = |pages: Pages| match pages.count {
             1 => pages.levels.len() == 1,
             count => pages.linked() + 1 > count / 2,
@@ -177,8 +181,10 @@ pub(super) fn fits_layout(source: &Source<'_>) -> Result<bool> {
 /// Generates candidates for the checkpoints that followed the newest valid one.
 pub(super) struct Rescue<'a> {
     source: &'a Source<'a>,
+    /// The newest valid checkpoint record, if any has survived.
     newest: Option<Root>,
     logs: Logs,
+    /// The checkpoints that have an allocation map, the newest first.
     maps: Vec<RootName>,
 }
 
@@ -216,6 +222,7 @@ impl<'a> Rescue<'a> {
     /// a page also writes a root page. This reads all pages.
     pub(super) fn by_page_scan(&self) -> Result<Vec<Candidate>> {
         let source = self.source;
+        // For each checkpoint tag, the highest page and its level: the root, unless that is lost.
         let mut root_pages = HashMap::<u32, (u8, Link)>::new();
         let mut page_at = source.page_ahead();
         for page_no in source.codec.places() {
@@ -229,6 +236,7 @@ impl<'a> Rescue<'a> {
             }
         }
 
+        // A page does not name its generation, so assume the newest one that has a log.
         let mut name = self.newest.map(|newest| newest.name).unwrap_or_default();
         name.generation = self.logs.newest_generation().unwrap_or(name.generation);
         let mut found = Vec::new();
@@ -251,6 +259,7 @@ impl<'a> Rescue<'a> {
     /// tree without a gap. `is_own_tree` means that the tree is known to belong to the generation in
     /// `name`.
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
+        // Start from the last valid record, and with an empty log.
         let mut checkpoint = self.newest.unwrap_or_default();
         let older = checkpoint.counters;
         let logs = &self.logs;
@@ -264,6 +273,8 @@ impl<'a> Rescue<'a> {
         checkpoint.log_from = end;
         checkpoint.log_until = end;
 
+        // The rows show the newest revision. Authentication stays enabled if a lost page may have held its
+        // row.
         let counters = &mut checkpoint.counters;
         counters.revision = counters.revision.max(pages.revision).max(1);
         counters.is_guarded = pages.is_guarded || (counters.is_guarded && pages.levels.len() < pages.count);
@@ -281,7 +292,8 @@ impl<'a> Rescue<'a> {
         }
 
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);
-        // A generation that has served supersedes the final records of earlier ones.
+
+        // A generation that has served, as its second map shows, supersedes the final records of earlier ones.
         let has_served = self
             .maps
             .iter()
@@ -295,6 +307,7 @@ impl<'a> Rescue<'a> {
         let is_overtaken = self.maps.windows(2).any(|pair| {
             pair[0].generation == pair[1].generation && pair[0].generation.number > generation.number
         });
+        // The newest checkpoint of a generation that has logged nothing is complete by itself.
         let needs_no_log = end == 0 && is_own_tree && self.maps.first() == Some(&name);
         let has_log = (joined.is_some() || needs_no_log) && !is_overtaken;
 

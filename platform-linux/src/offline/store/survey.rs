@@ -412,6 +412,7 @@ impl<'a> Pass<'a> {
         if source.label.is_none_or(|at| !Codec::LABELS.contains(&at)) {
             self.add_flaw(0, FlawKind::Label, 0);
         }
+        // Report each block only once.
         corrupt.retain(|&at| {
             self.found
                 .flaws
@@ -612,6 +613,7 @@ impl<'a> Pass<'a> {
     /// Drops the older of two overlapping leaves. A leaf found only through the map has no link to verify
     /// it. If its write was lost, the page still holds a stale leaf, whose keys may overlap others.
     fn drop_overlaps(&mut self) -> Result<()> {
+        // Each leaf's lower bound, its link and its last key.
         let mut kept: Vec<(Vec<u8>, Link, Vec<u8>)> = Vec::new();
         for (from, link) in std::mem::take(&mut self.found.leaves) {
             let page = match self.source.page(link)? {
