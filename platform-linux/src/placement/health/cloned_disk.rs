@@ -22,10 +22,14 @@ use crate::stderr_log::log_error;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The result of a recheck. A *rival* is a leader that this disk does not show.
 #[derive(Clone, Copy, Debug)]
 enum Evidence {
+    /// The operator trusts the disk, or the suspected leader serves another volume.
     Cleared,
+    /// A rival has appeared while the disk was trusted provisionally.
     Rival(SocketAddr),
+    /// The recorded rival no longer listens.
     RivalGone,
 }
 
@@ -35,6 +39,7 @@ pub(crate) struct ClonedDisk {
     own: SocketAddr,
     /// `None` in replicated mode, which has its own proof.
     device: Option<PathBuf>,
+    /// Why the disk may be a clone. `None` if nothing suggests that.
     record: Option<CloneRecord>,
     /// The recorded leader has listened at every check since. Otherwise another volume at its address
     /// proves nothing, because it may have replaced this volume's real leader.
@@ -140,6 +145,7 @@ impl ClonedDisk {
     /// candidate.
     pub(super) fn poll(&mut self, now: Instant, mount: &mut VoterMount) -> Option<CloneRecord> {
         self.poll_recheck(now, mount);
+        // Keep the record and core's verdict in step.
         match mount.shares_disk() {
             _ if self.copied_seq.is_some() => self.record = Some(CloneRecord::Proven),
             Some(true) => {
@@ -147,11 +153,13 @@ impl ClonedDisk {
                 self.unproven = None;
             }
             Some(false) => self.record = self.record.or(Some(CloneRecord::Proven)),
+            // Core forgets its verdict with each mount.
             None if self.record.is_some() => mount.distrust_disk(),
             // A new mount has not been told to trust the disk.
             None => self.trusted_seq = None,
         }
 
+        // Save each change in the background. A new record also revokes the operator's `trust-disk`.
         self.saving.take();
         if self.saved != self.record && !self.saving.is_busy() {
             let volume = self.volume;
@@ -203,6 +211,7 @@ impl ClonedDisk {
                 self.distrust(mount, CloneRecord::Unexplained);
             }
             (Some(_), _) => self.unproven = None,
+            // No leader is connected, so the trust is provisional: it lasts while no rival appears.
             (None, Some(Evidence::Cleared)) => {
                 self.trusted_seq = Some(seq);
                 self.copied_seq = None;
@@ -228,6 +237,7 @@ impl ClonedDisk {
         let own = self.own;
         let record = self.record;
         let Some(device) = self.device.clone() else { return };
+        // The leader whose proof of another volume would clear this disk.
         let suspect = match record {
             Some(record) if self.is_same_rival => record.leader(),
             Some(_) => None,

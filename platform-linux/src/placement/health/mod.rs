@@ -86,6 +86,7 @@ const DISK_REMEDY: &str = "Repair the path to it: `dmesg` shows the kernel's err
 /// The health of one voter. It survives remounts.
 #[derive(Debug)]
 pub(crate) struct HealthMonitor {
+    /// This voter's entry for the roster, which the polls keep up to date.
     own: Voter,
     pub(crate) network: Network,
     pub(crate) application: ApplicationWatch,
@@ -115,12 +116,15 @@ pub(crate) struct HealthMonitor {
     self_check: SelfCheck,
     /// Why the last test write failed.
     write_fault: Option<String>,
+    /// Sends this voter's entry to the leader, and fetches the roster.
     exchange: Exchange,
     /// The last entry sent to the current leader.
     posted: Option<Voter>,
+    /// The last roster from the current leader.
     roster: Option<Roster>,
     /// For a voter without the service, which has no [`Member`] to fetch the bulletin.
     bulletin: Exchange,
+    /// The last response to `bulletin`.
     snapshot: Option<ServiceSnapshot>,
     /// Whether the cluster state may have changed, so that the successors must be computed again.
     has_response: bool,
@@ -193,6 +197,7 @@ impl HealthMonitor {
         self.ready_at = at;
     }
 
+    /// Returns whether this monitor has consumed the event.
     fn handle_event(&mut self, event: &HostEvent) -> bool {
         self.application.handle_event(event);
         match event {
@@ -300,6 +305,7 @@ impl HealthMonitor {
             .unwrap_or_default();
         found.extend(mirror.impaired);
 
+        // Only a change is worth an event.
         let changed = Part::WATCHED
             .into_iter()
             .filter(|part| found.get(part) != self.own.impaired.get(part));
@@ -323,6 +329,7 @@ impl HealthMonitor {
     fn poll_ports(&mut self, now: Instant, mount: &mut VoterMount, leads: bool, has_network: bool) {
         let id = mount.rid().value();
         let is_connected = mount.connected_to().is_some();
+        // The ID and address of the leader, if that is another voter.
         let leader = match mount.connected_to() {
             Some((server, Some(addr))) if !leads && server.rid.value() != id => {
                 Some((server.rid.value(), addr))
@@ -383,6 +390,7 @@ impl HealthMonitor {
             return self.handback.is_due(now, has_follower) && !member.is_some_and(Member::must_stay);
         }
 
+        // A follower notes whether it is the target of a switchover, because only that is ever handed back.
         let target = self.roster.as_ref().and_then(|roster| match member {
             Some(member) => member.snapshot.as_ref()?.bulletin.target,
             None => roster.target,
@@ -451,6 +459,7 @@ impl HealthMonitor {
         self.own.self_check_pending = false;
         self.own.cannot_lead = false;
         self.own.unfit = None;
+        // `leader` is `None` if this voter leads, or is not connected.
         let Some(leader) = leader else {
             if mount.writes_until(now).is_some() {
                 self.write_fault = None;
@@ -555,6 +564,8 @@ impl HealthMonitor {
         !network.is_unstable && (!network.is_route_unstable || self.is_route_ignored)
     }
 
+    /// One iteration of the event loop: updates `own`, acts on it, and sends it to the leader. `member`
+    /// exists if this host has the service, and `is_active` says whether the host acts as leader.
     fn turn(
         &mut self,
         now: Instant,
@@ -570,6 +581,7 @@ impl HealthMonitor {
                 .store(!self.has_network(&network), Ordering::Relaxed);
         }
 
+        // The ports come first, because a handback depends on whether this host listens.
         let leads = mount.writes_until(now).is_some();
         self.poll_ports(now, mount, leads, self.has_network(&network));
         let hands_back = self.must_hand_back(now, mount, member.as_deref());
@@ -592,6 +604,7 @@ impl HealthMonitor {
             self.own.cannot_lead |= is_standby;
         }
 
+        // This follows the self-check, whose write fault it reports.
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);
         let roster = self.roster.as_ref();
@@ -609,6 +622,7 @@ impl HealthMonitor {
             self.own.growth.clone_from(&self.grower.response);
         }
 
+        // With a service, the member decides who leads. Without one, this monitor does.
         match &mut member {
             Some(member) => member.reporter.copy_health(&self.own, is_standby),
             None => notices.extend(self.apply_switchover(now, mount)),
@@ -617,6 +631,7 @@ impl HealthMonitor {
             notices.extend(self.hand_over_if_unfit(now, mount, leads));
         }
 
+        // Judge the cluster only once both the roster and, with a service, the bulletin have arrived.
         let has_service = member.is_some()
             || self
                 .roster
@@ -644,6 +659,7 @@ impl HealthMonitor {
             None
         };
 
+        // The exchange holds one message at a time, and this voter's entry goes first.
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
             self.exchange
                 .post(&self.posted.insert(self.own.clone()).to_message());
