@@ -94,7 +94,7 @@ impl Running {
     }
 }
 
-/// Follows the gateway's heartbeats until its socket closes, and kills it if they stop. `process` is its pidfd.
+/// Follows the gateway's heartbeats, and kills it if they stop. `process` is its pidfd.
 fn kill_if_hung(process: &OwnedFd, socket: UnixStream, is_ready: bool, health: &GatewayHealth) {
     if misses_heartbeats(socket, is_ready, health) {
         log_error(format_args!(

@@ -284,8 +284,8 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
     }
 }
 
-/// Withholds the `advice` to replace the witness while this host needs the other one. A new witness cannot break
-/// a tie until both hosts have used it.
+/// Withholds the `advice` to replace the witness while this host needs the other one. A new witness cannot
+/// break a tie until both hosts have used it.
 const fn replacement_advice(obstacle: Option<Obstacle>, advice: &'static str) -> &'static str {
     match obstacle {
         Some(Obstacle::Unconfirmed | Obstacle::NeedsPeer) => {

@@ -57,7 +57,7 @@ impl Sources {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads one source, and wakes those who wait for it. The lock is not held during the read, which may hang.
+    /// Reads one source, and wakes those who wait for it. The read may hang, so it holds no lock.
     fn refresh(&self, index: usize, path: &Path, volume: VolumeId) {
         let found = read_both(path, volume);
         self.lock()[index] = Source {

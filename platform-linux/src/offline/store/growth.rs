@@ -225,7 +225,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Like `usual_model`, but a default request limit is marked as held back, and is at least the present one.
+    /// Like `usual_model`, but a default request limit is marked as held back, and never shrinks.
     fn held_back_model(&self, blocks: u64) -> Option<Layout> {
         let model = self.usual_model(blocks)?;
         if !self.scales_limit() {
@@ -250,7 +250,7 @@ impl<'a> Planner<'a> {
         options.plan(&geometry, self.leaders).ok()
     }
 
-    /// Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
+    /// Only a request limit near the default scales with the size. Firmware has no memory for longer ones.
     fn scales_limit(&self) -> bool {
         self.options.request_bytes.is_none()
             && self.leaders != Leaders::Firmware

@@ -293,7 +293,7 @@ impl<'a> Rescue<'a> {
 
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);
 
-        // A generation that has served, as its second map shows, supersedes the final records of earlier ones.
+        // A generation that has served (it has a second map) supersedes the final records of earlier ones.
         let has_served = self
             .maps
             .iter()
