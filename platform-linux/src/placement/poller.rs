@@ -1,6 +1,8 @@
 //! The event loop side of an operator command such as `status` or `move`. The command joins the cluster
 //! as a plain client, and polls the leader's *roster* (voter health) and *bulletin* (service status). A
 //! callback sees each update, and decides to send a message, wait, or finish and unmount.
+//!
+//! [`Subject`] says which of the two documents make a reply complete, and [`Phase`] which timeout applies.
 
 use std::net::SocketAddr;
 
@@ -66,14 +68,32 @@ impl LeaderReply {
     pub(crate) const LACKS_ADMIN: &str = "the leader is firmware or an application with its own service, and \
         does not support health reports, switchovers or service commands";
 
+    /// The leader's role. `None` without a roster, or if the leader is missing from it, as is one that only
+    /// wraps a `Board`.
+    fn leader_role(&self) -> Option<Role> {
+        Some(self.roster.as_ref()?.leading()?.role)
+    }
+
     pub(crate) fn view(&self) -> ClusterView<'_> {
         ClusterView::new(self.quorum, self.roster.as_ref(), self.snapshot.as_ref())
     }
 }
 
+/// How far a command has got.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    /// Waits for a leader's first complete reply. From then on, the command may take `timeout`.
+    Starting { timeout: Duration },
+    /// The command has seen a reply, and waits for the cluster to react.
+    Running,
+    /// The command has finished or given up, and its client unmounts.
+    Leaving,
+}
+
 /// Polls the leader for one command. `AdminClient` is built on it.
 pub(super) struct Poller {
     subject: Subject,
+    phase: Phase,
     roster: Exchange,
     bulletin: Exchange,
     /// A message that waits for the request in flight.
@@ -81,20 +101,20 @@ pub(super) struct Poller {
     /// Whether the reply has changed since the command last saw it.
     has_update: bool,
     reply: Option<LeaderReply>,
-    /// When the command times out. `NEVER` once it is unmounting.
+    /// When the current phase ends, unless [`deadline`](Self::deadline) extends it.
     until: Instant,
     /// Since when we have been connected to the leader and waiting for its reply.
     awaiting_since: Option<Instant>,
-    /// How long the command may take after the first complete reply.
-    timeout: Option<Duration>,
     /// How long a leader that has admitted the command may take to complete its reply.
     pub(super) reply_time: Duration,
 }
 
 impl Poller {
+    /// Waits for a leader until `until`. After its first complete reply, the command may take `timeout`.
     pub(super) const fn new(subject: Subject, until: Instant, timeout: Duration) -> Self {
         Self {
             subject,
+            phase: Phase::Starting { timeout },
             roster: Exchange::of(roster::COMMANDS, POLL_INTERVAL).eager(),
             bulletin: Exchange::new(POLL_INTERVAL).eager(),
             outbox: None,
@@ -102,7 +122,6 @@ impl Poller {
             reply: None,
             awaiting_since: None,
             until,
-            timeout: Some(timeout),
             reply_time: SLOW_LEADER_TIME,
         }
     }
@@ -128,81 +147,7 @@ impl Poller {
     pub(super) fn into_reply(self) -> Option<LeaderReply> {
         self.reply.filter(|reply| match &reply.roster {
             None => reply.lacks_admin || self.roster.is_unsupported(),
-            Some(roster) => {
-                reply.snapshot.is_some() || roster.leading().is_none_or(|leader| leader.role != Role::Service)
-            }
-        })
-    }
-
-    /// The command's deadline, extended while a reply is outstanding.
-    fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
-        let is_awaited = self.reply.as_ref().is_some_and(|reply| {
-            // A leader that only wraps a `Board` is missing from its own roster.
-            let awaits_bulletin = |roster: &Roster| {
-                roster
-                    .leading()
-                    .is_some_and(|leader| leader.role == Role::Service)
-            };
-            self.outbox.is_some() || (!is_complete && reply.roster.as_ref().is_none_or(awaits_bulletin))
-        });
-
-        self.awaiting_since = is_awaited.then(|| self.awaiting_since.unwrap_or(now));
-        self.awaiting_since
-            .map_or(self.until, |since| self.until.max(since + self.reply_time))
-    }
-
-    /// Processes responses, and returns whether the reply is complete.
-    fn receive(&mut self, now: Instant, mount: &Mount<HeapMemory, NoService>) -> Option<bool> {
-        let text = self.roster.receive_text(now, mount);
-        let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
-        let snapshot = self.bulletin.receive(now, mount);
-
-        if let Some((server, Some(addr))) = mount.connected_to() {
-            self.reply.take_if(|reply| reply.server != server);
-            let quorum = mount.super_view()?.state.quorum_count.into();
-            self.reply.get_or_insert(LeaderReply {
-                server,
-                addr,
-                quorum,
-                roster: None,
-                snapshot: None,
-                shares_disk: None,
-                lacks_admin: mount.leader_lacks_admin(),
-            });
-        }
-
-        let reply = self.reply.as_mut()?;
-        self.has_update |= roster.is_some() || snapshot.is_some();
-        reply.roster = roster.or(reply.roster.take());
-        if self.subject == Subject::Undetermined && reply.roster.as_ref().is_some_and(Roster::lacks_service) {
-            self.subject = Subject::Voters;
-        }
-
-        // Ignore a new leader's bulletin until it contains the leader's own report.
-        let snapshot = snapshot.filter(|snapshot| snapshot.bulletin.leading().is_some());
-        reply.snapshot = snapshot.or(reply.snapshot.take());
-
-        let is_free = self.roster.is_free() && self.bulletin.is_free();
-        let message = if is_free { self.outbox.take() } else { None };
-        match message {
-            Some(Message::Move(to)) if self.subject == Subject::Voters => {
-                self.roster.post(&roster::Message::HandOver(to));
-                reply.roster = None;
-            }
-            Some(message) => {
-                self.bulletin.post(&message);
-                reply.snapshot = None;
-            }
-            None => {}
-        }
-
-        Some(match self.subject {
-            Subject::Voters => {
-                reply.roster.as_ref()?.leading()?.role != Role::Service || reply.snapshot.is_some()
-            }
-            Subject::Service | Subject::Undetermined => {
-                reply.snapshot.is_some() && (reply.roster.is_some() || self.roster.is_unsupported())
-            }
+            Some(_) => reply.snapshot.is_some() || reply.leader_role() != Some(Role::Service),
         })
     }
 
@@ -214,58 +159,194 @@ impl Poller {
         decide: impl FnOnce(&ClusterView<'_>) -> Progress<T>,
         result: &mut Option<T>,
     ) -> Steering {
-        if self.until == Instant::NEVER {
+        if self.phase == Phase::Leaving {
             return Steering::default();
         }
 
-        let is_complete = self.receive(now, mount) == Some(true);
-        let is_due = is_complete && self.has_update && self.outbox.is_none();
-        if let Some(reply) = &self.reply
-            && is_due
-        {
-            self.has_update = false;
-            self.until = self.timeout.take().map_or(self.until, |timeout| now + timeout);
-            match decide(&reply.view()) {
-                Progress::Send(message) => self.outbox = Some(message),
-                Progress::Wait => {}
-                Progress::Done(done) => {
-                    *result = Some(done);
-                    self.until = now;
-                }
-            }
+        let is_complete = self.receive(now, mount);
+        // While a message is unsent, the reply cannot show its effect.
+        let has_news = is_complete && self.has_update && self.outbox.is_none();
+        if has_news {
+            self.step_command(now, decide, result);
         }
 
-        let role = self
-            .reply
-            .as_ref()
-            .and_then(|reply| Some(reply.roster.as_ref()?.leading()?.role));
-        if self.subject != Subject::Voters && self.timeout.is_some() && role == Some(Role::Server) {
+        if self.awaits_handover() {
             self.until = self.until.min(now + HANDOVER_TIME);
         }
-
         let deadline = self.deadline(now, is_complete);
-        // Once a command is in progress, such a leader may be a brief stage of its switchover.
-        let is_unsupported = (mount.leader_lacks_admin() && self.timeout.is_some())
-            || (self.subject == Subject::Voters && self.roster.is_unsupported());
 
-        let next_turn = if now >= deadline || is_unsupported {
-            self.until = Instant::NEVER;
+        let next_turn = if now >= deadline || self.is_unsupported(mount) {
+            self.phase = Phase::Leaving;
             mount.unmount(now);
             Some(now)
         } else if self.outbox.is_some() {
-            Some(if is_due { now } else { deadline })
+            // Do not poll, so that both exchanges become free. A new message may find them free already.
+            Some(if has_news { now } else { deadline })
         } else {
-            let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
-            let has_service = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
-            let bulletin = has_service.then(|| self.bulletin.send(now, mount));
-            let roster = self.roster.send(now, mount);
-            earliest(&[bulletin.flatten(), roster, Some(deadline)])
+            self.poll(now, mount, deadline)
         };
 
         Steering {
             next_turn,
             ..Steering::default()
         }
+    }
+
+    /// Processes responses, and returns whether the reply is complete.
+    fn receive(&mut self, now: Instant, mount: &Mount<HeapMemory, NoService>) -> bool {
+        let text = self.roster.receive_text(now, mount);
+        let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
+        let snapshot = self.bulletin.receive(now, mount);
+
+        // A reply describes one leader, so it starts empty with the next one.
+        if let Some((server, Some(addr))) = mount.connected_to() {
+            self.reply.take_if(|reply| reply.server != server);
+            let Some(superblock) = mount.super_view() else {
+                return false;
+            };
+            self.reply.get_or_insert(LeaderReply {
+                server,
+                addr,
+                quorum: superblock.state.quorum_count.into(),
+                roster: None,
+                snapshot: None,
+                shares_disk: None,
+                lacks_admin: mount.leader_lacks_admin(),
+            });
+        }
+
+        self.update_reply(roster, snapshot);
+        self.post_outbox();
+        self.is_complete()
+    }
+
+    /// Replaces those documents of the reply that have arrived.
+    fn update_reply(&mut self, roster: Option<Roster>, snapshot: Option<ServiceSnapshot>) {
+        let Some(reply) = &mut self.reply else { return };
+        self.has_update |= roster.is_some() || snapshot.is_some();
+
+        reply.roster = roster.or(reply.roster.take());
+        if self.subject == Subject::Undetermined && reply.roster.as_ref().is_some_and(Roster::lacks_service) {
+            self.subject = Subject::Voters;
+        }
+
+        // Ignore a new leader's bulletin until it contains the leader's own report.
+        let snapshot = snapshot.filter(|snapshot| snapshot.bulletin.leading().is_some());
+        reply.snapshot = snapshot.or(reply.snapshot.take());
+    }
+
+    /// Posts the waiting message, once no request is in flight. Discards the document that the message
+    /// affects, so that the reply is incomplete until a later one has arrived.
+    fn post_outbox(&mut self) {
+        let Some(reply) = &mut self.reply else { return };
+        if !self.roster.is_free() || !self.bulletin.is_free() {
+            return;
+        }
+
+        match self.outbox.take() {
+            // Without a service, a switchover goes through the roster.
+            Some(Message::Move(to)) if self.subject == Subject::Voters => {
+                self.roster.post(&roster::Message::HandOver(to));
+                reply.roster = None;
+            }
+            Some(message) => {
+                self.bulletin.post(&message);
+                reply.snapshot = None;
+            }
+            None => {}
+        }
+    }
+
+    /// Whether the reply has every document that the subject needs.
+    fn is_complete(&self) -> bool {
+        let Some(reply) = &self.reply else { return false };
+        match self.subject {
+            Subject::Voters => match reply.leader_role() {
+                Some(Role::Service) => reply.snapshot.is_some(),
+                Some(Role::Server | Role::OnlyVotes) => true,
+                None => false,
+            },
+            Subject::Service | Subject::Undetermined => {
+                reply.snapshot.is_some() && (reply.roster.is_some() || self.roster.is_unsupported())
+            }
+        }
+    }
+
+    /// Shows the reply to the command, and follows its decision.
+    fn step_command<T>(
+        &mut self,
+        now: Instant,
+        decide: impl FnOnce(&ClusterView<'_>) -> Progress<T>,
+        result: &mut Option<T>,
+    ) {
+        let Some(reply) = &self.reply else { return };
+        self.has_update = false;
+        if let Phase::Starting { timeout } = self.phase {
+            self.phase = Phase::Running;
+            self.until = now + timeout;
+        }
+
+        match decide(&reply.view()) {
+            Progress::Send(message) => self.outbox = Some(message),
+            Progress::Wait => {}
+            Progress::Done(done) => {
+                *result = Some(done);
+                self.until = now;
+            }
+        }
+    }
+
+    const fn is_starting(&self) -> bool {
+        matches!(self.phase, Phase::Starting { .. })
+    }
+
+    /// Whether a command for a service cannot start, because the leader does not run the service.
+    fn awaits_handover(&self) -> bool {
+        let role = self.reply.as_ref().and_then(LeaderReply::leader_role);
+        self.is_starting() && self.subject != Subject::Voters && role == Some(Role::Server)
+    }
+
+    /// The command's deadline, extended while a reply is outstanding.
+    fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
+        let is_awaited = self.reply.as_ref().is_some_and(|reply| {
+            // Only a leader that runs the service is certain to send a bulletin after its roster.
+            let expects_more = reply.roster.is_none() || reply.leader_role() == Some(Role::Service);
+            self.outbox.is_some() || (!is_complete && expects_more)
+        });
+        if !is_awaited {
+            self.awaiting_since = None;
+            return self.until;
+        }
+
+        let since = *self.awaiting_since.get_or_insert(now);
+        self.until.max(since + self.reply_time)
+    }
+
+    /// Whether the leader cannot answer this command, so that waiting is pointless.
+    fn is_unsupported(&self, mount: &Mount<HeapMemory, NoService>) -> bool {
+        // Once a command is running, a leader without admin commands may be a brief stage of its switchover.
+        let lacks_admin = self.is_starting() && mount.leader_lacks_admin();
+        let lacks_roster = self.subject == Subject::Voters && self.roster.is_unsupported();
+        lacks_admin || lacks_roster
+    }
+
+    /// Sends the requests that are due. Returns when the event loop must next run.
+    fn poll(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<HeapMemory, NoService>,
+        deadline: Instant,
+    ) -> Option<Instant> {
+        let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
+        let needs_bulletin = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
+
+        let bulletin_at = if needs_bulletin {
+            self.bulletin.send(now, mount)
+        } else {
+            None
+        };
+        let roster_at = self.roster.send(now, mount);
+        earliest(&[bulletin_at, roster_at, Some(deadline)])
     }
 }
 
