@@ -82,6 +82,17 @@ struct Route {
     debouncer: LinkDebouncer,
 }
 
+impl Route {
+    fn open(to: IpAddr) -> io::Result<Self> {
+        Ok(Self {
+            echo: Echo::open(to)?,
+            // Nothing is known before the first answer.
+            unanswered_pings: UNANSWERED_PINGS_MAX,
+            debouncer: LinkDebouncer::new(),
+        })
+    }
+}
+
 #[derive(Default)]
 struct FloatingLink {
     has_carrier: bool,
@@ -155,14 +166,6 @@ impl Network {
             return Ok(Self(Arc::default()));
         }
 
-        let route = |&ip| {
-            Echo::open(ip).map(|echo| Route {
-                echo,
-                // Nothing is known before the first answer.
-                unanswered_pings: UNANSWERED_PINGS_MAX,
-                debouncer: LinkDebouncer::new(),
-            })
-        };
         let now = clock::now();
         let mut sampler = Sampler {
             own: needs.own.to_canonical(),
@@ -174,7 +177,11 @@ impl Network {
             has_carrier: true,
             address: LinkDebouncer::new(),
             link: LinkDebouncer::new(),
-            routes: needs.must_reach.iter().map(route).collect::<io::Result<_>>()?,
+            routes: needs
+                .must_reach
+                .into_iter()
+                .map(Route::open)
+                .collect::<io::Result<_>>()?,
             floating: needs
                 .floating
                 .into_iter()

@@ -86,6 +86,14 @@ fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<R
     )
 }
 
+/// The texts of the reasons, except those that only weaken the fence.
+fn blocker_texts(reasons: &[Reason]) -> Vec<String> {
+    let blockers = reasons
+        .iter()
+        .filter(|reason| reason.effect != Effect::WeakensFence);
+    blockers.map(|reason| reason.text.clone()).collect()
+}
+
 /// What a self-check covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CheckScope {
@@ -146,6 +154,16 @@ struct PeriodicCheck {
 }
 
 impl PeriodicCheck {
+    fn new(scope: CheckScope, orders: &Orders) -> Self {
+        Self {
+            scope,
+            running: Background::new(orders.clone()),
+            began: None,
+            queries: QuerySchedule::default(),
+            found: None,
+        }
+    }
+
     /// Collects a result, and starts the next check if due. Returns whether an earlier result has changed.
     fn poll(&mut self, now: Instant, leader: MountId, check: &SelfCheckFn) -> bool {
         if self.began.is_none() {
@@ -202,13 +220,7 @@ pub(super) struct SelfCheck {
 
 impl SelfCheck {
     pub(super) fn new(check: SelfCheckFn, orders: &Orders) -> Self {
-        let periodic = |scope| PeriodicCheck {
-            scope,
-            running: Background::new(orders.clone()),
-            began: None,
-            queries: QuerySchedule::default(),
-            found: None,
-        };
+        let periodic = |scope| PeriodicCheck::new(scope, orders);
         Self {
             check,
             leader: None,
@@ -327,18 +339,12 @@ impl SelfCheck {
             self.idle_at = now;
         }
 
-        let texts = |found: &[Reason]| {
-            let blockers = found
-                .iter()
-                .filter(|reason| reason.effect != Effect::WeakensFence);
-            blockers.map(|reason| reason.text.clone()).collect()
-        };
         if now.since(self.idle_at) >= HANGS_AFTER {
             return Some(vec!["a disk or a filesystem does not respond".to_owned()]);
         }
         match &self.host.found {
-            Some(found) if !found.is_empty() => Some(texts(found)),
-            _ => self.fence.found.as_deref().map(texts),
+            Some(found) if !found.is_empty() => Some(blocker_texts(found)),
+            _ => self.fence.found.as_deref().map(blocker_texts),
         }
     }
 }

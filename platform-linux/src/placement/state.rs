@@ -104,7 +104,10 @@ impl StateDir {
     }
 
     pub(crate) fn clone_record(&self) -> Option<CloneRecord> {
-        inspect::metadata(self.0.join(COPIED_DISK)).ok()?;
+        if inspect::metadata(self.0.join(COPIED_DISK)).is_err() {
+            return None;
+        }
+
         let text = inspect::read(self.0.join(COPIED_DISK)).unwrap_or_default();
         Some(serde_json::from_slice(&text).unwrap_or(CloneRecord::Unexplained))
     }
@@ -142,16 +145,19 @@ impl StateDir {
 
     /// Replaces a file atomically and durably.
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let write = || {
-            fs::create_dir_all(&self.0)?;
-            let file = tempfile::NamedTempFile::new_in(&self.0)?;
-            fs::write(&file, bytes)?;
-            file.as_file().sync_all()?;
-            file.persist(self.0.join(name))?;
-            fs::File::open(&self.0)?.sync_all()
-        };
-        write().map_err(|error| named(&self.0, &error))
+        replace_file(&self.0, name, bytes).map_err(|error| named(&self.0, &error))
     }
+}
+
+fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let file = tempfile::NamedTempFile::new_in(directory)?;
+    fs::write(&file, bytes)?;
+    file.as_file().sync_all()?;
+
+    // The rename is durable only after the directory is synced.
+    file.persist(directory.join(name))?;
+    fs::File::open(directory)?.sync_all()
 }
 
 fn named(path: &Path, error: &io::Error) -> io::Error {

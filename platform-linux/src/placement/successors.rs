@@ -29,7 +29,9 @@ impl SuccessorWatch {
     ) -> Option<Notice> {
         let (leader, _) = mount.connected_to()?;
         let view = ClusterView::new(mount.super_view()?.state.quorum_count.into(), roster, snapshot);
-        view.leader().filter(|host| host.id == leader.rid.value())?;
+        if view.leader().is_none_or(|host| host.id != leader.rid.value()) {
+            return None;
+        }
 
         self.leader.take_if(|(known, _)| *known != leader);
         let is_early = now.since(self.leader.get_or_insert((leader, now)).1) < GATHERING_TIME;
@@ -39,6 +41,10 @@ impl SuccessorWatch {
             .reported
             .as_ref()
             .map_or(is_early && names.is_empty(), |reported| *reported == names);
-        (!is_known).then(|| Notice::Successors(self.reported.insert(names).clone()))
+        if is_known {
+            return None;
+        }
+        self.reported = Some(names.clone());
+        Some(Notice::Successors(names))
     }
 }

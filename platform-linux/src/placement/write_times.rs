@@ -152,7 +152,12 @@ impl LoopExtension<NodeService> for WriteTimes {
             _ => self.own,
         };
 
-        if let Some(longest) = knows_voters.then(|| table.longest()).or(answer) {
+        let learned = if knows_voters {
+            Some(table.longest())
+        } else {
+            answer
+        };
+        if let Some(longest) = learned {
             self.longer = Some(longest).filter(|&time| time > self.own);
         }
         self.save();

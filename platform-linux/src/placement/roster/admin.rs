@@ -117,13 +117,7 @@ impl<'a> AdminClient<'a> {
         timeout: Duration,
         holds: impl Fn(&ClusterView<'_>) -> bool,
     ) -> Result<Option<LeaderReply>, String> {
-        let decide = |view: &ClusterView<'_>| {
-            if holds(view) {
-                Progress::Done(())
-            } else {
-                Progress::Wait
-            }
-        };
+        let decide = |view: &ClusterView<'_>| done_if(holds(view));
         Ok(self.run_session(None, timeout, decide)?.0)
     }
 
@@ -153,13 +147,7 @@ impl<'a> AdminClient<'a> {
         timeout: Duration,
         holds: impl Fn(&Roster) -> bool,
     ) -> Result<Option<Roster>, String> {
-        let decide = |view: &ClusterView<'_>| {
-            if view.roster.is_some_and(&holds) {
-                Progress::Done(())
-            } else {
-                Progress::Wait
-            }
-        };
+        let decide = |view: &ClusterView<'_>| done_if(view.roster.is_some_and(&holds));
         let (reply, _) =
             self.run_session_with(|poller| poller.begin_with_growth(command), timeout, decide)?;
         Ok(reply.and_then(|reply| reply.roster))
@@ -206,6 +194,10 @@ impl<'a> AdminClient<'a> {
         }
         Ok((reply, session.result))
     }
+}
+
+const fn done_if(holds: bool) -> Progress<()> {
+    if holds { Progress::Done(()) } else { Progress::Wait }
 }
 
 struct AdminSession<'a, T> {

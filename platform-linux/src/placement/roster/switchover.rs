@@ -80,6 +80,89 @@ fn require_reachable(target: &str, port: Port) -> Result<(), MoveError> {
     Err(MoveError::Refused(format!("{target} cannot lead: {blocker}")))
 }
 
+/// Whether the leader serves the store. `None` if it has not reported.
+fn serves_store(view: &ClusterView<'_>) -> Option<bool> {
+    Some(view.leader()?.voter?.store.is_some())
+}
+
+/// A request to hand over.
+#[derive(Clone, Copy)]
+struct Request {
+    /// The leader at the time of the request.
+    from: Option<MountId>,
+    to: MountId,
+    at: Instant,
+}
+
+/// Requests a switchover, and follows it through the leaders' replies.
+struct Tracker<'a> {
+    /// The target as the operator has named it. `None` selects the best standby.
+    name: Option<&'a str>,
+    /// The target's name in messages.
+    target_name: &'a str,
+    /// Whether the previous leader served the store, which the target must then open too.
+    has_store: bool,
+    /// Whether a network lies between the target and the previous leader.
+    is_remote: bool,
+    request: Option<Request>,
+    /// When the target was first seen to lead.
+    elected: Option<Instant>,
+    /// Whether a remote target leads, but no other host has reported to it. It may then still hand back.
+    is_alone: bool,
+}
+
+impl Tracker<'_> {
+    /// Ends with `Ok(None)` if the target already leads before the request.
+    fn step(&mut self, view: &ClusterView<'_>) -> Progress<Result<Option<Switchover>, MoveError>> {
+        let now = Instant::now();
+        let leader = view.leader().map(|host| host.id);
+
+        let Some(request) = self.request else {
+            return match view.move_target(self.name) {
+                Ok(target) if target.leads => Progress::Done(Ok(None)),
+                Ok(target) => {
+                    self.request = Some(Request {
+                        from: leader,
+                        to: target.id,
+                        at: now,
+                    });
+                    Progress::Send(Message::Move(target.id))
+                }
+                Err(why) => Progress::Done(Err(refused(&why))),
+            };
+        };
+
+        if leader == Some(request.to) {
+            let elected = *self.elected.get_or_insert(now);
+            self.is_alone = self.is_remote && view.hosts.len() == 1;
+            if !self.is_ready(view) {
+                return Progress::Wait;
+            }
+            Progress::Done(Ok(Some(Switchover {
+                begun: request.at,
+                elected,
+                ready: now,
+            })))
+        } else if view.target() == Some(request.to) {
+            // The switchover is still in progress.
+            Progress::Wait
+        } else if leader == request.from {
+            Progress::Done(Err(failed(&view.why_handed_back(request.to, self.target_name))))
+        } else {
+            Progress::Done(Err(failed("another host has taken over")))
+        }
+    }
+
+    /// Whether the new leader serves its store, its application and its service, as far as it has them.
+    fn is_ready(&self, view: &ClusterView<'_>) -> bool {
+        let report = view.leader().and_then(|leader| leader.voter);
+        let awaits_store = self.has_store && serves_store(view) == Some(false);
+        let awaits_application = report.is_some_and(|voter| voter.is_application_down);
+        let awaits_service = view.has_service() && !view.service_works();
+        !awaits_store && !awaits_application && !awaits_service
+    }
+}
+
 impl AdminClient<'_> {
     /// Gives the target time to become eligible. Fails if the leader cannot be asked to move.
     pub(crate) fn await_target(
@@ -140,57 +223,27 @@ impl AdminClient<'_> {
             require_reachable(&target_name, port)?;
         }
 
-        let serves_store =
-            |view: &ClusterView<'_>| -> Option<bool> { Some(view.leader()?.voter?.store.is_some()) };
-        let has_store = serves_store(&view) == Some(true);
-        let mut is_alone = false;
-        // `requested` holds the leader at the time of the request, the target, and that time.
-        let mut requested = None::<(Option<MountId>, MountId, Instant)>;
-        let mut elected = None::<Instant>;
-        let step = |view: &ClusterView<'_>| {
-            let now = Instant::now();
-            let leader = view.leader().map(|host| host.id);
-            match requested {
-                None => match view.move_target(name) {
-                    Ok(target) if target.leads => Progress::Done(Ok(None)),
-                    Ok(target) => {
-                        requested = Some((leader, target.id, now));
-                        Progress::Send(Message::Move(target.id))
-                    }
-                    Err(why) => Progress::Done(Err(refused(&why))),
-                },
-                Some((_, to, begun)) if leader == Some(to) => {
-                    let elected = *elected.get_or_insert(now);
-                    is_alone = port.is_some() && view.hosts.len() == 1;
-                    let is_opening = (has_store && serves_store(view) == Some(false))
-                        || view
-                            .leader()
-                            .and_then(|leader| leader.voter)
-                            .is_some_and(|voter| voter.is_application_down);
-                    if !is_opening && (view.service_works() || !view.has_service()) {
-                        Progress::Done(Ok(Some(Switchover {
-                            begun,
-                            elected,
-                            ready: now,
-                        })))
-                    } else {
-                        Progress::Wait
-                    }
-                }
-                Some((_, to, _)) if view.target() == Some(to) => Progress::Wait,
-                Some((from, to, _)) if leader == from => {
-                    Progress::Done(Err(failed(&view.why_handed_back(to, &target_name))))
-                }
-                Some(_) => Progress::Done(Err(failed("another host has taken over"))),
-            }
+        let mut tracker = Tracker {
+            name,
+            target_name: &target_name,
+            has_store: serves_store(&view) == Some(true),
+            is_remote: port.is_some(),
+            request: None,
+            elected: None,
+            is_alone: false,
         };
+        let (_, result) = self
+            .run_session(None, timeout, |view| tracker.step(view))
+            .map_err(MoveError::Failed)?;
 
-        let (_, result) = self.run_session(None, timeout, step).map_err(MoveError::Failed)?;
-        if let (Some(Ok(_)), Some((_, to, _)), true) = (&result, requested, is_alone) {
-            self.await_follower((to, &target_name), timeout.min(HANDBACK_TIME))?;
+        if tracker.is_alone
+            && matches!(result, Some(Ok(_)))
+            && let Some(request) = tracker.request
+        {
+            self.await_follower(request.to, &target_name, timeout.min(HANDBACK_TIME))?;
         }
 
-        result.unwrap_or_else(|| match requested {
+        result.unwrap_or_else(|| match tracker.request {
             Some(_) => Err(failed(
                 "the switchover did not finish in time, and may still complete",
             )),
@@ -199,7 +252,7 @@ impl AdminClient<'_> {
     }
 
     /// Fails if the new leader hands back. A command on its own host reaches it even if no other host does.
-    fn await_follower(&self, (target, name): (MountId, &str), timeout: Duration) -> Result<(), MoveError> {
+    fn await_follower(&self, target: MountId, name: &str, timeout: Duration) -> Result<(), MoveError> {
         let has_left =
             |view: &ClusterView<'_>| -> bool { view.leader().is_some_and(|host| host.id != target) };
         let reply = self

@@ -117,22 +117,11 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the voters have etcd gateways, and all have failed or stopped.
     pub(crate) fn has_lost_all_gateways(&self) -> bool {
-        let has_failed = |host: &HostView<'_>| -> bool {
-            let serves_plain_url: Option<bool> = host
-                .voter
-                .filter(|voter| voter.has_invalid_certificate)
-                .and_then(|voter| Some(voter.access.as_ref()?.tls.as_ref()?.has_plain_url));
-            // A voter stops its gateway first.
-            let has_stopped = host.stopping().is_some() && !host.has_no_gateway();
-            has_stopped
-                || (host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true))
-        };
-
-        self.hosts.iter().any(has_failed)
+        self.hosts.iter().any(has_lost_gateway)
             && self
                 .hosts
                 .iter()
-                .all(|host| has_failed(host) || host.has_no_gateway())
+                .all(|host| has_lost_gateway(host) || host.has_no_gateway())
     }
 
     /// The leader's report on the replicas.
@@ -352,4 +341,15 @@ impl<'a> ClusterView<'a> {
             )),
         }
     }
+}
+
+/// Whether this host's gateway has failed or stopped. An invalid certificate leaves a plain URL usable.
+fn has_lost_gateway(host: &HostView<'_>) -> bool {
+    let serves_plain_url: Option<bool> = host
+        .voter
+        .filter(|voter| voter.has_invalid_certificate)
+        .and_then(|voter| Some(voter.access.as_ref()?.tls.as_ref()?.has_plain_url));
+    // A voter stops its gateway first.
+    let has_stopped = host.stopping().is_some() && !host.has_no_gateway();
+    has_stopped || (host.faults().any(|fault| fault.0 == Part::Gateway) && serves_plain_url != Some(true))
 }
