@@ -67,7 +67,11 @@ impl ProcessSettings {
     /// A command with the variables. As in systemd, their `PATH` does not decide which program runs.
     pub(super) fn command(&self, program: &OsStr) -> Command {
         let has_path = self.environment.iter().any(|(name, _)| name == "PATH");
-        let found = has_path.then(|| super::find_program(program.as_ref())).flatten();
+        let found = if has_path {
+            super::find_program(program.as_ref())
+        } else {
+            None
+        };
         let mut command = Command::new(found.unwrap_or(program.into()));
         command.env_remove(VARIABLE).envs(self.environment.clone());
         command

@@ -31,6 +31,15 @@ impl AnySignal {
         kernel::signal_for_others(self.0)
     }
 
+    /// Whether `text`, in upper case, is this signal's number or one of its names.
+    fn is_called(number: i32, text: &str) -> bool {
+        let name = text.strip_prefix("SIG").unwrap_or(text);
+        Self::name(number).is_some_and(|usual| name == usual || text == number.to_string())
+            || RARE.contains(&(name, number))
+            || [("RTMIN", REAL_TIME_MIN), ("RTMAX", REAL_TIME_MAX)].contains(&(name, number))
+            || (number >= REAL_TIME_MIN && name == format!("RTMAX-{}", REAL_TIME_MAX - number))
+    }
+
     /// The name without `SIG`.
     fn name(number: i32) -> Option<String> {
         let usual = signal_hook::low_level::signal_name(number).and_then(|name| name.strip_prefix("SIG"));
@@ -58,14 +67,9 @@ impl FromStr for AnySignal {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim().to_uppercase();
-        let name = text.strip_prefix("SIG").unwrap_or(&text);
-        let is_meant = |&number: &i32| {
-            Self::name(number).is_some_and(|usual| name == usual || text == number.to_string())
-                || RARE.contains(&(name, number))
-                || [("RTMIN", REAL_TIME_MIN), ("RTMAX", REAL_TIME_MAX)].contains(&(name, number))
-                || (number >= REAL_TIME_MIN && name == format!("RTMAX-{}", REAL_TIME_MAX - number))
-        };
-        let found = (1..=REAL_TIME_MAX).find(is_meant).map(Self);
+        let found = (1..=REAL_TIME_MAX)
+            .find(|&number| Self::is_called(number, &text))
+            .map(Self);
         found.ok_or("expected a signal, such as TERM, SIGINT, RTMIN+3 or 15. `kill -l` lists them".to_owned())
     }
 }

@@ -158,7 +158,11 @@ impl Supervisor {
             // If the node dies, the kernel kills this process, and with it the whole namespace.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             namespace::enter_mount_namespace(block_devices)?;
-            block_devices.then(Mounts::of_this_namespace).transpose()?
+            if block_devices {
+                Some(Mounts::of_this_namespace()?)
+            } else {
+                None
+            }
         } else {
             rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
             None
@@ -318,7 +322,9 @@ impl Supervisor {
             PollFd::new(&self.signals, PollFlags::IN),
             PollFd::new(&self.socket, PollFlags::IN),
         ];
-        fds.extend(self.mounts.iter().map(|mounts| mounts.table().changes()));
+        if let Some(mounts) = &self.mounts {
+            fds.push(mounts.table().changes());
+        }
         match rustix::event::poll(&mut fds, Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),
@@ -439,11 +445,15 @@ impl Supervisor {
         // The program must not inherit the protection from the out-of-memory killer. If it leaked
         // memory, the kernel would kill everything else first.
         let protection = fs::read_to_string(OOM_SCORE).unwrap_or_default();
-        let protect = |how: &str| protection.starts_with('-').then(|| fs::write(OOM_SCORE, how));
-        protect("0");
+        let is_protected = protection.starts_with('-');
+        if is_protected {
+            let _ = fs::write(OOM_SCORE, "0");
+        }
         let started =
             prepared.and_then(|()| kernel::kill_with_parent(kernel::in_own_session(&mut command)).spawn());
-        protect(&protection);
+        if is_protected {
+            let _ = fs::write(OOM_SCORE, &protection);
+        }
         started
     }
 

@@ -46,6 +46,24 @@ impl Address {
     /// The default of `carrier_delay`.
     pub(crate) const CARRIER_DELAY: Duration = Duration::from_secs(2);
 
+    /// Parses `IP/PREFIX@INTERFACE`.
+    fn parse(text: &str) -> Option<Self> {
+        let (network, nic) = text.split_once('@')?;
+        let (ip, prefix) = network.split_once('/')?;
+        let ip: IpAddr = ip.parse().ok()?;
+        let prefix: u8 = prefix.parse().ok()?;
+
+        let bits = if ip.is_ipv4() { 32 } else { 128 };
+        let is_valid = (1..=bits).contains(&prefix) && !ip.is_unspecified() && !ip.is_multicast();
+        let nic = nic.to_owned();
+        is_valid.then_some(Self {
+            ip,
+            prefix,
+            nic,
+            carrier_delay: Self::CARRIER_DELAY,
+        })
+    }
+
     /// Checks that the interface exists, and that the address is not one of the host's own.
     ///
     /// # Errors
@@ -162,23 +180,7 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parse = || {
-            let (network, nic) = text.split_once('@')?;
-            let (ip, prefix) = network.split_once('/')?;
-            let ip: IpAddr = ip.parse().ok()?;
-            let prefix: u8 = prefix.parse().ok()?;
-            let bits = if ip.is_ipv4() { 32 } else { 128 };
-            let is_valid = (1..=bits).contains(&prefix) && !ip.is_unspecified() && !ip.is_multicast();
-            let nic = nic.to_owned();
-            is_valid.then_some(Self {
-                ip,
-                prefix,
-                nic,
-                carrier_delay: Self::CARRIER_DELAY,
-            })
-        };
-
-        parse().ok_or_else(|| {
+        Self::parse(text).ok_or_else(|| {
             "expected an address with its prefix, and an interface: 10.0.0.100/24@eth0. In a service file: \
              ip = \"10.0.0.100/24\" and nic = \"eth0\""
                 .to_owned()
@@ -198,34 +200,37 @@ pub(in crate::program) struct Renewal(Option<(mpsc::Sender<()>, JoinHandle<()>)>
 impl Renewal {
     pub(in crate::program) fn start(addresses: Vec<Address>) -> io::Result<Self> {
         let (keep_running, stopped) = mpsc::channel();
-        let renew = move || {
-            let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
-            let mut before = clock::now();
-            let mut announcements = ANNOUNCEMENTS;
-            while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let now = clock::now();
-                // This process was frozen, and another host may own the addresses by now. Skip one
-                // renewal, to give the node time to find out.
-                if clock::std_duration(now.since(std::mem::replace(&mut before, now))) >= LIFETIME {
-                    continue;
-                }
-
-                for address in &addresses {
-                    // Fails if the interface is gone. The host then hands the service over.
-                    let _ = address.renew(announcements > 0);
-                }
-                announcements = announcements.saturating_sub(1);
-            }
-
-            // These are the service's, even if somebody has just made them permanent.
-            for address in &addresses {
-                // `Address::remove` tries again, and reports a failure.
-                let _ = address.delete();
-            }
-        };
-
+        let renew = move || renew_until_stopped(&addresses, &stopped);
         let thread = thread::Builder::new().name("ostrakon-address".to_owned());
         Ok(Self(Some((keep_running, thread.spawn(renew)?))))
+    }
+}
+
+/// Renews the addresses until the sender of `stopped` is dropped, and then removes them.
+fn renew_until_stopped(addresses: &[Address], stopped: &mpsc::Receiver<()>) {
+    let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
+
+    let mut before = clock::now();
+    let mut announcements = ANNOUNCEMENTS;
+    while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        let now = clock::now();
+        // This process was frozen, and another host may own the addresses by now. Skip one
+        // renewal, to give the node time to find out.
+        if clock::std_duration(now.since(std::mem::replace(&mut before, now))) >= LIFETIME {
+            continue;
+        }
+
+        for address in addresses {
+            // Fails if the interface is gone. The host then hands the service over.
+            let _ = address.renew(announcements > 0);
+        }
+        announcements = announcements.saturating_sub(1);
+    }
+
+    // These are the service's, even if somebody has just made them permanent.
+    for address in addresses {
+        // `Address::remove` tries again, and reports a failure.
+        let _ = address.delete();
     }
 }
 

@@ -39,9 +39,17 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
         return Ok(());
     }
 
-    let mut known: Vec<_> = addresses.iter().map(|address| (address.clone(), false)).collect();
+    let addresses = addresses.to_vec();
+    thread::Builder::new()
+        .spawn(move || probe_forever(&addresses))
+        .map(drop)
+}
+
+fn probe_forever(addresses: &[Address]) {
+    let mut known: Vec<_> = addresses.iter().map(|address| (address, false)).collect();
     let mut pause = PAUSE_MIN;
-    let search = move || loop {
+
+    loop {
         for (address, had_conflict) in &mut known {
             // Fails while the interface is down.
             let Ok(conflict) = address.conflicting_mac() else {
@@ -61,8 +69,7 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
 
         thread::sleep(pause);
         pause = PAUSE_MAX.min(pause * 2);
-    };
-    thread::Builder::new().spawn(search).map(drop)
+    }
 }
 
 impl Address {

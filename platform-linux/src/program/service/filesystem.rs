@@ -126,7 +126,9 @@ impl Filesystem {
             // Otherwise `mount` falls back to `ro` on a write-protected disk.
             command.push("-w".to_owned());
         }
-        command.extend(self.kind.iter().flat_map(|kind| ["-t".to_owned(), kind.clone()]));
+        if let Some(kind) = &self.kind {
+            command.extend(["-t".to_owned(), kind.clone()]);
+        }
         if !self.options.is_empty() {
             command.extend(["-o".to_owned(), self.options.join(",")]);
         }
@@ -141,7 +143,9 @@ pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
     let devices = filesystems
         .iter()
         .filter_map(|each| devices::block_device(&each.device));
-    claims::held(&devices.collect()).map_or(Ok(()), Err)?;
+    if let Some(why) = claims::held(&devices.collect()) {
+        return Err(why);
+    }
 
     for each in filesystems {
         rescue_journal(&each.device)?;
@@ -167,19 +171,22 @@ pub(super) fn watch(
         .map(|each| (each.clone(), each.device_at_mount_point()))
         .collect();
 
-    let body = move || {
-        loop {
-            // An interrupted wait only causes an extra check.
-            let _ = rustix::event::poll(&mut [table.changes()], Some(&POLL_INTERVAL));
-            let gone = mounted
-                .iter()
-                .find(|(each, number)| each.device_at_mount_point() != *number);
-            if let Some((gone, _)) = gone {
-                return lost(gone.lost_message());
-            }
-        }
-    };
+    let body = move || lost(await_loss(&table, &mounted));
     thread::Builder::new().spawn(body).map(drop).map_err(cannot)
+}
+
+/// Waits until a mount point no longer has the device number listed with it. Returns the message for that.
+fn await_loss(table: &MountWatch, mounted: &[(Filesystem, Option<u64>)]) -> String {
+    loop {
+        // An interrupted wait only causes an extra check.
+        let _ = rustix::event::poll(&mut [table.changes()], Some(&POLL_INTERVAL));
+        let gone = mounted
+            .iter()
+            .find(|(each, number)| each.device_at_mount_point() != *number);
+        if let Some((gone, _)) = gone {
+            return gone.lost_message();
+        }
+    }
 }
 
 impl FromStr for Filesystem {

@@ -81,9 +81,9 @@ impl Ocf {
         let command = outside_service(&self.call("meta-data", META_DATA_TIME, "meta-data"));
         let output =
             child::run(command, "", META_DATA_TIME).map_err(|error| format!("cannot be run: {error}"))?;
-        output
-            .status
-            .ok_or(format!("took longer than {META_DATA_TIME:?}"))?;
+        if output.status.is_none() {
+            return Err(format!("took longer than {META_DATA_TIME:?}"));
+        }
 
         let level = self.check_level().parse().unwrap_or(0);
         // Some agents end with an error after they have printed everything.
@@ -170,26 +170,30 @@ impl Timeouts {
         let xml = &meta_data[meta_data.find("<resource-agent").unwrap_or(0)..];
         let document = Document::parse(xml)?;
 
-        let applies = |action: &Node<'_, '_>| {
-            let depth = action.attribute("depth").and_then(|depth| depth.parse().ok());
-            action.has_tag_name("action")
-                && depth.unwrap_or(0) <= level
-                && !matches!(action.attribute("role"), Some("Promoted" | "Master"))
-        };
-        let longest = |verb| {
-            let actions = document.descendants().filter(applies);
-            let named = actions.filter(|action| action.attribute("name") == Some(verb));
-            named
-                .filter_map(|action| parse_time(action.attribute("timeout")?))
-                .max()
-        };
-
+        let longest = |verb| longest_timeout(&document, verb, level);
         Ok(Self {
             start: longest("start"),
             monitor: longest("monitor"),
             stop: longest("stop"),
         })
     }
+}
+
+/// The longest timeout that the meta-data advises for the action `verb`.
+fn longest_timeout(meta_data: &Document<'_>, verb: &str, level: u32) -> Option<Duration> {
+    meta_data
+        .descendants()
+        .filter(|action| applies(action, level) && action.attribute("name") == Some(verb))
+        .filter_map(|action| parse_time(action.attribute("timeout")?))
+        .max()
+}
+
+/// Whether this element is an action for an unpromoted resource, with a depth of at most `level`.
+fn applies(action: &Node<'_, '_>, level: u32) -> bool {
+    let depth: Option<u32> = action.attribute("depth").and_then(|depth| depth.parse().ok());
+    action.has_tag_name("action")
+        && depth.unwrap_or(0) <= level
+        && !matches!(action.attribute("role"), Some("Promoted" | "Master"))
 }
 
 /// The same command for running from the node itself, whose variables the agent must not inherit.

@@ -11,6 +11,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
+use std::time::Duration;
 
 use rustix::net::SendFlags;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
@@ -90,17 +91,18 @@ fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
         devices => format!("mounting {}", devices.join(", ")),
     };
 
-    let watch = move || {
-        if ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout) {
-            fail(format!(
-                "{step} took longer than {time:?}. Check the disks, or raise ready-timeout"
-            ));
-        }
-    };
     thread::Builder::new()
-        .spawn(watch)
+        .spawn(move || fail_unless_ended(&ended, time, &step))
         .map_err(|error| format!("cannot create the filesystem monitor thread: {error}"))?;
     Ok(in_progress)
+}
+
+fn fail_unless_ended(ended: &mpsc::Receiver<()>, time: Duration, step: &str) {
+    if ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout) {
+        fail(format!(
+            "{step} took longer than {time:?}. Check the disks, or raise ready-timeout"
+        ));
+    }
 }
 
 /// Mounts and stamps the filesystems, and adds the addresses.
@@ -170,11 +172,13 @@ fn run_in_foreground(
         .user
         .as_ref()
         .map_or(rustix::process::getuid().as_raw(), |user| user.uid);
-    let offer = || NotifySocket::offer_to(&mut command, uid);
-    let notify = (service.health.ready == Ready::Notify).then(offer).transpose();
-    let (notify, _socket_dir) = notify
-        .map_err(|error| format!("cannot create NOTIFY_SOCKET: {error}"))?
-        .unzip();
+    let offered = if service.health.ready == Ready::Notify {
+        let offered = NotifySocket::offer_to(&mut command, uid);
+        Some(offered.map_err(|error| format!("cannot create NOTIFY_SOCKET: {error}"))?)
+    } else {
+        None
+    };
+    let (notify, _socket_dir) = offered.unzip();
 
     let child = command
         .args(program)
