@@ -217,13 +217,8 @@ impl RuntimeDir {
     /// the mount was alive after all, and leads again, it has a higher term.
     pub(crate) fn is_confirmed(&self, volume: VolumeId, leader: Ballot) -> bool {
         let dir = self.volume_dir(volume);
-        let term = || {
-            inspect::read_to_string(dir.join(format!("{}.fenced", leader.rid)))
-                .ok()?
-                .parse()
-                .ok()
-        };
-        check_trusted(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
+        check_trusted(&dir).is_ok()
+            && confirmed_term(&dir, leader.rid).is_some_and(|term| leader.term.0 <= term)
     }
 
     /// Whether [`confirm`](Self::confirm) was called for any leader less than `time` ago.
@@ -388,6 +383,12 @@ impl MountLock {
             self.remove();
         }
     }
+}
+
+/// The term that [`RuntimeDir::confirm`] has recorded for this mount, in the directory of its volume.
+fn confirmed_term(dir: &Path, rid: Rid) -> Option<u64> {
+    let text = inspect::read_to_string(dir.join(format!("{rid}.fenced"))).ok()?;
+    text.parse().ok()
 }
 
 fn is_client(lock: &Path) -> bool {

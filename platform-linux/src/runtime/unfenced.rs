@@ -38,7 +38,9 @@ impl RuntimeDir {
     }
 
     fn read_note(&self, volume: VolumeId, subject: impl Display) -> Option<String> {
-        check_trusted(&self.volume_dir(volume)).ok()?;
+        if check_trusted(&self.volume_dir(volume)).is_err() {
+            return None;
+        }
         inspect::read_to_string(self.unfenced_note(volume, subject)).ok()
     }
 
