@@ -20,13 +20,13 @@ type Head = Result<Vec<u8>, Box<dyn std::error::Error>>;
 /// Returns the first bytes, or adds a finding.
 pub(super) fn read(options: &Options, disk: &Path, findings: &mut Findings) -> Option<Vec<u8>> {
     let head = with_timeout(disk.to_owned(), clock::std_duration(options.io_timeout), read_now);
-    let report = |why| {
+    if let Err(why) = &head {
         findings.about(Topic::Disk).no_failover(
             format!("{} cannot be read: {why}", disk.display()),
             "Repair the path to this disk. Check `dmesg` for kernel errors",
         );
-    };
-    head.map_err(report).ok()
+    }
+    head.ok()
 }
 
 /// Does some I/O on a disk in a thread, and waits for it for at most `limit`.

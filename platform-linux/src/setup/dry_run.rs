@@ -108,14 +108,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
     }
 
     let nearest = runtime.path().ancestors().find(|directory| directory.exists());
-    let unwritable = || {
-        let directory = nearest?;
-        let error = may_write(directory).err()?;
-        if runtime.path().join("ostrakon").exists() {
-            return None;
-        }
-        Some(format!("{}: {error}", directory.display()))
-    };
+    let unwritable = || why_unwritable(runtime.path(), nearest?);
     if let Some(why) = runtime.distrust().or_else(unwritable) {
         findings.about(Topic::Files).refuse(
             Cause::Host,
@@ -130,6 +123,15 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
         }
         mounted_disks(options, findings);
     }
+}
+
+/// Why this user could not create the lock directory in `runtime`, whose nearest existing ancestor is given.
+fn why_unwritable(runtime: &Path, nearest: &Path) -> Option<String> {
+    let error = may_write(nearest).err()?;
+    if runtime.join("ostrakon").exists() {
+        return None;
+    }
+    Some(format!("{}: {error}", nearest.display()))
 }
 
 /// Checks, without writing, whether this host could register its SCSI reservation key.

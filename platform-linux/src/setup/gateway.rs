@@ -11,7 +11,7 @@ use super::{Cause, Findings, Options, Topic, dry_run};
 use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
-use crate::placement::roster::{AdminClient, ClientAccess, Role, Voter};
+use crate::placement::roster::{AdminClient, ClientAccess, Role, Roster, Voter};
 use crate::problem::Problem;
 
 /// The facts about the gateway that `cli` has collected.
@@ -51,16 +51,26 @@ fn access_gap(
 
     let addr = options.server_addr?;
     let roster = AdminClient::of(&options.device).query().ok()??.roster?;
-    let gap = |is_auth_off: bool| {
-        let mut access = report.access.clone();
-        access.admitted.get_or_insert_default().is_auth_off = is_auth_off;
-        let own = Voter {
-            access: Some(access),
-            ..Voter::new(String::new(), addr, Role::Server)
-        };
-        Some(roster.access_gap(&own)?.problem())
-    };
+
+    // `is_auth_enabled` asks the leader, so call it only if the result depends on it.
+    let gap = |is_auth_off| gap_to_peers(&roster, &report.access, addr, is_auth_off);
     gap(false).or_else(|| gap(true).filter(|_| !is_auth_enabled()))
+}
+
+/// Why a gateway with `access`, on the voter at `addr`, would reject clients that another host admits.
+fn gap_to_peers(
+    roster: &Roster,
+    access: &ClientAccess,
+    addr: SocketAddr,
+    is_auth_off: bool,
+) -> Option<Problem> {
+    let mut access = access.clone();
+    access.admitted.get_or_insert_default().is_auth_off = is_auth_off;
+    let own = Voter {
+        access: Some(access),
+        ..Voter::new(String::new(), addr, Role::Server)
+    };
+    Some(roster.access_gap(&own)?.problem())
 }
 
 fn examine_access(report: &GatewayFiles, gap: Option<Problem>, about: &mut TopicFindings<'_>) {
@@ -102,13 +112,12 @@ impl GatewaySetup {
                         .as_ref()
                         .is_some_and(|volume| volume.view().live_server().is_some());
                     let has_auth = LazyCell::new(|| has_leader && is_auth_enabled(&options.device));
-                    examine_access(
-                        report,
-                        has_leader
-                            .then(|| access_gap(report, options, || *has_auth))
-                            .flatten(),
-                        &mut about,
-                    );
+                    let gap = if has_leader {
+                        access_gap(report, options, || *has_auth)
+                    } else {
+                        None
+                    };
+                    examine_access(report, gap, &mut about);
                     self.clients.examine(|| *has_auth, &mut about);
                 }
                 Err(why) => about.refuse_error(

@@ -82,21 +82,22 @@ impl GatewayClients {
         }
     }
 
-    fn refused_users(&self, connections: &[(Connection, Option<u32>)]) -> BTreeSet<u32> {
-        let is_gateway = |end: SocketAddr| {
-            let listens = |own: &SocketAddr| {
-                own.port() == end.port() && (own.ip() == end.ip() || own.ip().is_unspecified())
-            };
-            is_loopback(&end) && self.restricted.iter().any(listens)
+    /// Whether this end of a connection is on loopback, at one of the restricted addresses.
+    fn is_gateway(&self, end: SocketAddr) -> bool {
+        let listens = |own: &SocketAddr| {
+            own.port() == end.port() && (own.ip() == end.ip() || own.ip().is_unspecified())
         };
+        is_loopback(&end) && self.restricted.iter().any(listens)
+    }
 
+    fn refused_users(&self, connections: &[(Connection, Option<u32>)]) -> BTreeSet<u32> {
         let mut clients = BTreeSet::new();
         // The running gateway's user may differ from that of this command.
         let mut admitted = self.uids.clone();
         for &(connection, owner) in connections {
-            if is_gateway(connection.peer) {
+            if self.is_gateway(connection.peer) {
                 clients.extend(owner);
-            } else if is_gateway(connection.local) {
+            } else if self.is_gateway(connection.local) {
                 admitted.extend(owner);
             }
         }

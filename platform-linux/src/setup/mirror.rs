@@ -279,7 +279,7 @@ pub(super) fn examine_for_check(
     findings: &mut Findings,
 ) {
     if let (Some(replica), Some(addr)) = (&options.replica, options.replica_addr()) {
-        examine_port_and_paths(options, volume, (replica, addr), runs_here, findings);
+        examine_port_and_paths(options, volume, replica, addr, runs_here, findings);
     }
 
     let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
@@ -318,7 +318,8 @@ fn advise_new_witness(options: &Options, roster: &Roster, findings: &mut Finding
 fn examine_port_and_paths(
     options: &Options,
     volume: &Volume,
-    (replica, addr): (&Path, SocketAddr),
+    replica: &Path,
+    addr: SocketAddr,
     runs_here: bool,
     findings: &mut Findings,
 ) {

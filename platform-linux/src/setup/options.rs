@@ -141,8 +141,11 @@ impl Options {
     /// overflow.
     pub(crate) fn replica_addr(&self) -> Option<SocketAddr> {
         let above = |server: SocketAddr| Some(SocketAddr::new(server.ip(), server.port().checked_add(1)?));
-        self.replica.as_ref()?;
-        self.named_replica_addr.or_else(|| above(self.server_addr?))
+        if self.replica.is_some() {
+            self.named_replica_addr.or_else(|| above(self.server_addr?))
+        } else {
+            None
+        }
     }
 
     /// Whether the volume is an image file and not a block device.

@@ -17,7 +17,13 @@ pub(crate) fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Failure> {
 
 /// Like [`hold_port`], but errors name `option`.
 pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Failure> {
-    let explain = |error: std::io::Error| match error.kind() {
+    port::hold(addr)
+        .map_err(|error| explain(option, addr, &error))
+        .map_err(|Failure { cause, why }| cause.because(why.on(option)))
+}
+
+fn explain(option: &str, addr: SocketAddr, error: &std::io::Error) -> Failure {
+    match error.kind() {
         ErrorKind::AddrNotAvailable => Cause::Host.because(format_args!(
             "{option} {addr}: this host has no such address; expected an address of this host that all other \
              hosts can reach"
@@ -34,9 +40,5 @@ pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Fa
              1024",
         )),
         _ => Cause::Host.because(format_args!("{option} {addr}: cannot listen there: {error}")),
-    };
-
-    port::hold(addr)
-        .map_err(explain)
-        .map_err(|Failure { cause, why }| cause.because(why.on(option)))
+    }
 }

@@ -54,26 +54,27 @@ pub(crate) fn live_standalone_leader(volume: &Volume) -> Option<SocketAddr> {
 pub(crate) fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Volume> {
     let paths = (replica.map(|path| vec![path.to_owned()]))
         .or_else(|| RuntimeDir::default_dir().replicas_of(volume.device().path()));
-    let identity_and_seat = |volume: &Volume| {
-        (
-            volume.mirror().map(|found| found.0),
-            volume.replica_label().map(|label| label.seat),
-        )
-    };
-    let (identity, seat) = identity_and_seat(volume);
 
     (paths.iter().flatten())
         .filter_map(|path| witness::open(path, witness::TIMEOUT).ok())
-        .filter(|replica| {
-            let (found, other) = identity_and_seat(replica);
-            found == identity && other != seat
-        })
+        .filter(|replica| is_other_replica(volume, replica))
         .collect()
+}
+
+/// Whether `replica` belongs to the same mirror as `volume`, but is not the replica of the same seat.
+fn is_other_replica(volume: &Volume, replica: &Volume) -> bool {
+    let identity_of = |volume: &Volume| volume.mirror().map(|(identity, _)| identity);
+    let seat_of = |volume: &Volume| volume.replica_label().map(|label| label.seat);
+    identity_of(replica) == identity_of(volume) && seat_of(replica) != seat_of(volume)
 }
 
 /// How to end the split brain that this device shows, if any.
 pub(crate) fn split_brain_advice(volume: &Volume) -> Option<String> {
-    let others = volume.shows_split_brain().then(|| local_replicas(volume, None))?;
+    if !volume.shows_split_brain() {
+        return None;
+    }
+
+    let others = local_replicas(volume, None);
     let local: Vec<LocalReplica<'_>> = others
         .iter()
         .chain([volume])
@@ -88,7 +89,7 @@ pub(crate) fn split_brain_advice(volume: &Volume) -> Option<String> {
 
 /// Which voter to start, or which replica to promote. `None` for an ordinary volume.
 pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Option<String> {
-    let label = volume.mirror()?.1;
+    let (_, label) = volume.mirror()?;
     let others = local_replicas(volume, replica);
     let volumes = || std::iter::once(volume).chain(&others);
     let local: Vec<LocalReplica<'_>> = volumes().filter_map(LocalReplica::of).collect();
@@ -96,23 +97,17 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
 
     if view.shows_split_brain() || local.iter().any(|replica| replica.is_split(&view)) {
         return Some(split_brain::advice(volume.device().path(), &view, &local));
-    } else if let Some(why) = volumes().find_map(Volume::inconsistency) {
+    }
+    if let Some(why) = volumes().find_map(Volume::inconsistency) {
         return Some(printable(format!(
             "Start the voter of the other host. Warning: {why}"
         )));
     }
 
-    let is_current = |replica: &&LocalReplica<'_>| {
-        view.is_current(
-            replica.label.seat.unwrap_or(SeatNumber::One),
-            &replica.label.head,
-            replica.histories.own.as_ref(),
-        )
-    };
-    let own = (local
+    let own = local
         .first()
-        .filter(|replica| is_current(replica) || view.newest().is_none()))
-    .map(|replica| replica.label);
+        .filter(|replica| replica.is_current(&view) || view.newest().is_none())
+        .map(|replica| replica.label);
     let can_confirm = |id: Option<WitnessId>, own: &CopyLabel| {
         id.is_some_and(|id| view.can_confirm(id, own.seat.unwrap_or(SeatNumber::One), &own.head))
     };
@@ -138,34 +133,8 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
              replica to keep. Writes that only the discarded replica has are then lost{}",
             split_brain::choices(volume.device().path(), &view, &local)
         ),
-        (Label::Witness(_), _) => match local[..] {
-            // The pair is not new, although its witness is.
-            [LocalReplica { label, .. }] if label.head.epoch > 0 && shows_no_rank(&view) => {
-                by_replica(&label)
-            }
-            [
-                LocalReplica {
-                    label: CopyLabel { seat: Some(seat), .. },
-                    ..
-                },
-            ] if own.is_none() && view.standing(seat) != Standing::Behind => after_restore(&view, seat),
-            // The witness has the last address of each seat, which is wrong if the disks were swapped.
-            [
-                LocalReplica {
-                    label: CopyLabel { seat: Some(seat), .. },
-                    ..
-                },
-            ] => {
-                let state = if own.is_none() {
-                    ", which is out of date"
-                } else {
-                    ""
-                };
-                format!(
-                    "This host has the replica of seat {seat}{state}. {}",
-                    by_witness(&view)
-                )
-            }
+        (Label::Witness(_), _) => match &local[..] {
+            [replica] => by_witness_and_replica(&view, &replica.label, own.is_some()),
             _ => by_witness(&view),
         },
     })
@@ -201,6 +170,28 @@ fn by_replica(label: &CopyLabel) -> String {
              lost, {PROMOTE}"
         ),
     }
+}
+
+/// The advice on a host that can read the witness and exactly one replica.
+fn by_witness_and_replica(view: &WitnessView, label: &CopyLabel, is_current: bool) -> String {
+    // The pair is not new, although its witness is.
+    if label.head.epoch > 0 && shows_no_rank(view) {
+        return by_replica(label);
+    }
+
+    let Some(seat) = label.seat else {
+        return by_witness(view);
+    };
+    if !is_current && view.standing(seat) != Standing::Behind {
+        return after_restore(view, seat);
+    }
+
+    // The witness has the last address of each seat, which is wrong if the disks were swapped.
+    let state = if is_current { "" } else { ", which is out of date" };
+    format!(
+        "This host has the replica of seat {seat}{state}. {}",
+        by_witness(view)
+    )
 }
 
 /// The witness has last seen this seat's replica up to date, but it has since lost writes.

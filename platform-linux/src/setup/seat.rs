@@ -76,7 +76,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         .as_ref()
         .ok()
         .and_then(|owners| (*owners)?[seat.index() as usize].name_of(holder));
-    match owners.map(|tenants| refusal(options, (seat, holder), tenants?)) {
+    match owners.map(|tenants| refusal(options, seat, holder, tenants?)) {
         Ok(None) if recorded.is_some_and(|recorded| recorded != holder) => about.warn(
             format!(
                 "seat {seat} was claimed without a machine ID, so any machine with the address {} can use it",
@@ -119,7 +119,8 @@ fn seat_command(options: &Options, seat: SeatNumber, holder: SeatHolder) -> Stri
 /// Why a host may not use a seat, and what to do.
 fn refusal(
     options: &Options,
-    (seat, holder): (SeatNumber, SeatHolder),
+    seat: SeatNumber,
+    holder: SeatHolder,
     owners: [SeatOwner; 2],
 ) -> Option<(String, String)> {
     let own = SeatOwner::Host(holder);

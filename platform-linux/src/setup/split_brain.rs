@@ -27,6 +27,12 @@ impl<'a> LocalReplica<'a> {
         })
     }
 
+    /// Whether it may still lead, as far as the witness shows.
+    pub(super) fn is_current(&self, view: &WitnessView) -> bool {
+        let seat = self.label.seat.unwrap_or(SeatNumber::One);
+        view.is_current(seat, &self.label.head, self.histories.own.as_ref())
+    }
+
     /// Whether its voter would report split brain before it reaches its peer.
     pub(super) fn is_split(&self, view: &WitnessView) -> bool {
         match self.label.seat.zip(self.histories.own.as_ref()) {
@@ -61,39 +67,39 @@ fn describe_contents(replica: &Volume) -> String {
 
 /// A line for each replica, with its last revision and the command that keeps it.
 pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>]) -> String {
-    let choice = |seat: SeatNumber| {
-        let here: Option<&LocalReplica<'_>> = local.iter().find(|replica| replica.label.seat == Some(seat));
-        let seen = (view.latest(seat)).or(local.iter().find_map(|replica| replica.histories.rival.as_ref()));
-        let revision = match (here, seen) {
-            (Some(replica), _) => describe_contents(replica.volume),
-            (None, Some(history)) => format!("at revision {}", history.position.revision),
-            (None, None) => "whose last revision is shown by `status` on its host".to_owned(),
-        };
+    let [one, two] = SeatNumber::ALL.map(|seat| choice(witness, view, local, seat));
+    format!("\n  {one}\n  {two}")
+}
 
-        let ip = view
-            .status_record(seat)
-            .map(|status_record| status_record.addr.ip())
-            .filter(|ip| !ip.is_unspecified());
-        let (paths, host) = match (here, ip) {
-            // Otherwise the caller fills in what the operator calls the volume.
-            (Some(replica), _) if local.len() > 1 => (
-                format!(
-                    "{} --copy {} ",
-                    shell_word(witness),
-                    shell_word(replica.volume.device().path())
-                ),
-                "this host".to_owned(),
-            ),
-            (Some(_), _) => (String::new(), "this host".to_owned()),
-            (None, Some(ip)) => (String::new(), format!("the host {ip}")),
-            (None, None) => (String::new(), format!("the host of seat {seat}")),
-        };
-
-        printable(format!(
-            "To keep replica {seat}, {revision}, run on {host}: `ostrakon mirror promote {paths}--accept-loss`"
-        ))
+fn choice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>], seat: SeatNumber) -> String {
+    let here: Option<&LocalReplica<'_>> = local.iter().find(|replica| replica.label.seat == Some(seat));
+    let seen = (view.latest(seat)).or(local.iter().find_map(|replica| replica.histories.rival.as_ref()));
+    let revision = match (here, seen) {
+        (Some(replica), _) => describe_contents(replica.volume),
+        (None, Some(history)) => format!("at revision {}", history.position.revision),
+        (None, None) => "whose last revision is shown by `status` on its host".to_owned(),
     };
 
-    let [one, two] = SeatNumber::ALL.map(choice);
-    format!("\n  {one}\n  {two}")
+    let ip = view
+        .status_record(seat)
+        .map(|status_record| status_record.addr.ip())
+        .filter(|ip| !ip.is_unspecified());
+    let (paths, host) = match (here, ip) {
+        // Otherwise the caller fills in what the operator calls the volume.
+        (Some(replica), _) if local.len() > 1 => (
+            format!(
+                "{} --copy {} ",
+                shell_word(witness),
+                shell_word(replica.volume.device().path())
+            ),
+            "this host".to_owned(),
+        ),
+        (Some(_), _) => (String::new(), "this host".to_owned()),
+        (None, Some(ip)) => (String::new(), format!("the host {ip}")),
+        (None, None) => (String::new(), format!("the host of seat {seat}")),
+    };
+
+    printable(format!(
+        "To keep replica {seat}, {revision}, run on {host}: `ostrakon mirror promote {paths}--accept-loss`"
+    ))
 }

@@ -93,23 +93,30 @@ pub(in crate::setup) fn mountable(
     let Some(found) = signature.types().first() else {
         return;
     };
-    // A helper such as lustre or fuse2fs mounts a known filesystem under its own name.
-    let fits = |kind: &str| {
-        signature.types().contains(&kind)
-            || kind == "auto"
-            || options.root.program(&format!("mount.{kind}")).is_some()
-            || kind.starts_with("fuse")
-    };
     let here = options.filesystems().iter().filter(|each| each.device == node);
     for kind in here
         .filter_map(|each| each.kind.as_deref())
-        .filter(|kind| !fits(kind))
+        .filter(|kind| !can_mount_as(options, signature, kind))
     {
         about.on("filesystem").no_failover(
             format!("--filesystem {node}: the device holds {found}, but the configured type is {kind}"),
             format!("Correct the device, or set the type to {found}"),
         );
     }
+}
+
+/// Whether `mount` may accept the type `kind` for a disk with this signature.
+fn can_mount_as(options: &Options, signature: &Signature, kind: &str) -> bool {
+    // A helper such as lustre or fuse2fs mounts a known filesystem under its own name.
+    signature.types().contains(&kind)
+        || kind == "auto"
+        || options.root.program(&format!("mount.{kind}")).is_some()
+        || kind.starts_with("fuse")
+}
+
+fn has_multipath_setting(root: &Root, key: &str, value: &str) -> bool {
+    let values = root.settings(&["/etc/multipath.conf", "/etc/multipath/conf.d"], key);
+    values.contains(&value.to_owned())
 }
 
 fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
@@ -120,13 +127,8 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
     };
 
-    let is_set = |key, value: &str| {
-        options
-            .root
-            .settings(&["/etc/multipath.conf", "/etc/multipath/conf.d"], key)
-            .contains(&value.to_owned())
-    };
-    let queues = is_set("no_path_retry", "queue") && is_set("queue_without_daemon", "yes");
+    let queues = has_multipath_setting(&options.root, "no_path_retry", "queue")
+        && has_multipath_setting(&options.root, "queue_without_daemon", "yes");
     let rejects_writes = is_fenced_by_errors || paths::fails_without_path(options, Path::new(node));
     if rejects_writes || !queues {
         about.hazard_if(

@@ -170,13 +170,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
         );
     }
 
-    let is_for_hardware = |each: &&FenceAgent| {
-        IPMI_AGENTS
-            .iter()
-            .chain(&HARDWARE_AGENTS)
-            .any(|known| each.name().starts_with(known))
-    };
-    for each in options.agents().iter().filter(is_for_hardware) {
+    for each in options.agents().iter().filter(|each| is_for_hardware(each)) {
         about.warn(
             format!(
                 "{each} controls the power of physical hosts, but {this}, and may migrate to another \
@@ -191,6 +185,11 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     } else {
         format!("{this}, and its fencing method does not rely on its clock")
     });
+}
+
+fn is_for_hardware(agent: &FenceAgent) -> bool {
+    let mut prefixes = IPMI_AGENTS.iter().chain(&HARDWARE_AGENTS);
+    prefixes.any(|prefix| agent.name().starts_with(prefix))
 }
 
 /// Checks that this host cannot be suspended, and then resume as a second leader.

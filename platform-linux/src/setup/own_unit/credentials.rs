@@ -18,18 +18,11 @@ impl Credentials {
     /// # Errors
     /// A setting names a group that this host does not have. systemd then refuses to start the unit.
     pub(super) fn of(properties: &Properties) -> Result<Self, Problem> {
-        let groups = |setting: &'static str| -> Result<Vec<Gid>, Problem> {
-            let find = |name: String| match name.parse::<u32>() {
-                Ok(number) if number != u32::MAX => Ok(Gid::from_raw(number)),
-                _ => find_group(&name).map_err(|why| why.after(format_args!("{setting}={name}: "))),
-            };
-            properties.list(setting).map(find).collect()
-        };
         let capability = |name: String| CapabilitySet::from_name(name.to_uppercase().strip_prefix("CAP_")?);
 
         Ok(Self {
-            group: groups("Group")?.pop().unwrap_or(Gid::ROOT),
-            supplementary_groups: groups("SupplementaryGroups")?,
+            group: groups(properties, "Group")?.pop().unwrap_or(Gid::ROOT),
+            supplementary_groups: groups(properties, "SupplementaryGroups")?,
             capabilities: if properties.is_present("CapabilityBoundingSet") {
                 properties
                     .list("CapabilityBoundingSet")
@@ -66,6 +59,15 @@ impl Credentials {
         thread::set_no_new_privs(true)?;
         thread::set_capabilities(None, sets)
     }
+}
+
+/// The groups that a setting lists by number or name.
+fn groups(properties: &Properties, setting: &'static str) -> Result<Vec<Gid>, Problem> {
+    let find = |name: String| match name.parse::<u32>() {
+        Ok(number) if number != u32::MAX => Ok(Gid::from_raw(number)),
+        _ => find_group(&name).map_err(|why| why.after(format_args!("{setting}={name}: "))),
+    };
+    properties.list(setting).map(find).collect()
 }
 
 #[cfg(test)]

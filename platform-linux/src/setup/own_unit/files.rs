@@ -91,23 +91,7 @@ impl NeededFile {
     /// permission for it. `None` if the path hangs.
     pub(super) fn probe(&self) -> Option<(PathBuf, bool)> {
         let usage = self.usage;
-        let probe = move |path: &Path| {
-            let in_directory = Access::WRITE_OK | Access::EXEC_OK;
-            let (target, access) = match usage {
-                FileUsage::Read => (path, Access::READ_OK),
-                FileUsage::Write if path.exists() => (path, Access::READ_OK | Access::WRITE_OK),
-                FileUsage::Write | FileUsage::Create => (path.parent().unwrap_or(path), in_directory),
-                FileUsage::Scratch => (path, in_directory),
-            };
-            let creator = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
-            let tested = match creator {
-                Some(creator) if usage == FileUsage::Scratch => creator,
-                _ => target,
-            };
-            let is_denied = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
-            (resolve_blocking(target).path, is_denied)
-        };
-
+        let probe = move |path: &Path| probe_blocking(path, usage);
         witness::call(
             &std::path::absolute(&self.path).unwrap_or_default(),
             PROBE_TIMEOUT,
@@ -115,6 +99,26 @@ impl NeededFile {
         )
         .ok()
     }
+}
+
+fn probe_blocking(path: &Path, usage: FileUsage) -> (PathBuf, bool) {
+    let in_directory = Access::WRITE_OK | Access::EXEC_OK;
+    let (target, access) = match usage {
+        FileUsage::Read => (path, Access::READ_OK),
+        FileUsage::Write if path.exists() => (path, Access::READ_OK | Access::WRITE_OK),
+        FileUsage::Write | FileUsage::Create => (path.parent().unwrap_or(path), in_directory),
+        FileUsage::Scratch => (path, in_directory),
+    };
+
+    // A missing scratch directory is created, so its nearest existing ancestor decides.
+    let creator = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
+    let tested = match creator {
+        Some(creator) if usage == FileUsage::Scratch => creator,
+        _ => target,
+    };
+
+    let is_denied = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
+    (resolve_blocking(target).path, is_denied)
 }
 
 pub(super) fn named_by(options: &Options) -> impl Iterator<Item = NeededFile> {
@@ -151,10 +155,12 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
         &runtime.join("ostrakon"),
         FileUsage::Scratch,
     )];
-    needs.extend(variable("TMPDIR").map(|path| {
-        NeededFile::new("TMPDIR", path, FileUsage::Scratch)
-            .optional("snapshots and other operations that need temporary files fail")
-    }));
+    if let Some(path) = variable("TMPDIR") {
+        needs.push(
+            NeededFile::new("TMPDIR", path, FileUsage::Scratch)
+                .optional("snapshots and other operations that need temporary files fail"),
+        );
+    }
     if options.is_voter() {
         needs.push(
             NeededFile::new("the state directory", &state.join("ostrakon"), FileUsage::Scratch)

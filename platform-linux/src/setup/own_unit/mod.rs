@@ -62,7 +62,11 @@ impl OwnUnit {
         configuration: &Path,
         is_installed: bool,
     ) -> Self {
-        let shown = is_installed.then(|| Properties::of_unit(root, &name)).flatten();
+        let shown = if is_installed {
+            Properties::of_unit(root, &name)
+        } else {
+            None
+        };
         Self {
             properties: shown.unwrap_or_else(|| Properties::of_text(packaged)),
             configuration: configuration.to_owned(),
@@ -167,33 +171,14 @@ impl OwnUnit {
             && ["", "root", "0"].contains(&self.properties.value("User"));
         let mut reassigned = self.managed_directories();
         reassigned.retain(|directory| files::gets_new_owner(directory, credentials.group));
-        let find_problems = || {
-            let mut obstacles: Vec<UnitProblem> = needs
-                .iter()
-                .filter_map(|need| self.file_problem(need, &mounts, &reassigned))
-                .collect();
-            let awaits_owner = |need: &NeededFile| {
-                reassigned
-                    .iter()
-                    .any(|directory| need.path.starts_with(directory))
-                    && need.probe().is_some_and(|(_, is_denied)| is_denied)
-            };
-            let may_start = starts_by_hand && !obstacles.iter().any(|obstacle| obstacle.is_fatal);
-            // The unit of a service has no sandbox.
-            if may_start && options.service.is_none() && !needs.iter().any(awaits_owner) {
-                obstacles.extend(dry_run_start(options).err().map(|failure| {
-                    UnitProblem {
-                        message: failure
-                            .why
-                            .after(format_args!("with the capabilities of {name}, ")),
-                        is_fatal: true,
-                    }
-                }));
-            }
-            obstacles
-        };
 
-        let Some(obstacles) = is_root.then(|| credentials.run(find_problems)).flatten() else {
+        let find_problems = || self.find_problems(options, &needs, &mounts, &reassigned, starts_by_hand);
+        let obstacles = if is_root {
+            credentials.run(find_problems)
+        } else {
+            None
+        };
+        let Some(obstacles) = obstacles else {
             return about.warn(
                 unchecked,
                 "This requires running as root, in a unit without User=",
@@ -202,7 +187,47 @@ impl OwnUnit {
         for obstacle in &obstacles {
             obstacle.report(Cause::Host, &mut about);
         }
-        about.otherwise(if self.is_installed {format!("the sandbox of {name} blocks none of the configured paths")} else {format!("{name} has the file permissions that it needs, but reads its configuration only from /etc/ostrakon")});
+        about.otherwise(if self.is_installed {
+            format!("the sandbox of {name} blocks none of the configured paths")
+        } else {
+            format!(
+                "{name} has the file permissions that it needs, but reads its configuration only from \
+                 /etc/ostrakon"
+            )
+        });
+    }
+
+    /// Checks each file, and then the startup. Must run with the unit's credentials.
+    fn find_problems(
+        &self,
+        options: &Options,
+        needs: &[NeededFile],
+        mounts: &Mounts,
+        reassigned: &[PathBuf],
+        starts_by_hand: bool,
+    ) -> Vec<UnitProblem> {
+        let mut problems: Vec<UnitProblem> = needs
+            .iter()
+            .filter_map(|need| self.file_problem(need, mounts, reassigned))
+            .collect();
+
+        // A failed dry run is blamed on the unit's capabilities, so skip it if it must fail anyway.
+        let may_start = starts_by_hand && !problems.iter().any(|problem| problem.is_fatal);
+        // The unit of a service has no sandbox.
+        if may_start
+            && options.service.is_none()
+            && !needs.iter().any(|need| awaits_owner(need, reassigned))
+            && let Err(failure) = dry_run_start(options)
+        {
+            let name = &self.name;
+            problems.push(UnitProblem {
+                message: failure
+                    .why
+                    .after(format_args!("with the capabilities of {name}, ")),
+                is_fatal: true,
+            });
+        }
+        problems
     }
 
     /// Why the unit cannot use a file, with the remedy. Must run with the unit's credentials. Permissions
@@ -213,20 +238,7 @@ impl OwnUnit {
         mounts: &Mounts,
         reassigned: &[PathBuf],
     ) -> Option<UnitProblem> {
-        let problem = |why: Problem, is_fatal: bool| {
-            let loss = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
-            let text = format!(
-                "{} {}: {} {}{loss}",
-                need.option,
-                need.path.display(),
-                self.name,
-                why.text
-            );
-            Some(UnitProblem {
-                message: Problem { text, ..why }.on(need.option),
-                is_fatal: is_fatal && need.loss.is_none(),
-            })
-        };
+        let problem = |why: Problem, is_fatal: bool| Some(self.problem_of(need, why, is_fatal));
 
         let Some((real, is_denied)) = need.probe() else {
             return problem(
@@ -286,6 +298,22 @@ impl OwnUnit {
         problem(self.path_problem(need, &real, mounts)?, self.is_installed)
     }
 
+    /// Adds the file and the unit's name to `why`. The problem of an optional file is never fatal.
+    fn problem_of(&self, need: &NeededFile, why: Problem, is_fatal: bool) -> UnitProblem {
+        let loss = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
+        let text = format!(
+            "{} {}: {} {}{loss}",
+            need.option,
+            need.path.display(),
+            self.name,
+            why.text
+        );
+        UnitProblem {
+            message: Problem { text, ..why }.on(need.option),
+            is_fatal: is_fatal && need.loss.is_none(),
+        }
+    }
+
     /// Why the sandbox hides this path or makes it read-only. `real` is the path without symlinks.
     fn path_problem(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<Problem> {
         if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
@@ -318,6 +346,14 @@ impl OwnUnit {
             _ => None,
         }
     }
+}
+
+/// Whether this file is inaccessible now, but is in a directory that systemd will chown before the start.
+fn awaits_owner(need: &NeededFile, reassigned: &[PathBuf]) -> bool {
+    reassigned
+        .iter()
+        .any(|directory| need.path.starts_with(directory))
+        && need.probe().is_some_and(|(_, is_denied)| is_denied)
 }
 
 /// Repeats the startup checks, because ports, fence agents and disk commands may need a capability that

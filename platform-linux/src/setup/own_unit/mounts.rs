@@ -176,17 +176,16 @@ impl Mounts {
     /// `path` is absolute.
     pub(super) fn visibility(&self, path: &Path) -> Visibility {
         let above = self.mounts.iter().filter(|(mount, _)| path.starts_with(mount));
-        let rank = |(mount, visibility): &&(PathBuf, Visibility)| {
-            (
-                matches!(visibility, Visibility::Inaccessible(_)),
-                mount.components().count(),
-                *visibility,
-            )
-        };
         above
-            .max_by_key(rank)
+            .max_by_key(|(mount, visibility)| precedence(mount, *visibility))
             .map_or(Visibility::Writable, |&(_, visibility)| visibility)
     }
+}
+
+/// Orders the mounts above a path: an inaccessible one wins, then the deepest, then the later variant.
+fn precedence(mount: &Path, visibility: Visibility) -> (bool, usize, Visibility) {
+    let is_inaccessible = matches!(visibility, Visibility::Inaccessible(_));
+    (is_inaccessible, mount.components().count(), visibility)
 }
 
 #[cfg(test)]
