@@ -112,8 +112,13 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
 }
 
 fn from_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
-    link.extension()
-        .filter(|&end| end == "mount" || end == "automount")?;
+    if link
+        .extension()
+        .is_none_or(|end| end != "mount" && end != "automount")
+    {
+        return None;
+    }
+
     let unit = CommandOutput(root.text(link.canonicalize().ok()?.with_extension("mount")));
     Some(BootMount {
         is_automatic: true,

@@ -134,36 +134,39 @@ pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {
     }
 }
 
+/// A comparison skips `if_true` or `if_false` further instructions.
+const fn bpf_instruction(code: u32, if_true: u8, if_false: u8, operand: u32) -> libc::sock_filter {
+    libc::sock_filter {
+        code: code as u16,
+        jt: if_true,
+        jf: if_false,
+        k: operand,
+    }
+}
+
 /// Disables io_uring for this thread and its future descendants, with a seccomp filter. An io_uring write
 /// can outlive its process, and there is no way to see whether one is still waiting for a path to the
 /// disk.
 pub(crate) fn disable_io_uring() -> io::Result<()> {
-    let step = |code, jt, jf, k| libc::sock_filter {
-        code: code as u16,
-        jt,
-        jf,
-        k,
-    };
-
     // The x32 ABI sets this bit in system call numbers.
     const X32: u32 = 0x4000_0000;
     let mut steps = [
         // Load the system call number, the first field of `seccomp_data`.
-        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
-        step(libc::BPF_ALU | libc::BPF_AND | libc::BPF_K, 0, 0, !X32),
-        step(
+        bpf_instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
+        bpf_instruction(libc::BPF_ALU | libc::BPF_AND | libc::BPF_K, 0, 0, !X32),
+        bpf_instruction(
             libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
             0,
             1,
             libc::SYS_io_uring_setup as u32,
         ),
-        step(
+        bpf_instruction(
             libc::BPF_RET | libc::BPF_K,
             0,
             0,
             libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32,
         ),
-        step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
+        bpf_instruction(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
     ];
     let filter = libc::sock_fprog {
         len: steps.len() as u16,

@@ -78,14 +78,15 @@ impl Root {
 
     /// These configuration files, where a directory is preceded by its `*.conf` files.
     pub(crate) fn configuration_files(&self, paths: &[&str]) -> Vec<PathBuf> {
-        let is_read = |file: &PathBuf| file.extension().is_some_and(|end| end == "conf");
-        let files = |path: &&str| {
-            self.entries(path)
-                .into_iter()
-                .filter(is_read)
-                .chain([path.into()])
-        };
-        paths.iter().flat_map(files).collect()
+        paths.iter().flat_map(|path| self.with_conf_files(path)).collect()
+    }
+
+    /// The `*.conf` files in `path`, if it is a directory, and then `path` itself.
+    fn with_conf_files(&self, path: &str) -> Vec<PathBuf> {
+        let mut files = self.entries(path);
+        files.retain(|file| file.extension().is_some_and(|end| end == "conf"));
+        files.push(path.into());
+        files
     }
 
     /// Whether one of these configuration files exists but cannot be read, so that its settings are unknown.

@@ -27,6 +27,10 @@ const LOOPBACK_INTERFACE: u32 = 1;
 const NO_COOKIE: [u8; 8] = [0xff; 8];
 
 /// Offsets in `inet_diag_msg`.
+const LOCAL_PORT_AT: usize = 4;
+const PEER_PORT_AT: usize = 6;
+const LOCAL_IP_AT: usize = 8;
+const PEER_IP_AT: usize = 24;
 const UID_AT: usize = 64;
 const INODE_AT: usize = 68;
 
@@ -85,20 +89,9 @@ impl Connection {
     }
 
     fn parse(message: &[u8]) -> Option<Self> {
-        let is_ipv4 = u16::from(*message.first()?) == AddressFamily::INET.as_raw();
-        let length = if is_ipv4 { 4 } else { 16 };
-        let end = |port: usize, ip: usize| {
-            // A dual-stack socket reports IPv4-mapped IPv6 addresses.
-            let ip = from_octets(message.get(ip..ip + length)?)?.to_canonical();
-            Some(SocketAddr::new(
-                ip,
-                u16::from_be_bytes(*message.get(port..)?.first_chunk()?),
-            ))
-        };
-
         Some(Self {
-            local: end(4, 8)?,
-            peer: end(6, 24)?,
+            local: parse_end(message, LOCAL_PORT_AT, LOCAL_IP_AT)?,
+            peer: parse_end(message, PEER_PORT_AT, PEER_IP_AT)?,
         })
     }
 
@@ -116,21 +109,23 @@ impl Connection {
         )?;
         rustix::net::bind(&socket, &SocketAddr::new(from, 0))?;
 
-        let ports = [self.local.port(), self.peer.port()].map(u16::to_be_bytes);
-        let segment = |sum: u16| {
-            [
-                ports.as_flattened(),
-                &[0; 8],
-                &BARE_ACK,
-                &sum.to_be_bytes(),
-                &[0; 2],
-            ]
-            .concat()
-        };
-        let segment = segment(checksum(from, to, &segment(0)));
-
+        // The checksum covers the segment with a zero in its place.
+        let segment = self.bare_ack(checksum(from, to, &self.bare_ack(0)));
         rustix::net::sendto(&socket, &segment, SendFlags::DONTWAIT, &SocketAddr::new(to, 0))?;
         Ok(())
+    }
+
+    /// A TCP header with this checksum, in which both sequence numbers and the urgent pointer are zero.
+    fn bare_ack(&self, sum: u16) -> Vec<u8> {
+        let ports = [self.local.port(), self.peer.port()].map(u16::to_be_bytes);
+        [
+            ports.as_flattened(),
+            &[0; 8],
+            &BARE_ACK,
+            &sum.to_be_bytes(),
+            &[0; 2],
+        ]
+        .concat()
     }
 }
 
@@ -141,6 +136,16 @@ fn request(family: AddressFamily, socket_id: &[u8]) -> Vec<u8> {
         socket_id,
     ]
     .concat()
+}
+
+fn parse_end(message: &[u8], port_at: usize, ip_at: usize) -> Option<SocketAddr> {
+    let is_ipv4 = u16::from(*message.first()?) == AddressFamily::INET.as_raw();
+    let length = if is_ipv4 { 4 } else { 16 };
+
+    // A dual-stack socket reports IPv4-mapped IPv6 addresses.
+    let ip = from_octets(message.get(ip_at..ip_at + length)?)?.to_canonical();
+    let port = u16::from_be_bytes(*message.get(port_at..)?.first_chunk()?);
+    Some(SocketAddr::new(ip, port))
 }
 
 /// The kernel shows a closed socket as root's, and answers with a listener if the connection is gone.
