@@ -69,7 +69,11 @@ impl Nic {
     /// Whether the link is up and a transmit buffer is free.
     pub fn is_up(&mut self) -> bool {
         self.reclaim_sent();
-        self.link.is_up() && self.tx_in_flight.iter().any(Option::is_none)
+        self.link.is_up() && self.has_free_tx_buffer()
+    }
+
+    fn has_free_tx_buffer(&self) -> bool {
+        self.tx_in_flight.iter().any(Option::is_none)
     }
 
     fn post_rx_buffer(&mut self, index: usize) {
@@ -146,7 +150,9 @@ impl Device for Nic {
         self.reclaim_sent();
 
         // A received frame may need an immediate reply, so receive only if a transmit buffer is free.
-        self.tx_in_flight.iter().position(Option::is_none)?;
+        if !self.has_free_tx_buffer() {
+            return None;
+        }
         let (index, content) = self.next_received()?;
 
         // Copy the frame, because the transmit token borrows the NIC mutably while it is in use.
@@ -161,7 +167,9 @@ impl Device for Nic {
 
     fn transmit(&mut self, _now: Instant) -> Option<TxPermit<'_>> {
         self.reclaim_sent();
-        self.tx_in_flight.iter().position(Option::is_none)?;
+        if !self.has_free_tx_buffer() {
+            return None;
+        }
         Some(TxPermit(self))
     }
 

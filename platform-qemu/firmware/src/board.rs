@@ -123,11 +123,13 @@ pub fn start() -> Devices {
 
 /// The serial port that leads to the other board, if there is one. It is PCI device 1.
 pub fn second_serial_port() -> Option<Uart> {
-    (read::<u32>(PCI_IDS) == PCI_SERIAL).then(|| {
-        write(PCI_REGION, PCI_PORT);
-        write(PCI_COMMAND, PCI_PORTS_ON);
-        Uart(PCI_PORTS + PCI_PORT as usize).start()
-    })
+    if read::<u32>(PCI_IDS) != PCI_SERIAL {
+        return None;
+    }
+
+    write(PCI_REGION, PCI_PORT);
+    write(PCI_COMMAND, PCI_PORTS_ON);
+    Some(Uart(PCI_PORTS + PCI_PORT as usize).start())
 }
 
 /// Reports an error of the kit on the control line, and returns its exit code.

@@ -50,7 +50,11 @@ impl Uart {
 
     /// The next received byte.
     pub(crate) fn receive(self) -> Option<u8> {
-        self.has(RECEIVED).then(|| read(self.0))
+        if self.has(RECEIVED) {
+            Some(read(self.0))
+        } else {
+            None
+        }
     }
 
     /// Busy-waits for the transmitter, and sends a byte.

@@ -79,19 +79,6 @@ impl Job {
         let previous = false;
         let keys = Keys::One(key);
         let watch = |keys, from| Request::Watch(Watch { keys, from, previous });
-        let mut only_if = |field, op| {
-            let relation = Relation::Equal;
-            let request = Request::Txn {
-                compares: &[Compare {
-                    keys,
-                    relation,
-                    field,
-                }],
-                then: &[op],
-                otherwise: &[],
-            };
-            request.encode(buffer)
-        };
 
         match self.step {
             Step::Put(ref value) => Request::of(&[Op::put(key, value)]).encode(buffer),
@@ -104,12 +91,27 @@ impl Job {
                     lease,
                     previous,
                 };
-                only_if(Field::Version(0), put)
+                encode_only_if(keys, Field::Version(0), put, buffer)
             }
             Step::AwaitLock(from) => watch(keys, from).encode(buffer),
-            Step::Unlock => only_if(Field::Lease(lease), Op::Delete { keys, previous }),
+            Step::Unlock => encode_only_if(keys, Field::Lease(lease), Op::Delete { keys, previous }, buffer),
         }
     }
+}
+
+/// Encodes a transaction that runs `op` only if `keys` have this value in `field`.
+fn encode_only_if(keys: Keys<'_>, field: Field<'_>, op: Op<'_>, buffer: &mut [u8]) -> Result<usize, usize> {
+    let relation = Relation::Equal;
+    let request = Request::Txn {
+        compares: &[Compare {
+            keys,
+            relation,
+            field,
+        }],
+        then: &[op],
+        otherwise: &[],
+    };
+    request.encode(buffer)
 }
 
 /// A job on its lane.
