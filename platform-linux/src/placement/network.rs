@@ -98,7 +98,9 @@ struct FloatingLink {
     has_carrier: bool,
     debouncer: LinkDebouncer,
     was_ever_up: bool,
+    /// Since when there has been no carrier.
     down_since: Option<Instant>,
+    /// Since when the debouncer has reported a loss, which flapping causes too.
     lost_since: Option<Instant>,
 }
 

@@ -145,6 +145,7 @@ impl fmt::Debug for SelfCheckFn {
 #[derive(Debug)]
 struct PeriodicCheck {
     scope: CheckScope,
+    /// Returns the leader and the scope with the findings, so that an outdated result can be discarded.
     running: Background<((MountId, CheckScope), Vec<Reason>)>,
     /// When the last check began. `None` if the next one is due at once.
     began: Option<Instant>,
@@ -208,7 +209,9 @@ impl PeriodicCheck {
 #[derive(Debug)]
 pub(super) struct SelfCheck {
     check: SelfCheckFn,
+    /// The leader to which the results of `host` and `fence` apply.
     leader: Option<MountId>,
+    /// Has the scope `Host` on a standby, and `Vote` on any other follower.
     host: PeriodicCheck,
     fence: PeriodicCheck,
     stop: PeriodicCheck,
@@ -328,6 +331,7 @@ impl SelfCheck {
             }
         }
 
+        // The fence check includes the host check, so a change in that makes it due at once.
         let began = self.host.began;
         if self.host.poll(now, leader, &self.check) {
             self.fence.began = None;
@@ -335,6 +339,7 @@ impl SelfCheck {
         if is_standby {
             self.fence.poll(now, leader, &self.check);
         }
+        // A new start time means that the previous check has ended, even if the next one is running already.
         if !self.host.running.is_busy() || self.host.began != began {
             self.idle_at = now;
         }

@@ -73,7 +73,9 @@ pub(crate) struct WriteTimes {
     saved: Option<Duration>,
     state: StateDir,
     saving: Background<()>,
+    /// The request in flight.
     asked: Option<RequestId>,
+    /// A request whose response the next turn reads.
     answered: Option<RequestId>,
     next_at: Instant,
 }
@@ -152,6 +154,7 @@ impl LoopExtension<NodeService> for WriteTimes {
             _ => self.own,
         };
 
+        // A leader reads its own table, and a follower the leader's response.
         let learned = if knows_voters {
             Some(table.longest())
         } else {

@@ -61,42 +61,53 @@ pub(crate) enum Role {
     OnlyVotes,
 }
 
-/// A voter's report about itself.
+/// A voter's report about itself. It travels as JSON, where most fields are omitted while they have their
+/// default. The roster has the last report of each voter.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Voter {
+    /// The host's name, which need not be unique.
     pub(crate) node: String,
+    /// The address of its server, while it leads.
     pub(crate) addr: SocketAddr,
     pub(crate) role: Role,
+
+    // Health, and fitness to take over.
     /// Each failed component, with cause and remedy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) impaired: BTreeMap<Part, String>,
     /// Why this voter could not take over, according to its self-check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<String>,
-    /// Whether that reason also prevents a planned switchover, which needs no fence.
+    /// Whether `unfit` also prevents a planned switchover, which needs no fence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cannot_lead: bool,
-    /// Whether that reason is a filesystem without the service's stamp. A leader reports this one too.
+    /// Whether `unfit` is a filesystem without the service's stamp. A leader reports this one too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_refused_filesystem: bool,
     /// Whether this voter's self-check is still pending.
     #[serde(rename = "examines", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) self_check_pending: bool,
+
+    // The store and its replicas.
     /// Space usage, if this voter serves the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) store: Option<Fill>,
     /// Replication status, in replicated mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<Copies>,
-    /// Only sent. Without it, release 0.9.1 refuses to grow the store, or to move one of format 4 to this voter.
+    /// Whether this voter supports online growth. Always set, and read only by release 0.9.1, which would
+    /// otherwise refuse to grow the store, or to move one of format 4 to this voter.
     #[serde(default)]
     pub(crate) grows: bool,
     /// The response to the growth command with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<(u64, GrowthResponse)>,
+
+    // Configuration, and the risks in it.
     /// The version of ostrakon that this voter runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) release: Option<String>,
+    /// Its values of the settings that should agree on all hosts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) settings: Settings,
     /// If this voter runs an etcd gateway, those of its settings that differ from the defaults.
@@ -105,12 +116,14 @@ pub(crate) struct Voter {
     /// Findings that put data at risk, with their remedies. Not in `impaired`, which blocks a switchover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) risks: Vec<String>,
-    /// Which of them is the same finding as `unfit`.
+    /// The index in `risks` of the finding that is also in `unfit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit_risk: Option<usize>,
     /// The fence timeout with which this voter has started, if it has an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fence_timeout_ms: Option<u64>,
+
+    // Reachability.
     /// Whether this standby accepts probes at `addr`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) listens: bool,
@@ -126,24 +139,30 @@ pub(crate) struct Voter {
     /// Whether this voter can connect to the other voters' client ports. One in doubt is left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) client_ports: BTreeMap<SocketAddr, bool>,
+
+    // The durable application.
     /// The name and version of the durable application that this voter runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) application: Option<String>,
-    /// This voter leads a volume with such an application, and does not serve it.
+    /// Whether this voter leads a volume with a durable application, and does not serve it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_application_down: bool,
-    /// How full that application's state is, while this voter serves it.
+    /// How full the application's state is, while this voter serves it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) application_usage: Option<Fill>,
     /// The name and version of the stored state, if this standby has found that it could serve that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) servable_state: Option<String>,
+
+    // Fencing of clients.
     /// Why the first few quarantined clients are not fenced yet, by their IDs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fence_obstacles: BTreeMap<String, String>,
     /// Whether this voter knows that no fenced client's host is still booting after a start of all voters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_no_boots: bool,
+
+    // The etcd gateway, and details of the faults in `impaired`.
     /// Which clients this voter's etcd gateway admits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<ClientAccess>,
@@ -153,7 +172,10 @@ pub(crate) struct Voter {
     /// Whether the fault of the shared disk in `impaired` is proven, and not merely suspected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_copied_disk: bool,
-    /// Only sent. Without it, release 0.9.1 says that the next two fields are not checked.
+
+    // Leading and stopping.
+    /// Whether this voter reports `write_failure` and `stop_obstacle` when it leads. Always set, and read
+    /// only by release 0.9.1, which would otherwise say that they are not checked.
     #[serde(default)]
     pub(crate) checks_as_leader: bool,
     /// Why the store on this leader fails every write, and the remedy.
@@ -173,11 +195,15 @@ pub(crate) struct Voter {
 /// A message to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Message {
+    /// The sender's own report.
     Voter(Box<Voter>),
+    /// Asks for a switchover to this voter, on a volume without a service.
     HandOver(MountId),
+    /// The next step of an online growth.
     Grow(GrowthCommand),
 }
 
+/// The voters' reports and the operator's pending commands, as the leader publishes them.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Roster {
@@ -185,9 +211,11 @@ pub(crate) struct Roster {
     /// The voter to which the leader is about to hand over.
     pub(crate) target: Option<MountId>,
     pub(crate) voters: BTreeMap<MountId, Voter>,
+    /// The current step of an online growth. The voters respond in their reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<GrowthCommand>,
-    /// Only sent. Without it, release 0.9.1 says that a disconnected voter may be stopping.
+    /// Whether stopping voters stay in `voters`. Always set, and read only by release 0.9.1, which would
+    /// otherwise say that a disconnected voter may be stopping.
     pub(crate) lists_stopping: bool,
 }
 
@@ -264,6 +292,7 @@ impl Voter {
                 .max_by_key(|text| text.len());
             match longest.filter(|text| !text.is_empty()) {
                 Some(text) => *text = shorten(text, text.chars().count() * 3 / 4),
+                // `access` cannot be shortened. Omit it, and start again with the full texts.
                 None if voter.access.is_some() => {
                     return Self {
                         access: None,
@@ -278,6 +307,7 @@ impl Voter {
 }
 
 impl Roster {
+    /// The leader's own report, once it has sent one.
     pub(crate) fn leading(&self) -> Option<&Voter> {
         self.voters.get(&self.leader)
     }

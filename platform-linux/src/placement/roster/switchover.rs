@@ -10,6 +10,7 @@ use ostrakon_core::platform::time::Duration;
 use super::{ARRIVAL_TIME, AdminClient, NoReplyReason, Port};
 use crate::placement::{Blocker, ClusterView, HostView, LeaderReply, Message, MountId, Progress, Subject};
 
+/// How long [`hand_over`] waits for the target to lead and be ready.
 const HAND_OVER_TIME: Duration = Duration::from_secs(30);
 
 /// A target that no other voter reaches tries to hand back until this long after its election.
@@ -21,8 +22,11 @@ const CONNECT_TIME: std::time::Duration = std::time::Duration::from_secs(4);
 /// The times of a completed switchover.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Switchover {
+    /// When it was requested.
     pub(crate) begun: Instant,
+    /// When the target was first seen to lead.
     pub(crate) elected: Instant,
+    /// When its service and store were ready too.
     pub(crate) ready: Instant,
 }
 
@@ -37,6 +41,7 @@ pub(crate) enum UncleanStop {
 pub(crate) enum MoveError {
     /// Nothing was changed.
     Refused(String),
+    /// The switchover may have begun.
     Failed(String),
 }
 
@@ -205,6 +210,7 @@ impl AdminClient<'_> {
         timeout: Duration,
         unclean_stop: UncleanStop,
     ) -> Result<Option<Switchover>, MoveError> {
+        // Check all that can refuse the switchover before the leader is asked for it.
         let reply = self.await_target(name, arrival)?;
         let view: ClusterView<'_> = reply.view();
         let target: HostView<'_> = view.move_target(name).map_err(MoveError::Refused)?;
@@ -236,6 +242,7 @@ impl AdminClient<'_> {
             .run_session(None, timeout, |view| tracker.step(view))
             .map_err(MoveError::Failed)?;
 
+        // A target that no other host reaches hands back, so do not report success before one has.
         if tracker.is_alone
             && matches!(result, Some(Ok(_)))
             && let Some(request) = tracker.request
@@ -243,6 +250,7 @@ impl AdminClient<'_> {
             self.await_follower(request.to, &target_name, timeout.min(HANDBACK_TIME))?;
         }
 
+        // Without a result, the session has timed out or was interrupted.
         result.unwrap_or_else(|| match tracker.request {
             Some(_) => Err(failed(
                 "the switchover did not finish in time, and may still complete",

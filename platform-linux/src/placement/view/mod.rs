@@ -282,6 +282,7 @@ impl<'a> ClusterView<'a> {
         } else {
             "lead"
         };
+        // A standby without a blocker sorts first, and then one whose blocker allows a switchover.
         let severity = |&host: &HostView<'a>| self.host_blocker(host).map(|blocker| blocker.blocks_move());
         let host = match (name, self.standbys().min_by_key(severity)) {
             (Some(name), _) => self.find(name)?,
