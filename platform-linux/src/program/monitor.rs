@@ -46,7 +46,8 @@ const THAW_INTERVAL: Timespec = Timespec {
 pub(super) struct RunMonitor {
     /// Set once the supervisor has exited.
     pub(super) is_over: Arc<AtomicBool>,
-    /// Whether the step-down leaves time to wait for W after a kill. Otherwise this host is fenced anyway.
+    /// Whether the step-down leaves time to wait for `write_time_max` after a kill. Otherwise this host is
+    /// fenced anyway.
     pub(super) may_wait_after_kill: Arc<AtomicBool>,
     pub(super) options: ProgramOptions,
     pub(super) stop_signal: Signal,

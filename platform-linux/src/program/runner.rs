@@ -131,7 +131,7 @@ struct Run {
     stop_by: Option<Instant>,
     /// No process of the program is left.
     is_over: Arc<AtomicBool>,
-    /// The step-down's deadline is at least W after the kill.
+    /// Whether the step-down's deadline is at least `write_time_max` after the kill.
     may_wait_after_kill: Arc<AtomicBool>,
 }
 

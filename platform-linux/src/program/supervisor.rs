@@ -37,11 +37,16 @@ use crate::stderr_log::log_error;
 use crate::sys::{kernel, memory_lock, mounted, processes};
 use crate::{clock, runtime};
 
-/// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
-/// the supervisor has not seen, or a device that it opened is still open.
+/// Exit code of the supervisor: the program ended in time.
 pub(super) const IN_TIME: u8 = 0;
+
+/// Exit code: the program had to be killed.
 pub(super) const KILLED: u8 = 3;
+
+/// Exit code: the program may have mounted something that the supervisor has not seen.
 pub(super) const UNSEEN_MOUNTS: u8 = 4;
+
+/// Exit code: a device that the program opened is still open.
 pub(super) const STILL_OPEN: u8 = 5;
 
 /// Like `KILLED`, but the program's mounts were tracked, and it saw no writable share.
@@ -76,8 +81,11 @@ const IGNORED_SIGNALS: [i32; 6] = [
 pub(super) enum Mode<'a> {
     /// A leader's service, which is confined. Stdin is the socket to the node.
     Service {
+        /// The file that the supervisor locks, so that the node counts as alive until it has exited.
         lock: &'a Path,
+        /// Whether the program may open and mount block devices.
         block_devices: bool,
+        /// Asks the program to end.
         signal: Signal,
     },
     /// The holder of a lock, which runs as if it were started directly. This is the socket to `ostrakon lock`.
@@ -86,11 +94,15 @@ pub(super) enum Mode<'a> {
 
 struct Supervisor {
     command: Vec<OsString>,
+    /// Whether this is [`Mode::Lock`].
     is_for_lock: bool,
+    /// The value of `OSTRAKON_LOCK_TOKEN` for the program of a lock.
     lock_token: u64,
     /// Asks the program to end.
     signal: Signal,
+    /// Brings the node's commands, and takes the reports.
     socket: OwnedFd,
+    /// The received bytes that have not been executed as commands yet.
     lines: Lines,
     /// A self-pipe, which wakes the loop on a signal.
     signals: UnixStream,
@@ -99,12 +111,13 @@ struct Supervisor {
     /// Whether the program may have mounted a device that `mounts` does not know, or a network
     /// filesystem that does not answer.
     has_unseen_mounts: bool,
+    /// When the program is asked to end, and when it is killed, unless the node sends a later deadline.
     deadline: RunDeadline,
     /// The program's first process, which leads its process group. `None` once it was reaped.
     program: Option<Pid>,
     /// Whether the program was asked to end.
     stop_requested: bool,
-    /// When the program is killed, unless `deadline` comes first.
+    /// When the program is killed, unless `deadline` comes first. `Instant(0)` kills it at once.
     stop_at: Instant,
     /// The earlier of `stop_at` and the kill time of `deadline`, shared with the killer thread.
     kill_at: Arc<AtomicU64>,
@@ -210,6 +223,7 @@ impl Supervisor {
             let late = now >= self.kill_at();
 
             if ended || late {
+                // An exit that is seen only after the kill time may be the work of the killer thread.
                 let killed = late && (ended || self.program.is_some());
                 if killed && self.is_for_lock {
                     self.report(&Report::Expired);
@@ -220,6 +234,7 @@ impl Supervisor {
                 // A kill without a prior stop request means that nested namespaces were never scanned.
                 self.has_unseen_mounts |= killed && !self.stop_requested && self.mounts.is_some();
 
+                // Other processes may outlive the first. The exit code names the worst finding.
                 self.kill_all()?;
                 return Ok(if self.mounts.is_some() && !await_closed_devices() {
                     STILL_OPEN
@@ -330,6 +345,7 @@ impl Supervisor {
             Err(errno) => return Err(errno.into()),
         }
 
+        // The third entry is the mount table.
         let has_mounted = fds.get(2).is_some_and(|table| !table.revents().is_empty());
         drop(fds);
         if has_mounted {
@@ -374,6 +390,7 @@ impl Supervisor {
                 self.stop_at = Instant(0);
             }
             SupervisorCommand::Start => {
+                // The start may block, so the killer thread must know the deadline first.
                 self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
                 self.start_program();
             }
@@ -414,6 +431,7 @@ impl Supervisor {
         }
     }
 
+    /// Starts the program of a lock.
     fn spawn_unconfined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
         let mut command = Command::new(program);
         command.env("OSTRAKON_LOCK_TOKEN", self.lock_token.to_string());
@@ -426,6 +444,7 @@ impl Supervisor {
         Ok(child)
     }
 
+    /// Starts a leader's service, without io_uring.
     fn spawn_confined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
         // A steward (the helper that starts a service's parts) reports to the node on our stdin.
         let (mut command, input) = if service::is_steward(&self.command) {

@@ -196,6 +196,7 @@ fn run_in_foreground(
 /// a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let mut stop_requested = false;
+    // An open agent may act outside the namespaces, where a kill would not undo its start.
     let may_escape = service.launch.is_open_agent();
     let start = run_action(service, Action::Start, || {
         stop_requested |= signals.pending().any(|signal| signal == SIGTERM);
