@@ -114,6 +114,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 .flatten()
                 .map(|status_record| status_record.newest)
                 .max();
+            // The witness shows this replica as standalone, with the highest rank that either host has seen.
             let is_only_current = own
                 .and_then(|status_record| status_record.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest)

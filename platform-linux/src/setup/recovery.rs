@@ -1,4 +1,8 @@
 //! What to do about a volume that has no leader, or split brain. `status` and `check` give the same advice.
+//!
+//! A replicated volume has two replicas, one for each *seat* (leader slot), and a *witness* (the tie-breaker
+//! disk). A replica's *standing* is `Alone` (standalone: the only up-to-date one), `Paired` (in sync when it
+//! last served) or `Behind` (out of date). The `by_` functions word the advice from what one device shows.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -95,6 +99,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
     let local: Vec<LocalReplica<'_>> = volumes().filter_map(LocalReplica::of).collect();
     let view = volume.witness_view().unwrap_or_default();
 
+    // Split brain and an inconsistent replica take precedence over whatever the standings suggest.
     if view.shows_split_brain() || local.iter().any(|replica| replica.is_split(&view)) {
         return Some(split_brain::advice(volume.device().path(), &view, &local));
     }
@@ -104,6 +109,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
         )));
     }
 
+    // The label of this host's replica, unless the witness shows that it is out of date.
     let own = local
         .first()
         .filter(|replica| replica.is_current(&view) || view.newest().is_none())
@@ -112,6 +118,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
         id.is_some_and(|id| view.can_confirm(id, own.seat.unwrap_or(SeatNumber::One), &own.head))
     };
 
+    // `label` is that of the named device, which is a replica if it was opened in place of its witness.
     Some(match (label, own) {
         (Label::Copy(label), _) => match volume.unreadable_witness() {
             Some(path) => printable(format!(
@@ -147,6 +154,7 @@ pub fn simulated_advice(witness: &Path, replica: &Path) -> Option<String> {
     leaderless_advice(&witness::open(witness, witness::TIMEOUT).ok()?, Some(replica))
 }
 
+/// The advice that follows from a replica's own label, when no witness can add to it.
 fn by_replica(label: &CopyLabel) -> String {
     match label.head.standing {
         Standing::Alone if label.is_confirmed => START_STANDALONE.to_owned(),
@@ -216,6 +224,7 @@ fn are_both_out_of_date(view: &WitnessView) -> bool {
     })
 }
 
+/// The first seat whose replica has this standing, and the last address of its host.
 fn seat_with(wanted: Standing, view: &WitnessView) -> Option<(SeatNumber, IpAddr)> {
     let seat = SeatNumber::ALL
         .into_iter()
@@ -223,11 +232,13 @@ fn seat_with(wanted: Standing, view: &WitnessView) -> Option<(SeatNumber, IpAddr
     Some((seat, view.status_record(seat)?.addr.ip()))
 }
 
+/// Whether no host has recorded a pairing or a promotion on this witness, as on a new one.
 fn shows_no_rank(view: &WitnessView) -> bool {
     let mut status_records = view.status_records.iter().flatten();
     status_records.all(|status_record| status_record.newest == Default::default())
 }
 
+/// The advice that follows from the witness alone.
 fn by_witness(view: &WitnessView) -> String {
     if let Some((seat, ip)) = seat_with(Standing::Alone, view) {
         // A promotion on a new witness leaves no address.

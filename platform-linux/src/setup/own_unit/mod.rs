@@ -25,10 +25,12 @@ use crate::sys::root::Root;
 /// With these settings the unit has another user or another root directory, which `check` cannot imitate.
 const UNPREDICTABLE: [&str; 4] = ["DynamicUser", "PrivateUsers", "RootDirectory", "RootImage"];
 
+/// The systemd unit that will run ostrakon with the configuration that is being checked.
 pub(crate) struct OwnUnit {
     pub(crate) name: String,
     /// The absolute path of `NAME.toml` or `NAME.conf`.
     pub(crate) configuration: PathBuf,
+    /// What the caller has found before [`examine`](Self::examine), which reports it.
     pub(crate) problems: Vec<UnitProblem>,
     /// Whether the configuration is in /etc/ostrakon. Otherwise it is a draft, or is meant to be run by hand.
     is_installed: bool,
@@ -110,6 +112,8 @@ impl OwnUnit {
             .collect()
     }
 
+    /// Checks that the unit can start, and can use each file.
+    ///
     /// `needs` has the files that `options` does not name. `variables` are the unit's environment.
     pub(crate) fn examine(
         &self,
@@ -119,6 +123,7 @@ impl OwnUnit {
         findings: &mut Findings,
     ) {
         let name = &self.name;
+        // Ask before this function adds refusals of its own, which concern only the unit.
         let starts_by_hand = findings.accept().is_ok();
         let mut about = findings.about(Topic::Unit);
         for obstacle in &self.problems {
@@ -167,8 +172,10 @@ impl OwnUnit {
             needs.extend(files::created_by(options, variables));
         }
 
+        // The check keeps this process's user, and changes only the groups and capabilities of a thread.
         let is_root = rustix::process::geteuid().is_root()
             && ["", "root", "0"].contains(&self.properties.value("User"));
+        // systemd will chown these directories before the start, so their permissions now mean nothing.
         let mut reassigned = self.managed_directories();
         reassigned.retain(|directory| files::gets_new_owner(directory, credentials.group));
 
@@ -295,6 +302,7 @@ impl OwnUnit {
             );
         }
 
+        // A draft is not run by the unit yet, so the sandbox only earns it a warning.
         problem(self.path_problem(need, &real, mounts)?, self.is_installed)
     }
 
