@@ -449,6 +449,7 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
 
     // SAFETY: brk(0) changes nothing, and returns the current break.
     let heap_end = unsafe { libc::syscall(libc::SYS_brk, 0_usize) } as usize as u64;
+    // The field numbers are those of proc_pid_stat(5). Only `arguments` changes: it ends where it starts.
     let layout = MemoryLayout {
         code: [field(26), field(27)],
         data: [field(45), field(46)],
