@@ -45,7 +45,7 @@ impl Node {
 
     /// Moves the last entry to a node of its own.
     fn split_off_last(&mut self) -> Self {
-        let lengths = Vec::from_iter(self.lengths.pop());
+        let lengths: Vec<_> = self.lengths.pop().into_iter().collect();
         let last_bytes: usize = lengths.iter().map(|(key, value)| key + value).sum();
         let bytes = self.bytes.split_off(self.bytes.len() - last_bytes);
         Self { bytes, lengths }

@@ -225,7 +225,7 @@ fn handle_signals(
     connection: Arc<Connection>,
     intercept: impl Fn(i32) -> bool + Send + 'static,
 ) -> io::Result<()> {
-    let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT])?;
+    let signals = Signals::new([SIGTERM, SIGINT, SIGQUIT])?;
     if !node::ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
     }

@@ -55,7 +55,7 @@ pub(super) fn verify_under_load(rng: &mut Rng, leader: &mut Leader, image: &Imag
         let is_replaced = || !leaves(source).iter().any(|&link| Some(link) == victim);
         assert!(
             reported == victim.map(block_of).into_iter().collect::<Vec<_>>()
-                || reported.is_empty() && is_replaced(),
+                || (reported.is_empty() && is_replaced()),
             "{flaws:?}"
         );
         is_overtaken
