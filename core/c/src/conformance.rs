@@ -93,6 +93,7 @@ pub unsafe extern "C" fn ostrakon_test_disk(
     // SAFETY: not null, aligned, and valid as the caller promises.
     let test = unsafe { *test };
     // SAFETY: the caller guarantees the pointers.
+    // The outer error is a mistake of the caller. The inner one is a fault of the disk.
     let (error, violation) = match unsafe { run(&test) } {
         Ok(Ok(())) => return ostrakon_error::None,
         Ok(Err(violation)) => violation_to_c(violation),
@@ -145,6 +146,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
                 buffer.as_mut_ptr(),
             )
         };
+        // The callback returns DONE for every kind of request, but core expects a read to carry its data.
         let outcome = match (disk_outcome(outcome)?, read) {
             (DiskOutcome::Done, Some(bytes)) => DiskOutcome::Read(&buffer[..bytes]),
             (outcome, _) => outcome,

@@ -51,6 +51,8 @@ pub(crate) unsafe fn write_out<T>(to: *mut T, value: T) -> Outcome {
 pub(crate) unsafe fn read_callbacks<T: Copy>(functions: *const T, needed: &[usize]) -> Outcome<T> {
     check_pointer(functions)?;
 
+    // A Rust function pointer is never null, so even copying a `T` with a null callback would be
+    // undefined behaviour. The required fields are therefore read as integers first.
     // SAFETY: not null, aligned, and as large as the caller promises. A function pointer has the
     // size of a `usize`.
     let function = |at: &usize| unsafe { functions.byte_add(*at).cast::<usize>().read() };
@@ -267,6 +269,7 @@ impl ostrakon_config {
             transfer_blocks: self.transfer_blocks,
             silence_max: nonzero_duration(self.silence_max_us)?,
             recovery_time: nonzero_duration(self.recovery_time_us)?,
+            // In C, 0 means that the option is not set, so the error for 0 becomes `None`.
             unmount_time_max: nonzero_duration(self.unmount_time_max_us).ok(),
             step_down_time: Duration(self.step_down_time_us),
             checksum,
@@ -278,6 +281,7 @@ impl ostrakon_config {
 
     fn read_voter(&self, server_addr: SocketAddr) -> Outcome<VoterConfig> {
         let can_fence = read_bool(self.can_fence)?;
+        // A voter that can neither fence a former leader nor wait for its lease could never replace it.
         if !can_fence && self.lease_us == 0 {
             return Err(ostrakon_error::ConfigFence);
         }

@@ -24,6 +24,8 @@ pub const OSTRAKON_DURABLE_CLIENT_BYTES: usize = 46;
 /// The part for each entry and each client in `OSTRAKON_DURABLE_FENCED_BYTES`.
 pub const OSTRAKON_DURABLE_ENTRY_BYTES: usize = 49;
 
+// The header's size macros repeat `Spec::memory_bytes`. These checks compare the two for a sample: 8 clients,
+// 3 fenced clients, a state of 100 bytes and messages of 10 bytes.
 const _: () = {
     let plain = Spec::new("any", 0, 0, 0);
     let more = plain.with_fenced_clients(3).memory_bytes(8) - plain.memory_bytes(8);
@@ -188,6 +190,7 @@ pub(crate) struct Callbacks(ostrakon_application, ostrakon_application_options);
 fn lend<R>(buffer: &mut Buffer<'_>, callback: impl FnOnce(&mut ostrakon_buffer) -> R) -> R {
     let length = buffer.len();
     let capacity = buffer.capacity();
+    // Growing zeroes the added bytes, as `ostrakon_buffer` promises. It cannot fail within the capacity.
     let _ = buffer.resize(capacity);
     let mut lent = ostrakon_buffer {
         bytes: buffer.as_mut_ptr(),
@@ -328,6 +331,8 @@ pub unsafe extern "C" fn ostrakon_durable_attach_with_options(
                 return Err(ostrakon_error::UnknownValue);
             }
 
+            // A mount has one caller: this client or the store's. A view of the superblock shows that
+            // the mount has already run, so it is too late to attach.
             let has_caller =
                 mount.service().durable.is_some() || mount.service().caller.application.user.is_some();
             if has_caller || mount.super_view().is_some() {
@@ -464,6 +469,7 @@ pub unsafe extern "C" fn ostrakon_durable_register(
         with_client(mount, |client| {
             check_pointer(identity)?;
             let identity = &*identity;
+            // Only the IP address is used, but `read` refuses port 0, so supply any other.
             let address = ostrakon_address {
                 port: 1,
                 ..identity.address

@@ -499,6 +499,7 @@ impl From<&Fault> for ostrakon_event {
             Fault::WriteProtected => with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_WRITE_PROTECTED, 0),
             Fault::DiskSwapped => with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_DISK_SWAPPED, 0),
             &Fault::Repaired(part) => {
+                // `ChipPart` counts from 0, but in an event 0 marks an unused field, so C counts from 1.
                 with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_REPAIRED, part as u32 + 1)
             }
             &Fault::BlockProtection { status } => {

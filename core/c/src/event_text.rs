@@ -138,6 +138,7 @@ pub unsafe extern "C" fn ostrakon_event_describe(
     kind_text: *mut *const c_char,
     detail_text: *mut *const c_char,
 ) {
+    // An invalid pointer becomes the kind `u32::MAX`, which no table has, so its text is "unknown".
     // SAFETY: the caller guarantees the pointer. The enums are read as integers, because C may have
     // stored any value.
     let (kind, detail, count): (u32, u32, u32) = check_pointer(event).map_or((u32::MAX, 0, 0), |()| unsafe {
@@ -161,6 +162,8 @@ pub unsafe extern "C" fn ostrakon_event_describe(
 
     // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
     unsafe {
+        // Write the general texts first, and then replace the detail if `count` selects a better one.
+        // A `count` of 0 wraps to an index beyond every table.
         ostrakon_event_text(kind, detail, kind_text, detail_text);
         if let Some(text) = by_count.get((count as usize).wrapping_sub(1)).copied().or(empty) {
             let _ = write_out(detail_text, text.as_ptr());

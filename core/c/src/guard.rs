@@ -63,6 +63,7 @@ fn checked_cast<T: Opaque>(memory: *mut T) -> Outcome<*mut Guarded<T>> {
 /// # Safety
 /// `guarded` is aligned and valid for reading its first eight bytes, whatever they are.
 unsafe fn kind<T: Opaque>(guarded: *mut Guarded<T>) -> u64 {
+    // `start` stores `magic ^ KIND`, so a second XOR with the magic leaves only the kind.
     // A volatile read, because C may pass uninitialized memory.
     // SAFETY: `magic` is the first field, readable as the caller promises.
     unsafe { ptr::read_volatile(guarded.cast::<u64>()) ^ magic(guarded) }
@@ -108,6 +109,7 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     // SAFETY: aligned, and large enough for a `Guarded<T>`. The magic is written last, so only a complete
     // body is accepted.
     unsafe {
+        // A live object of any kind occupies this memory, and must be released first.
         if kind(guarded) <= KIND_MAX {
             return Err(ostrakon_error::AlreadyStarted.into());
         }

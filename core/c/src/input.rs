@@ -37,6 +37,7 @@ pub(crate) unsafe fn disk_completion<'a>(
     length: usize,
 ) -> Outcome<DiskOutcome<'a>> {
     match disk_outcome(outcome)? {
+        // C has one DONE for all requests. Only a read comes with bytes, which is how it is recognized.
         // SAFETY: the caller guarantees the bytes.
         DiskOutcome::Done if !bytes.is_null() => unsafe { read_bytes(bytes, length) }.map(DiskOutcome::Read),
         outcome => Ok(outcome),

@@ -153,6 +153,7 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
     let clients_count = clients as usize;
     let build = |body: *mut MountBody| {
         let (now, config, seed, service) = make()?;
+        // Only a leader uses client slots, so a voter needs some, and a plain client must have none.
         if config.voter.is_some() != (clients > 0) {
             return Err(ostrakon_error::ConfigClients.into());
         }

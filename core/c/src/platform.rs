@@ -83,6 +83,7 @@ const REQUIRED: [usize; 8] = [
     offset_of!(ostrakon_platform, disk),
 ];
 
+// This fails if a callback is added but not listed above. The 4 counts `context` and the optional three.
 const _: () = assert!(
     offset_of!(ostrakon_platform, is_fence_immediate) == (REQUIRED.len() + 4) * size_of::<usize>(),
     "every function is needed, but `wait`, `guard` and `entrust`"
@@ -116,6 +117,7 @@ impl ostrakon_platform {
                     return Err(ostrakon_error::PlatformFunction);
                 }
 
+                // The turn borrows the whole mount, so copy what `has_room` needs from its service first.
                 #[cfg(feature = "store")]
                 let user = body.mount.service().caller.application.user;
                 #[cfg(feature = "durable")]
@@ -265,6 +267,7 @@ unsafe fn run_mount(
     let platform = unsafe { read_callbacks(platform, &REQUIRED) }?;
     let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
     // SAFETY: the caller guarantees the pointers.
+    // Validate the handle now, so that the `wait` callback never receives an invalid one.
     unsafe { enter_body(mount, |_| ()) }?;
 
     // The first turn is due at once.
@@ -314,6 +317,7 @@ unsafe fn turn_mount(
     let mut deadline = 0;
     // SAFETY: the caller guarantees the pointers.
     unsafe {
+        // This first write checks the pointer, before the turn has any effect.
         write_out(deadline_us, deadline)?;
         let ended = read_callbacks(platform, &REQUIRED)?.turn(mount, &mut deadline)?;
         write_out(deadline_us, deadline)?;

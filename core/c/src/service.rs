@@ -152,6 +152,7 @@ impl Service for ServiceCallbacks {
     }
 
     fn tolerates_late_writes(&self) -> bool {
+        // Without a service, there is nothing that a fenced leader's late write could disturb.
         self.0
             .as_ref()
             .is_none_or(|service| service.tolerates_late_writes)
@@ -181,6 +182,7 @@ pub unsafe extern "C" fn ostrakon_tolerate_late_writes(mount: *mut ostrakon_moun
             }
 
             let service = mount.service();
+            // With the store, `MountService` wraps the C service, so unwrap one more level.
             #[cfg(feature = "store")]
             let service = &mut service.service;
             if let Some(callbacks) = &mut service.0 {

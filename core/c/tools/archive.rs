@@ -100,6 +100,7 @@ fn build(options: &Options) -> Outcome {
     let settings = work.join("firmware.toml");
     write_if_changed(&settings, CARGO_SETTINGS.as_bytes())?;
     run(Command::new(env_or("CARGO", "cargo"))
+        // Without this variable, the crate's build script warns that the library exports Rust's routines.
         .env("OSTRAKON_ARCHIVE", "1")
         .args(["rustc", "--locked", "--package", "ostrakon-c", "--lib"])
         .args(["--crate-type", "staticlib", "--profile", "firmware"])
@@ -137,6 +138,7 @@ fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outc
     }
     // After LTO, one member has the whole interface. `--unique` keeps the sections apart, so that
     // `--gc-sections` can still drop each function.
+    // `-r` links partially. `-u` pulls that member out of the archive, by naming one of its symbols.
     link.args(["-r", "--unique", "-u", "ostrakon_error_text", "-o"]);
     run(link.arg(&object).arg(archive)).map_err(|error| error + ". Set OSTRAKON_LD to the target's ld")?;
 
@@ -156,6 +158,7 @@ fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outc
 /// Builds a one-member `ar` archive, because rustup ships no `ar`. objcopy fills in the empty index.
 fn archive_of(object: &[u8]) -> Vec<u8> {
     let mut archive = b"!<arch>\n".to_vec();
+    // The member "/" is the symbol index, and its four zero bytes are a symbol count of 0.
     for (name, bytes) in [("/", &[0; 4][..]), ("ostrakon.o/", object)] {
         let date = 0;
         let user = 0;
@@ -164,6 +167,7 @@ fn archive_of(object: &[u8]) -> Vec<u8> {
         let size = bytes.len();
         archive.extend(format!("{name:<16}{date:<12}{user:<6}{group:<6}{mode:<8}{size:<10}`\n").bytes());
         archive.extend(bytes);
+        // The format aligns each member to two bytes.
         archive.resize(archive.len().next_multiple_of(2), b'\n');
     }
     archive

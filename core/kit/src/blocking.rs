@@ -2,6 +2,9 @@
 //!
 //! Core must not block, so `submit` only records a request. `complete` executes it between two iterations
 //! of the event loop.
+//!
+//! A *probe* is a read by which `SwapGuard` confirms that a removable disk still holds the mounted volume.
+//! It reads an *anchor*, which is one of a few blocks that every volume has.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
@@ -212,9 +215,12 @@ impl<D: Driver> BlockingDisk<'_, D> {
                 return Err(DiskError::Failed);
             }
             probes += 1;
-            // A probe without time would fail unread, and skip an anchor that works.
+            // Stop at the deadline. The probe would fail without reading, and the guard would then move on
+            // from an anchor that may be intact.
             probe.time_left(clock)?;
 
+            // The probe overwrites the start of the write's data, so save that on the stack or in the
+            // buffer's unused part. The guard records the result, which decides whether the loop ends.
             if probe.bytes() == SECTOR_BYTES {
                 self.probe_with_stack::<SECTOR_BYTES>(clock, &probe);
             } else if cfg!(feature = "voter") {
@@ -305,6 +311,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         let error = length.err();
         let now = clock.now();
         self.failures.record(&|| now, error);
+        // `end_attempt` returns `true` if the request stays pending for another attempt.
         if let Some(request) = &mut self.pending
             && !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete)
         {

@@ -35,6 +35,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         let log_limit = self.disk.log_entries_max(&config)?;
         self.begin_elector_run(&config)?;
 
+        // Word 0 of the entropy has become the rid. An elector's seed needs only one more word.
         let seed = u64::from_le_bytes(random[1]);
         let elector = Elector::new_in(place, self.clock.now(), config, seed);
         if let Some(entries) = log_limit {
@@ -114,6 +115,8 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     fn report_leader(&mut self, elector: &Elector) {
         if let Some(leader) = elector.sees_alive() {
             self.note_leader(leader.rid);
+            // A live leader with this board's fence parameter is a *twin*: a misconfigured peer that
+            // must not be taken for an earlier run of this board, which would need no fence.
             if elector.follows_namesake() {
                 self.note_twin();
             }
@@ -123,6 +126,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
 
     /// Delivers disk completions, the peer signal and board commands. Called after each sleep.
     fn deliver_elector_input(&mut self, elector: &mut Elector) {
+        // It counts as a power-on until this boot has seen a leader. The last leader then goes first.
         elector.use_board_timing(self.last_seen_leader.is_none());
         let clock = &self.clock;
         self.disk
@@ -143,6 +147,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 }
                 Some(Order::Unmount) => elector.unmount(now),
                 Some(Order::Force) => elector.force(),
+                // Reachability concerns the network, and an elector has none.
                 Some(Order::Reachable(_)) => {}
                 None => break,
             }

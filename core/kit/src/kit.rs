@@ -56,7 +56,7 @@ pub struct Kit<C, D, B, N = ()> {
     leading_ballot: Option<Ballot>,
     /// The most recent other leader seen alive. `fence_victim` uses it to detect duplicate parameters.
     pub(crate) last_seen_leader: Option<Rid>,
-    /// That leader has this board's fence parameter or slot.
+    /// That leader is a *twin*: a misconfigured peer with this board's fence parameter or slot.
     has_twin: bool,
     /// The disk knows this run's volume.
     pub(crate) is_volume_bound: bool,
@@ -224,6 +224,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         if self.leading_ballot.is_some() {
             return Err(Error::StillLeads);
         }
+        // The span is the longest gap between two readings that the clock can measure.
         match self.clock.span() {
             Duration::ZERO => return Err(Error::ClockLost),
             span if span < reading_gap_max => return Err(Error::ClockWrapsTooSoon),
@@ -239,7 +240,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         Ok(())
     }
 
-    /// Makes the disk refuse writes to any other medium, for the rest of this run (V9).
+    /// Makes the disk refuse writes to any other medium, such as a swapped card, for the rest of this run
+    /// (rule V9 in docs/internals/maintenance.md).
     pub(crate) fn bind_volume(&mut self, volume: ostrakon_core::VolumeId) {
         self.is_volume_bound = true;
         self.disk.bind_volume(volume);
@@ -301,6 +303,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         if let Leadership::Lead { ballot, .. } | Leadership::StepDown { ballot, .. } = leadership
             && self.clock.has_failed()
         {
+            // A failed clock cannot time a lease or a grace period, so the step-down is due at once.
             let by = now;
             let until = now;
             leadership = Leadership::StepDown { ballot, by, until };

@@ -204,7 +204,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     ) -> Option<Result<Unmounted, Error>> {
         let how = mount.turn(&mut KitPlatform { kit: self });
         let outcome = match self.outcome(how) {
-            // A new mount would hide the fault, although its session keys repeat too.
+            // The random source has repeated itself. Fail, because a caller would otherwise just start a new
+            // mount, whose session keys may repeat too.
             _ if self.has_reused_rid => Err(Error::Entropy),
             Some(outcome) => outcome,
             None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
@@ -246,7 +247,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// Delivers disk completions, the peer signal, board commands and network input after each sleep.
     #[inline(never)]
     fn deliver_mount_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        // Set here, because the caller of `prepare_mount` constructs its own mount.
+        // It counts as a power-on until this boot has seen a leader. The last leader then goes first.
+        // This is set here, because the caller of `prepare_mount` constructs its own mount.
         mount.use_board_timing(self.last_seen_leader.is_none());
         if self.network.is_point_to_point() {
             mount.set_useful_alone(true);
@@ -298,6 +300,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
                         mount.set_reachable(now, health.is_reachable(has_grace));
 
+                        // A *twin* is a misconfigured peer that has this board's identity.
                         if let Some((leader, _)) = mount.connected_to()
                             && mount.follows_twin()
                         {

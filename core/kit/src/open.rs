@@ -115,7 +115,8 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
             return Err(Error::FenceParam);
         }
 
-        // The opener erases its whole plan, which would take hours on a large card.
+        // Plan only the smallest volume. The opener erases all that it plans, which would take hours for the
+        // whole of a large card.
         Ok(self
             .new_opener(slot, ELECTOR_VOLUME_BLOCKS, adjust)?
             .erasing(peer))
@@ -133,6 +134,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         adjust(&mut config);
         self.begin_elector_run(&config)?;
 
+        // A volume for electors has 0 clients.
         let plan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
         let mut id = VolumeId([0; _]);
         let mut key = VolumeKey([0; _]);

@@ -118,6 +118,7 @@ impl PendingRequest {
     pub(crate) fn read_of(first: ostrakon_core::BlockNo, deadline: Instant) -> Self {
         let id = IoId(0);
         let count: u32 = 1;
+        // Starting at `deadline` with a limit of zero gives that deadline.
         let limit = Duration::ZERO;
         Self::new(
             deadline,
@@ -140,7 +141,8 @@ impl PendingRequest {
         self.sectors as usize * SECTOR_BYTES
     }
 
-    /// The transfer of the current attempt: the request itself, or a control read.
+    /// The transfer of the current attempt: the request itself, or a *control read*. That reads another
+    /// block, to tell a bad block from a failing disk.
     pub(crate) fn attempt(mut self) -> Self {
         if let Some(control) = self.diagnosis.control() {
             self.first_block = control.0;
@@ -169,6 +171,8 @@ impl PendingRequest {
             DiskOp::Read => Effect::Harmless,
             _ => Effect::Unknown,
         };
+        // A failed read is retried or diagnosed, but a failed write is final. The result of a control read
+        // goes to the diagnosis, and not to core.
         let is_undecided = match error {
             Some(DiskError::Failed) => effect == Effect::Harmless,
             // The driver may still own the buffer.
@@ -285,6 +289,8 @@ impl FailureTracker {
     pub(crate) fn record(&mut self, clock: &impl Clock, error: Option<DiskError>) {
         // A medium error shows that the disk is still attached, so it counts as a success here.
         let has_failed = error.is_some_and(|error| error != DiskError::Medium);
+        // After a success, `NEVER` plus the grace period is still `NEVER`, which disarms `lost_at`. Only
+        // the first failure in a row arms it.
         let now = if has_failed { clock.now() } else { Instant::NEVER };
 
         self.is_lost = has_failed && now >= self.lost_at;

@@ -112,9 +112,11 @@ unsafe fn start_elector(
         let given = ostrakon_config::borrow(config)?;
         guard::start(memory.cast::<ostrakon_elector>(), bytes, 0, |body| -> Outcome {
             let config = given.read_elector()?;
+            // An elector takes a 64-bit seed. XOR folds the longer seed of C, so that every byte counts.
             let words = given.seed.as_chunks().0.iter();
             let seed = words.fold(0, |seed, word| seed ^ u64::from_le_bytes(*word));
             (&raw mut (*body).transfer_bytes).write(config.transfer_blocks as usize * OSTRAKON_BLOCK_BYTES);
+            // Construct the elector in place, because a temporary would put about 11 KiB on the stack.
             let place = &mut *(&raw mut (*body).elector).cast();
             Elector::new_in(place, Instant(now_us), config, seed);
             Ok(())

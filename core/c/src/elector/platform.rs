@@ -58,6 +58,7 @@ const REQUIRED: [usize; 6] = [
     offset_of!(ostrakon_elector_platform, disk),
 ];
 
+// This fails if a callback is added but not listed above. The 3 counts `context`, `wait` and `guard`.
 const _: () = assert!(
     offset_of!(ostrakon_elector_platform, is_fence_immediate) == (REQUIRED.len() + 3) * size_of::<usize>(),
     "every function is needed, but `wait` and `guard`"
@@ -132,6 +133,7 @@ impl ElectorPlatform for ElectorAdapter<'_> {
     }
 
     fn has_power_fence(&self) -> bool {
+        // Any value but 1 gets the cautious answer: a new leader waits out an earlier candidate's fence.
         self.platform.is_fence_immediate != 1
     }
 
@@ -213,9 +215,11 @@ unsafe fn turn_elector(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         let mut deadline = 0;
+        // This first write checks the pointer, before the turn has any effect.
         write_out(deadline_us, deadline)?;
         let ended = read_callbacks(platform, &REQUIRED)?.turn(elector, &mut deadline)?;
         write_out(deadline_us, deadline)?;
+        // NOTHING tells the caller that the elector has ended, and needs no more turns.
         ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
     }
 }

@@ -167,6 +167,8 @@ impl ostrakon_board {
         let clock = unsafe { self.clock() }?;
 
         let blocks = self.disk_buffer_bytes / OSTRAKON_BLOCK_BYTES;
+        // The minimum of one block makes `buffer` refuse a smaller buffer. Core never transfers more than
+        // the maximum, so any excess stays unused.
         let used =
             blocks.clamp(1, ostrakon_core::bounds::TRANSFER_BLOCKS_MAX as usize) * OSTRAKON_BLOCK_BYTES;
         // SAFETY: the caller guarantees the buffer.
@@ -310,6 +312,7 @@ impl Board for BoardCalls {
     }
 
     fn supports_lease(&self) -> bool {
+        // A pin board, which fences through a reset pin, refuses leases. Its `follow` callback identifies it.
         self.board.guard.is_some() && !super::pins::is_pin_board(self.board.follow)
     }
 

@@ -72,6 +72,7 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
             ControlFlow::Continue(time) => ControlFlow::Continue(time),
             ControlFlow::Break(Err(error)) => ControlFlow::Break(Err(error.into())),
             ControlFlow::Break(Ok(_)) => {
+                // The volume is open. Ask for the next turn at once, which is the elector's first.
                 self.opening = None;
                 ControlFlow::Continue(Duration::ZERO)
             }
@@ -87,6 +88,7 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
     }
 
     fn unmount(&mut self) -> Outcome {
+        // An elector that has had no turn has nothing to leave, so the next turn simply ends the run.
         self.is_stopping = self.opening.is_some();
         if self.is_stopping {
             Ok(())

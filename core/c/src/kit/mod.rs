@@ -218,6 +218,7 @@ unsafe fn enter<R>(kit: *mut ostrakon_kit, act: impl FnOnce(&mut KitBody) -> Kit
     // SAFETY: the caller guarantees the pointer.
     unsafe {
         #[cfg(feature = "store")]
+        // This locks only a kit that RTOS tasks share, and holds the lock until the call ends.
         let _lock: tasks::NodeLock = tasks::lock(kit);
         enter_body(kit, act)?
     }

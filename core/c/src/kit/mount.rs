@@ -49,6 +49,7 @@ impl<C: Clock> Controller for MountKit<C> {
         // SAFETY: the kit owns the memory, and the caller guarantees the service.
         unsafe {
             let service = ServiceCallbacks::read(config.service)?;
+            // The previous run's mount may still be here, and `memory::start` refuses occupied memory.
             guard::discard(self.mount)?;
             memory::start(self.mount, self.bytes, self.clients, || {
                 let (config, seed, ()) = self
@@ -136,6 +137,7 @@ unsafe fn init_mount(
             let buffers = memory.byte_add(BUFFERS_OFFSET).cast::<LinkMemory>();
             buffers.write(LinkMemory::EMPTY);
             let network = Link::new(PortCalls(link), link.bits_per_second, &mut *buffers)?;
+            // The check takes a value, because the controller's type contains a closure and has no name.
             Ok(assert_no_overlap(MountKit {
                 mount: rest.cast(),
                 bytes: needed - MOUNT_OFFSET,

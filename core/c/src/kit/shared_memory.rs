@@ -288,6 +288,7 @@ unsafe fn init_shared_memory(
         let board = read_diskless_board(board)?;
         let (mut chip, area) = MemoryCalls::from_c(chip)?;
         if is_pin_board(board.follow) {
+            // `ostrakon_pin_board_init` has replaced the board's context with the pin board's address.
             chip.pin_board = NonNull::new(board.context.cast());
         }
 
@@ -298,6 +299,7 @@ unsafe fn init_shared_memory(
             &board,
             kit,
             |rest| {
+                // The transfer buffer is the last part of the kit's memory, after the elector.
                 let buffer: *mut [u8; BUFFER_BYTES] = rest.byte_add(OSTRAKON_ELECTOR_BYTES).cast();
                 buffer.write_bytes(0, 1);
                 let disk = MemoryDisk::open_or_format(chip, area, &mut *buffer)?;
@@ -411,6 +413,7 @@ pub unsafe extern "C" fn ostrakon_kit_load(
             let loaded = body
                 .settings()?
                 .load(convert::bytes_mut(buffer.cast(), capacity)?)?;
+            // Report the length both on success and if the buffer is too small, so that C can retry.
             if let Ok(Some(needed)) | Err(Error::BufferTooSmall { needed }) = loaded {
                 write_out(length, needed)?;
             }

@@ -151,6 +151,7 @@ pub unsafe extern "C" fn ostrakon_store_attach(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
+            // A mount has one caller, and a durable application's client has already taken that place.
             #[cfg(feature = "durable")]
             if mount.service().durable.is_some() {
                 return Err(ostrakon_error::NotNow);

@@ -259,6 +259,7 @@ unsafe fn encode(request: &Request<'_>, to: *mut u8, capacity: usize, length: *m
     // SAFETY: the caller guarantees the pointers.
     let encoded = request.encode(unsafe { buffer(to, capacity, capacity) }?);
     // SAFETY: the caller guarantees the pointers.
+    // On failure, `encode` returns the size that it needs, so C gets a length in both cases.
     unsafe { write_out(length, encoded.unwrap_or_else(|needed| needed)) }?;
     encoded.map(drop).map_err(|_| ostrakon_error::BufferTooSmall)
 }
@@ -343,6 +344,7 @@ unsafe fn encode_txn(
     room: usize,
     length: *mut usize,
 ) -> Outcome {
+    // This only fills the array below, whose used elements `read_list` overwrites.
     let any = Compare {
         keys: Keys::One(&[]),
         relation: Relation::Equal,

@@ -2,6 +2,9 @@
 //!
 //! The event loop queues one request in `AsyncDisk`, and the `serve` future executes it. A timeout is
 //! reported to core on time, but does not cancel the driver call.
+//!
+//! A *probe* is a read by which `SwapGuard` confirms that a removable disk still holds the mounted volume.
+//! It reads an *anchor*, which is one of a few blocks that every volume has.
 
 use core::convert::Infallible;
 
@@ -213,6 +216,7 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         self.needs_flush = needs_flush;
         self.state = match self.state {
             RequestState::InFlight(request) => RequestState::Completed(request, transferred),
+            // The request was abandoned, so nobody waits for its result.
             _ => RequestState::Idle,
         };
     }
@@ -301,6 +305,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         let now = clock.now();
         self.failures.record(clock, transferred.err());
         if request.end_attempt(now, &mut self.failures, transferred.err(), buffer, on_complete) {
+            // The request is not over: it gets another attempt.
             self.state = RequestState::waiting(request, now);
         }
 
@@ -392,7 +397,8 @@ async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
         saved.copy_from_slice(bytes);
 
         let time_left = || shared.with(|kit| probe.time_left(&kit.clock));
-        // A probe without time would fail unread, and skip an anchor that works.
+        // Stop at the deadline. The probe would fail without reading, and the guard would then move on from
+        // an anchor that may be intact.
         time_left()?;
         let result = execute(driver, &probe, bytes, &mut false, time_left).await;
         shared.with(|kit| {

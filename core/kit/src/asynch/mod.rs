@@ -79,6 +79,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
         port: impl Future<Output = Infallible>,
     ) -> Result<T, E> {
         let _step_down = OnDrop(|| self.with(Kit::final_step_down));
+        // The driver is missing if an earlier run was dropped, or ended during a driver call.
         let mut driver = self.with(|kit| kit.disk.driver.take()).ok_or(Error::DiskLost)?;
 
         let outcome = {
@@ -89,6 +90,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
                 // Poll the I/O futures after `turns`, so that they see new requests without needing a waker.
                 let outcome = turns.as_mut().poll(context);
                 if outcome.is_pending() {
+                    // These patterns cannot fail, because the output of both futures is `Infallible`.
                     let Poll::Pending = disk.as_mut().poll(context);
                     let Poll::Pending = port.as_mut().poll(context);
                     if self.has_input.get() {
@@ -98,7 +100,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
                 outcome
             };
             poll_fn(|context| match poll_all(context) {
-                // Other tasks must not run between a probe and its write, or the confirmation would expire.
+                // A read has just confirmed that the disk was not swapped. Poll again at once for the write,
+                // because that confirmation could expire while other tasks run.
                 Poll::Pending if self.with(|kit| kit.disk.is_write_cleared()) => poll_all(context),
                 polled => polled,
             })

@@ -122,6 +122,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         let mut bytes = [0; CHUNK_BYTES];
         let mut has_failed = false;
         loop {
+            // Read only if a whole chunk fits, because `enqueue` would drop the excess.
             wait_until(|| self.port(|port| port.incoming.len() + CHUNK_BYTES <= QUEUE_BYTES)).await;
             let error = match receiver.read(&mut bytes).await {
                 Ok(0) => ErrorKind::BrokenPipe,
@@ -208,6 +209,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         mut sleep: impl AsyncFnMut(Duration),
         mut poll: impl FnMut(&mut Self) -> ControlFlow<Result<Unmounted, Error>, Duration>,
     ) -> Result<Unmounted, Error> {
+        // The halves are missing after a run that was dropped. That has made the disk unusable too.
         let (mut receiver, mut sender) = self.network.port().halves.take().ok_or(Error::DiskLost)?;
         let shared = RunState::new(self);
 
@@ -233,6 +235,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             let mut input = pin!(shared.receive(&mut receiver));
             let mut output = pin!(shared.send(&mut sender));
             poll_fn(|context| {
+                // This pattern cannot fail, because the future's output is `Infallible`.
                 let Poll::Pending = output.as_mut().poll(context);
                 input.as_mut().poll(context)
             })

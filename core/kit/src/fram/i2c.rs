@@ -1,4 +1,4 @@
-//! The driver of an I²C chip.
+//! The driver of an I²C FRAM. Its two offset bytes reach 64 KiB, which is called a *bank*.
 
 use embedded_hal::i2c::{Error, ErrorKind, I2c};
 use ostrakon_core::{DiskError, Duration};
@@ -57,6 +57,7 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
     /// Clears the bus for the next part of a transfer.
     fn begin(&mut self, offset: u32, length: usize) -> Result<Part, DiskError> {
         let bank = offset / BANK_BYTES;
+        // The bank is ORed into the device address below, so the two must have no bit in common.
         let is_valid = self.address <= DEVICE_ADDRESS_MAX
             && bank < BANKS_MAX
             && self.address & bank as u8 == 0
@@ -102,6 +103,7 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
             let sent = self.bus.write(part.address, part.encode(data, &mut message));
             // A HAL may return before its last byte is sent. This read keeps the bus held until then.
             let received = self.bus.read(part.address, &mut [0]);
+            // Check the read first. If it failed too, the write's error does not indicate write protection.
             self.end(received)?;
             sent.map_err(classify)?;
 

@@ -67,6 +67,8 @@ impl<S> SpiFram<S> {
             return Err(DiskError::Failed);
         }
 
+        // The opcode replaces the unused byte before the address, which is byte 0 for a 24-bit address
+        // and byte 1 for a 16-bit one.
         let mut bytes = offset.to_be_bytes();
         let start: usize = (self.chip_bytes <= BANK_BYTES).into();
         bytes[start] = opcode;
@@ -74,7 +76,7 @@ impl<S> SpiFram<S> {
     }
 }
 
-/// Returns the protection bits.
+/// Fails unless the write latch in `status` is as in `expected`. Returns the protection bits.
 fn check_latch(status: u8, expected: u8) -> Result<u8, DiskError> {
     let has_followed = (status ^ expected) & WRITE_LATCH == 0;
     has_followed
@@ -82,7 +84,8 @@ fn check_latch(status: u8, expected: u8) -> Result<u8, DiskError> {
         .ok_or(DiskError::Failed)
 }
 
-/// Whether a missing chip could have returned these bytes.
+/// Whether a missing chip could have returned these bytes. The `holds!` rule is false only in tests that
+/// disable it.
 fn needs_probe(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| matches!(byte, 0 | 0xff)) || !holds!(HarmlessStatusRead)
 }
@@ -121,6 +124,7 @@ impl<S: SpiDevice> SharedMemory for SpiFram<S> {
             return Ok(());
         }
 
+        // Prove that a chip is present: its latch must now read as set, after it read as clear above.
         device.write(&[WRITE_ENABLE]).map_err(transfer_failed)?;
         let probed = read_status(device, protection | WRITE_LATCH);
         device.write(&[WRITE_DISABLE]).map_err(transfer_failed)?;

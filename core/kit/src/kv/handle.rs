@@ -119,6 +119,7 @@ impl SharedEngine {
     /// Ready once `ticket` is at the head of the queue.
     fn poll_ticket(&self, ticket: u32, context: &Context<'_>) -> Poll<()> {
         let mut calls = self.calls.borrow_mut();
+        // The search skips the head of the queue, so a ticket that is not found is the head.
         let Some((_, waker)) = calls.iter_mut().skip(1).find(|call| call.0 == ticket) else {
             return Poll::Ready(());
         };
@@ -153,6 +154,7 @@ impl SharedEngine {
         let ticket = self.next_ticket.replace(self.next_ticket.get().wrapping_add(1));
         self.calls
             .borrow_mut()
+            // `poll_ticket` replaces this placeholder waker if the call has to wait.
             .push((ticket, Waker::noop().clone()))
             .map_err(|_| Error::Busy)?;
         let _return = OnDrop(|| self.return_ticket(ticket));
@@ -438,7 +440,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         poll_fn(|context| {
             loop {
                 match run.as_mut().poll(context) {
-                    // Each repetition needs a turn, and the pacer bounds those even if the clock stalls.
+                    // While the node catches up, poll again without yielding. Each repetition needs a new
+                    // turn, and the pacer limits those even if the clock stalls, so this loop ends.
                     Poll::Pending if has_turned.take() && shared.is_catching_up() => {}
                     polled => return polled.map_err(Error::Kit),
                 }

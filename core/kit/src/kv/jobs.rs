@@ -61,6 +61,7 @@ impl Jobs {
             Call::Usage | Call::Maintain(_) | Call::Reformat(_) | Call::Service(_) => return Ok(()),
             Call::Update(update) => return update.check(self),
             Call::List(prefix) | Call::DeletePrefix(prefix) => (prefix, 0, 0),
+            // Both have the same length limit, so only the longer one needs a check.
             Call::ListFrom(prefix, from, _) => (if from.len() > prefix.len() { from } else { prefix }, 0, 0),
             Call::Get(key) | Call::Delete(key) => (key, 1, 0),
             Call::Put(key, value) => (key, 1, value.len()),
@@ -99,9 +100,11 @@ impl Jobs {
             Call::Maintain(work) => return job.start_with(Operation::Rebuild, &work.to_bytes()),
             Call::Reformat(_) => return job.start_with(Operation::Reformat, &[]),
             Call::Put(key, value) => (Keys::One(key), None, Some(value)),
+            // A missing key has version 0, so this condition reports whether the key existed.
             Call::Delete(key) => (Keys::One(key), Some((Relation::Greater, Field::Version(0))), None),
             Call::DeletePrefix(prefix) => (Keys::Prefix(prefix), None, None),
             Call::CompareAndSwap(key, old, new) => {
+                // An `old` of `None` expects a missing key.
                 let field = old.map_or(Field::Version(0), Field::Value);
                 (Keys::One(key), Some((Relation::Equal, field)), new)
             }

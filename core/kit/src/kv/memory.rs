@@ -44,6 +44,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 64;
 #[macro_export]
 macro_rules! __kv_memory {
     (volume_bytes: $volume:expr $(, value_bytes: $value:expr)? $(, watches: $watches:expr)? $(,)?) => {
+        // Index 0 is the argument if it was given, and otherwise the default after it.
         $crate::__kv_memory!(@all $volume, [$($value,)? 256][0], [$($watches,)? 1][0])
     };
     (@all $volume:expr, $value:expr, $watches:expr) => {
@@ -109,7 +110,8 @@ impl Sizes {
             value_bytes,
             job_bytes,
             pages,
-            // Watches may use three quarters of the server's slots, which must cover both controllers.
+            // Watches may use three quarters of the server's slots, which must cover both controllers'
+            // `2 * watches`. That takes 8/3 slots for each declared watch, which is rounded up to 3 here.
             calls: if watches == 0 { CALLS_MIN } else { 3 * watches + 1 },
             bytes: store_bytes + (1 + watches) * job_bytes,
         })

@@ -72,6 +72,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         }
 
         let (config, seed, ()) = kit.prepare_mount(Some(options.server_addr), adjust)?;
+        // This repeats the sum in `Sizes::new`: the cache and log blocks, two page maps and one request.
+        // The remaining bytes are the buffers of the call and the watches.
         let store_bytes = (sizes.pages + LOG_BLOCKS_MIN) * size_of::<Block>()
             + 2 * sizes.layout.map_bytes()
             + sizes.layout.request_bytes();

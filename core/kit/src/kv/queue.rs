@@ -32,6 +32,7 @@ pub(super) enum RecordKind {
 }
 
 impl RecordKind {
+    /// In the order of declaration, because `pop` uses a record's kind byte as the index.
     const ALL: [Self; 9] = [
         Self::Put,
         Self::Delete,
@@ -103,6 +104,7 @@ impl ResultQueue {
 
         if self.missing == 0 {
             self.last = self.complete;
+            // The 1 is the value's NUL, which `begin` has already written.
             self.complete = self.end + 1;
         }
         self.missing == 0
@@ -123,6 +125,8 @@ impl ResultQueue {
             return;
         }
 
+        // Move the last record to the front without its value, and set its value length to 0. A listing
+        // needs only that key, to resume after it.
         let length = RECORD_OVERHEAD_BYTES + self.last_key(buffer).len();
         buffer.copy_within(self.last..self.last + length, 0);
         buffer[3..HEADER_BYTES].fill(0);

@@ -109,6 +109,7 @@ impl<R: Rtos, C: Clock, D: Disk, B: Board, N: Network> NodeTask<'_, R, C, D, B, 
     pub fn run(mut self) -> Result<Unmounted, Error> {
         loop {
             let (polled, has_result) = with_engine(self.rtos, |engine| {
+                // `announce` is true only if the call has a result for which its caller was not yet woken.
                 (engine.poll(&mut self.kit), engine.announce(CALL))
             });
             if has_result {

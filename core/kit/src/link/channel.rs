@@ -196,6 +196,7 @@ impl<'a> Channel<'a> {
             FrameKind::Data if is_known => self.handle_data(now, frame, sink),
             // A duplicate open: our response was lost, so send another.
             FrameKind::Open if is_known => self.frame_pending = true,
+            // The order matters: an open that gets here is a new connection, or one that was already dropped.
             FrameKind::Open if self.role == Role::Server && frame.number != self.number => {
                 // A client has only one connection, so it has abandoned the previous one.
                 self.handle_peer_close(now, sink);
@@ -204,6 +205,7 @@ impl<'a> Channel<'a> {
                     self.abort();
                 }
             }
+            // The frame belongs to no current connection, so tell its sender to drop that one.
             FrameKind::Open | FrameKind::Data => self.pending_reset = Some(frame.number),
         }
     }
@@ -226,6 +228,7 @@ impl<'a> Channel<'a> {
         }
 
         let Buffers { incoming, outgoing } = &mut *self.buffers;
+        // Stream offsets wrap at 16 bits. An old acknowledgement gives a large difference, and is ignored.
         let newly_acked = usize::from(frame.received.wrapping_sub(self.acknowledged));
         if (1..=outgoing.len().min(WINDOW_BYTES)).contains(&newly_acked) {
             outgoing.drain(..newly_acked);
@@ -274,6 +277,7 @@ impl<'a> Channel<'a> {
         // A closing connection ends once its output is acknowledged or has stalled. A deferred one then
         // begins.
         let is_drained = self.buffers.outgoing.is_empty();
+        // No timer means that nothing is in flight, so this time does not count as a stall.
         if self.retransmit_at.is_none() {
             self.progress_at = now;
         }

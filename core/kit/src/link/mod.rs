@@ -3,6 +3,8 @@
 //! The link retransmits lost or corrupt frames, and closes its connections when the peer restarts. Either
 //! controller can be the other's client, so it multiplexes two channels. It ignores addresses, because
 //! every connection goes to the peer.
+//!
+//! A *probe* is a frame outside any connection, by which `LinkMonitor` checks that the peer responds.
 
 mod blocking_write;
 mod channel;
@@ -178,6 +180,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
     /// the channel with the opposite role.
     fn handle_byte(&mut self, now: Instant, byte: u8, sink: &mut impl NetSink) {
         if byte != 0 {
+            // If the frame overflows its buffer, `incoming` becomes `None` until the next delimiter.
             self.incoming.take_if(|wire| wire.push(byte).is_err());
             return;
         }

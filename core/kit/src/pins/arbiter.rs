@@ -303,7 +303,8 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     fn time_to_reset(&self) -> Duration {
         match self.peer_state {
             PeerState::Trusted | PeerState::OnProbation { .. } => self.hold_max,
-            // A fence or a mere reset pulse has let the peer boot again.
+            // A suspended peer should be in reset. If it holds the bus, a fence has released the line or the
+            // reset was only a pulse, so reset it again at once.
             PeerState::Suspended { .. } => Duration::ZERO,
             PeerState::Stuck => self.hold_max.max(STUCK_HOLD_MAX),
         }
@@ -317,7 +318,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         // The peer is still in reset, so that a fast boot cannot look like a stuck line.
         let is_requested = self.peer.request.is_high().map_err(transfer_failed);
 
-        // If the reset has failed, a high request is no sign of a stuck line.
+        // A request that stays high during a reset is stuck. If the reset has failed, it proves nothing new.
         let is_stuck = (self.is_stuck() || is_reset) && is_requested != Ok(false);
         self.peer_state = if is_stuck {
             PeerState::Stuck

@@ -85,6 +85,7 @@ where
         bytes: &mut [u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
+        // The limit that `with_bus` passes on is not needed, because `time_left` reads the clock itself.
         self.arbiter.with_bus(&self.clock, time_left()?, |_| {
             self.driver.read_before(sector, bytes, time_left)
         })?

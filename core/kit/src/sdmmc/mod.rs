@@ -153,7 +153,8 @@ impl<D: BlockDevice> Sdmmc<D> {
     ) -> Result<(), DiskError> {
         let mut scratch = [const { Block { contents: [0; _] } }; N];
         for part in sectors.chunks_mut(N) {
-            // The kit's mark must survive a device that fills nothing.
+            // The kit has filled the buffer with a pattern to detect short reads. Copy it to the scratch
+            // blocks, so that it survives if the device fills nothing.
             for (to, from) in scratch.iter_mut().zip(&*part) {
                 to.contents = *from;
             }
@@ -206,6 +207,7 @@ impl<D: BlockDevice> Sdmmc<D> {
         }
 
         self.read_sectors::<1>(first, &mut sectors[..1], time_left)?;
+        // The first sector says whether readers may skip the rest of the block, and from which byte.
         let end = match Tail::of(&sectors[0]).and_then(|tail| tail.unread_from) {
             Some(bytes) => bytes.div_ceil(Block::LEN),
             None => {
@@ -246,7 +248,8 @@ impl<D: BlockDevice> Sdmmc<D> {
             BLOCK_SECTORS
         };
 
-        // The zeros go first. A torn block is then valid for a short read only if it is for a full one.
+        // The zeros go first. If the write is then torn, a reader that skips the tail never accepts a block
+        // that a full read would reject.
         self.write_sectors::<1>(first + used as u32, &sectors[used..end], time_left)?;
         self.write_sectors::<1>(first, &sectors[..used], time_left)?;
         if tail.is_reusable {

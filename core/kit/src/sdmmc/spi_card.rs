@@ -115,6 +115,7 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> SpiCard<S, D,
     fn finish_command(&self) -> Result<(), S::Error> {
         self.card.spi(|spi| {
             let spi = &mut spi.device;
+            // Complete a write that may be waiting for its data. Then poll until the card is no longer busy.
             spi.write(&[DATA_TOKEN])?;
             for _ in 0..FLUSH_BYTES / FLUSH_CHUNK.len() {
                 spi.write(&FLUSH_CHUNK)?;

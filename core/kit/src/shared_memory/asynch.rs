@@ -90,6 +90,7 @@ impl<M: AsyncSharedMemory> Bus for Async<M> {
         bytes: &mut [u8],
         limit: Duration,
     ) -> Result<(), DiskError> {
+        // The flag is still set only if the future of an earlier transfer was dropped.
         if core::mem::replace(&mut self.is_transferring, true) {
             return Err(DiskError::Failed);
         }
@@ -127,6 +128,7 @@ impl<C: Clock, M: AsyncSharedMemory, B: Board> Kit<C, MemoryDisk<'_, Async<M>>, 
         elector: &mut Elector,
     ) -> ControlFlow<Result<Unmounted, crate::Error>, Duration> {
         self.disk.execute(&self.clock).await;
+        // `?` returns the `Break` of an elector that has ended. The sleep time is computed after the scrub.
         self.poll_elector(elector)?;
         self.disk.scrub(&self.clock, elector).await;
         ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))

@@ -140,6 +140,7 @@ impl<M: Bus> Chip<'_, M> {
     ) -> impl Future<Output = Result<Option<Range<usize>>, DiskError>> {
         async move {
             let (frames, frame_bytes) = kind.frames();
+            // A proof says whether the bytes can be trusted without a second read that agrees.
             // A read that calls for a longer one need not be repeated.
             let proof: Proof<'_> = &move |bytes: &[u8], _| {
                 frame::is_proven(first, bytes) || longer_read(kind, first, bytes).is_some()
@@ -235,6 +236,7 @@ impl<M: Bus> Chip<'_, M> {
 
             // The frame that readers currently use is overwritten last. If it were torn first, they would
             // fall back to the other frame, which an earlier crash may have left corrupt or out of date.
+            // A payload at `PAYLOAD_AT` is in frame 0, so the spare is then frame 1. Otherwise it is 0.
             let spare = u8::from(matches!(
                 current,
                 Some(Range {

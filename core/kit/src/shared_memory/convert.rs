@@ -135,7 +135,8 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
         let headers = self.read_headers().await?;
         let loaded = self.load(buffer).await.map(drop);
 
-        // The peer still runs, and a save makes the copies differ from the header that was read.
+        // The peer still runs. If it has saved meanwhile, the copies only differed from the outdated header,
+        // and are not corrupt.
         if loaded == Err(Error::SettingsCorrupt) && self.read_headers().await? != headers {
             return Ok(());
         }
@@ -277,6 +278,7 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
     }
 
     async fn read(&mut self, offset: u32, bytes: &mut [u8]) -> Result<(), DiskError> {
+        // These bytes have no checksum of their own, so trust them only once two reads agree.
         let proof = &|_: &[u8], reads: u8| reads > 1;
         self.chip
             .read(&stopped_clock, &mut new_operation(), offset, bytes.len(), proof)

@@ -129,7 +129,8 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
                 };
                 self.failures.record(clock, Some(cause));
 
-                // Once that is known, retrying each write for W would only make a candidate look dead.
+                // If write protection was reported recently, do not retry. Retrying each write for the whole
+                // write timeout would only make a candidate look dead.
                 let now = clock.now();
                 let error = if now < self.reports_refusal_from {
                     cause
@@ -154,6 +155,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
 
     fn log_entries_max(&self, config: &Config) -> Result<Option<u8>, crate::Error> {
         let voter: &VoterConfig = config.voter.as_ref().ok_or(crate::Error::NoVoter)?;
+        // The pattern matches if the last nonzero byte lies beyond what a frame can store.
         if let Some(last @ FENCE_PARAM_BYTES_MAX..) = voter.fence_param.0.iter().rposition(|&byte| byte != 0)
         {
             return Err(crate::Error::FenceParamLength(last as u32 + 1));
@@ -171,6 +173,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
 
     fn restart(&mut self, write_time_max: Duration) {
         if self.swap.is_swapped {
+            // The settings that this board knows came from another chip.
             self.known_sequence = 0;
         }
 

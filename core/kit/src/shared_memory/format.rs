@@ -94,6 +94,7 @@ impl Scan {
             }
 
             // What a format writes at this offset, if anything: a byte of a label, or a frame's marker.
+            // The index within a label. Outside both labels, it is too large or wraps, and `get` fails.
             let in_label = offset
                 .checked_sub(last_label)
                 .unwrap_or(offset.wrapping_sub(first_label));
@@ -106,6 +107,7 @@ impl Scan {
                 self.checked_markers += 1;
             }
 
+            // A byte is foreign unless a format writes it, or it equals the first blank value seen.
             if formatted.is_none_or(|written| !is_written_as(byte, written))
                 && !(matches!(byte, 0 | 0xff) && *self.blank.get_or_insert(byte) == byte)
             {
@@ -269,7 +271,8 @@ impl<M: Bus> Chip<'_, M> {
                 offset = offset.saturating_add(SCAN_STEP_BYTES as u32);
             }
 
-            // A format writes no marker on a chip whose addresses wrap. Beside the markers, such a label is a stray write.
+            // A chip whose addresses wrap never gets its markers, because the format fails first. So if the
+            // markers are present, a label at a wrong offset is only a stray write.
             match scan.first_alias {
                 Some(offset) if scan.wrong_markers > WRONG_MARKERS_MAX => Err(Error::Aliased { offset }),
                 _ => Ok(scan),

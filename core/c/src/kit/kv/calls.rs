@@ -159,6 +159,7 @@ unsafe fn get_value(
             check_pointer(value)?;
         }
 
+        // For a missing key the closure sees no `Put`, so this error remains.
         let mut outcome: KitOutcome = Err(ostrakon_kv_error::NotFound.into());
         run_call(kit, &Call::Get(read_key(key)?), &mut |progress| {
             if let Progress::Next(Change::Put { value: found, .. }) = progress {
@@ -341,6 +342,7 @@ pub unsafe extern "C" fn ostrakon_kv_watch(
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
         write_out(watch, 0)?;
+        // A lane is the engine's slot for one call or watch. Its index serves as the watch's ID in C.
         let lane = enter(kit, |body| Ok(engine(body)?.watch(read_key(prefix)?)?))?;
         Ok(write_out(watch, lane as u32)?)
     };
@@ -421,6 +423,7 @@ unsafe fn copy_change(
 
         enter(kit, |body| {
             let (kind, key, value) = take_change(body, watch)?;
+            // The copy is the key, a NUL, the value and another NUL.
             let copy = buffer
                 .get_mut(..key.len() + value.len() + 2)
                 .ok_or(ostrakon_kv_error::BufferTooSmall)?;
@@ -440,6 +443,7 @@ unsafe fn copy_change(
 
 /// A watch's next event, with its key and its value.
 fn take_change(body: &mut KitBody, watch: u32) -> KitOutcome<(ostrakon_kv_change, &[u8], &[u8])> {
+    // Unlike `b""`, this empty slice is followed by a NUL, which `ostrakon_kv_entry::new` requires.
     let empty = c"".to_bytes();
     Ok(match engine_with_watch(body, watch)?.progress(watch as usize)? {
         Progress::Next(Change::Reset) => (ostrakon_kv_change::Reset, empty, empty),
@@ -489,6 +493,7 @@ unsafe fn turn_and_sleep(kit: *mut ostrakon_kit, time_max_us: u64) -> KitOutcome
         loop {
             let (sleep, context, time_us, is_catching_up): (Option<_>, *mut c_void, u64, bool) =
                 enter_on_node_task(kit, |body| {
+                    // Refuse a kit that is not a key-value node, before it gets a turn.
                     engine(body)?;
                     let ControlFlow::Continue(time) = body.turn()? else {
                         return Err(ostrakon_kv_error::Stopped.into());

@@ -56,6 +56,7 @@ pub(super) fn damage_for_c(damage: Damage<'_>) -> ostrakon_kv_damage {
         _ => (Kind::Unlisted, 0, None, None),
     };
 
+    // The engine ends each key with a NUL, so C needs no lengths.
     let string = |key: Option<&[u8]>| key.map_or(ptr::null(), |key| key.as_ptr().cast());
     ostrakon_kv_damage {
         kind,

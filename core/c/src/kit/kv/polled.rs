@@ -134,6 +134,7 @@ unsafe fn begin_request(kit: *mut ostrakon_kit, request: *const ostrakon_kv_requ
         };
         let read_value = || -> Outcome<&[u8]> { bytes(value.cast(), length) };
 
+        // `unmet` is the error for a call that ends with `false`, such as a get of a missing key.
         if kind == Kind::Get as u32 {
             begin(Call::Get(read_key(key)?), Some(NotFound))
         } else if kind == Kind::List as u32 {
@@ -204,6 +205,7 @@ pub unsafe extern "C" fn ostrakon_kv_result(
                 })
                 .ok_or(ostrakon_kv_error::Pending)?;
 
+            // The call is over even if it has failed, so forget it before its error is returned.
             *polled_call(body)? = None;
             let is_met = result?;
             call.unmet.map_or(Ok(()), |error| require(is_met, error))

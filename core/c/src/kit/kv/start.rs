@@ -238,6 +238,7 @@ unsafe fn start<N: NodeNetwork>(
     kit: *mut *mut ostrakon_kit,
     network: impl FnOnce(*mut c_void, usize) -> KitOutcome<N>,
 ) -> KitOutcome {
+    // This also serves TCP. The serial link's default address is used below only if there is a link.
     let options = Options::serial(match slot {
         1 => Slot::First,
         2 => Slot::Second,
@@ -258,6 +259,7 @@ unsafe fn start<N: NodeNetwork>(
         }
         let wanted = config.read()?;
 
+        // `sizes` has already checked the memory's size, so it is passed as the needed size too.
         init::<TASKS_OFFSET, _>(memory.start, memory.bytes, memory.bytes, &board, kit, |_| {
             let network = network(memory.start.byte_add(BASE_BYTES), memory.network)?;
             let node = Node::with_config(
@@ -274,6 +276,7 @@ unsafe fn start<N: NodeNetwork>(
             })
         })?;
 
+        // `Node::with_config` has started the node, so this kit needs no `ostrakon_kit_start`.
         enter(*kit, |body| {
             body.state = RunState::Running;
             Ok(())

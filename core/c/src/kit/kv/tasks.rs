@@ -93,6 +93,7 @@ impl Sharing for Tasks {
             if has_result {
                 (self.rtos.give)(self.rtos.result_semaphore);
             }
+            // Another task may have given the node work, so interrupt the sleep of the node's task.
             if !self.is_node_task() {
                 (self.rtos.give)(self.rtos.node_semaphore);
             }
@@ -100,11 +101,13 @@ impl Sharing for Tasks {
     }
 
     fn has_new_changes(&self, engine: &mut Engine) -> bool {
+        // The engine keeps the call at index `CALL`, and the watches at the indexes after it.
         (1..=WATCHES_MAX).any(|watch| engine.announce(CALL + watch))
     }
 
     fn run_call(&self, call: &Call<'_>, visit: &mut dyn FnMut(Progress<'_>)) -> KitOutcome<bool> {
         if self.is_node_task() {
+            // This task would wait for a node that only it can run. An invalid call gets its own error.
             self.with_engine(|engine| engine.check(call))??;
             return Err(ostrakon_kv_error::WrongTask.into());
         }

@@ -248,6 +248,7 @@ impl Sockets {
                 return;
             }
 
+            // If core has no slot for the connection, it lingers without output, so `flush` closes it.
             connection.state = sink
                 .accept(now)
                 .map_or(ConnState::Lingering(None), ConnState::Open);
@@ -306,6 +307,7 @@ impl Network for Sockets {
             connection.end(&self.tcp, self.tcp.abort);
         }
         // A connection in the backlog may be waiting for this slot.
+        // `Instant(0)` is always in the past, so the next turn comes at once.
         self.due = Instant(0);
     }
 
@@ -369,6 +371,7 @@ impl Network for Sockets {
                     sink.connected(now, conn);
                 }
             } else if (0..READS_PER_TURN).all(|_| connection.read(&self.tcp, now, conn, sink)) {
+                // Every read made progress until the limit, so more input may be waiting.
                 self.due = now;
             }
 

@@ -111,6 +111,7 @@ unsafe fn init<P: Protocol>(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         let state = State::from_c(pin_board)?.filter(|state| state.body.chip.get().is_none());
+        // The pattern `..0x80` accepts only a 7-bit I2C address. SPI passes 0.
         let (Some(state), Some(transfer), ..0x80) = (state, transfer, address) else {
             return Err(ostrakon_kit_error::Fram.into());
         };
@@ -122,6 +123,7 @@ unsafe fn init<P: Protocol>(
         }));
 
         (*chip).context = pin_board.cast();
+        // These fields may still be null, which is invalid for a function pointer, so use raw writes.
         (&raw mut (*chip).read).write(read::<P>);
         (&raw mut (*chip).write).write(write::<P>);
     }

@@ -41,6 +41,7 @@ impl DelayNs for Gpio {
 
 impl ResetPeer for Gpio {
     fn reset_peer(&mut self) -> bool {
+        // `&` does not short-circuit, so the line is released even if the reset was not confirmed.
         self.hold_peer_in_reset() & self.release_peer()
     }
 

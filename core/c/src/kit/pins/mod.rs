@@ -175,6 +175,7 @@ unsafe fn read_board(board: *const ostrakon_board, slot: Slot) -> KitOutcome<ost
             return Err(ostrakon_kit_error::PinBoard.into());
         }
 
+        // The board is not a valid Rust value while `fence` and `follow` are null, hence `MaybeUninit`.
         let mut copy = board.cast::<MaybeUninit<ostrakon_board>>().read();
         let copy: *mut ostrakon_board = copy.as_mut_ptr();
         (&raw mut (*copy).fence).write(callbacks::fence);
@@ -182,6 +183,7 @@ unsafe fn read_board(board: *const ostrakon_board, slot: Slot) -> KitOutcome<ost
         (*copy).fence_param = fence_param(slot).0;
         (*copy).is_fence_immediate = 1;
 
+        // A board without a sector size has no disk callbacks, because it uses a shared memory chip.
         Ok(match (*board).sector_bytes {
             0 => read_diskless_board(copy)?,
             _ => ostrakon_board::read(copy)?,
@@ -226,6 +228,7 @@ unsafe fn init_pin_board(
             _ => return Err(ostrakon_kit_error::Slot.into()),
         };
         let inner = read_board(board, slot)?;
+        // Check the counter's width and frequency now. Otherwise every transfer would fail later.
         inner.clock()?;
 
         let state: *mut State = pin_board.cast();

@@ -31,7 +31,7 @@ use super::{Error, Options};
 use crate::{Board, Clock, Disk, Kit, Network};
 use volume::{Startup, VolumeState};
 
-/// The shortest time between two warnings about W.
+/// The shortest time between two warnings that a disk request has exceeded `write_time_max` (W).
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The shortest time between two attempts to listen. A node runs several turns per second anyway.
@@ -300,8 +300,9 @@ impl Engine {
             .unwrap_or_default();
 
         let mut now = kit.now();
-        // A write must not wait for the application, or it would need another swap probe. No request with a
-        // short deadline may wait for a pause.
+        // Execute the pending disk request before returning, in two cases. If the application delayed a
+        // write, the disk would need another check that it was not swapped. And with a short W, the pacer's
+        // pause would take too much of any request's time.
         let is_urgent = take(&mut kit.has_new_write)
             || (self.config.write_time_max < AMPLE_WRITE_TIME && self.pacer.is_pause_due(now));
         if is_urgent && sleep == Duration::ZERO && self.check_alive().is_ok() {
@@ -370,7 +371,8 @@ impl Engine {
             kit.retry_listen(voter.server_addr);
         }
 
-        // On a link, an address only names a board, and by default its slot.
+        // On a serial link, an address only names a board, and by default its slot. So another leader with
+        // this board's address is a *twin*: a peer that was configured with the same identity.
         if let Some((leader, Some(addr))) = mount.connected_to()
             && kit.network.is_point_to_point()
             && self

@@ -85,6 +85,7 @@ impl Pacer {
             Pace::Busy => {}
         }
 
+        // `due` changes its meaning here: from when this turn was due, to when the catch-up ends.
         let delay = now.since(self.due);
         if delay >= DELAY_MIN {
             self.pace = Pace::CatchingUp;
@@ -111,8 +112,8 @@ impl Pacer {
             self.pace = Pace::Paused;
             sleep = PAUSE;
         } else {
-            // The latency of a non-blocking disk hides the application's delay. A turn that is due at once
-            // measures it.
+            // While a non-blocking disk works, a late poll looks like disk latency. So after a catch-up or a
+            // pause, ask for a turn at once: its lateness shows how long the application delays the node.
             if matches!(self.pace, Pace::CatchingUp | Pace::Paused) {
                 sleep = Duration::ZERO;
             }

@@ -86,7 +86,8 @@ impl LeavePermits {
             return Reply::Unknown;
         }
 
-        // After a failover, a standby's request is resent to its own server.
+        // After a failover, a standby that has become leader receives its own resent request. It must not
+        // permit itself to leave.
         let is_granted = self.grantor.is_some_and(|own| own != request.client);
         if is_granted {
             self.granted_to = Some(request.client);
@@ -120,7 +121,7 @@ impl Engine {
         let leader = expect_mount(self.mount).connected_to();
         if let Stage::HandingOver(resigned) = self.servicing.stage {
             match leader.filter(|&(ballot, _)| ballot != resigned) {
-                // Only another node's server has an address.
+                // A new leader with an address is the peer. Without one, this node has been elected again.
                 Some((_, Some(_))) => self.jobs().lanes[CALL].finish(Ok(true)),
                 Some((_, None)) => return Err(Error::SwitchoverFailed),
                 None => {}
@@ -212,6 +213,7 @@ impl Engine {
 
     /// The standby must be ready both in the debounced count, and by its last message.
     fn require_standby(&mut self) -> Result<(), Error> {
+        // `Instant(0)` accepts a last message of any age.
         if self.pair_state().is_standby_ready && expect_mount(self.mount).has_standby_since(Instant(0)) {
             Ok(())
         } else {

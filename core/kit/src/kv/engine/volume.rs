@@ -115,7 +115,8 @@ impl Engine {
         self.polled_at = kit.now();
         self.phase = Phase::Mounted;
 
-        // A boot ID is compared only together with a host ID.
+        // Without a usable store, the idle tag replaces the boot ID. It tells the peer's reformat that this
+        // voter keeps no data here. That is harmless without a host ID, as boot IDs are then never compared.
         let boot = self.config.boot;
         if self.volume.obstacle.is_some() && self.config.host.0 == 0 {
             self.config.boot = idle_tag(&kit.board.fence_param(), self.config.checksum);
@@ -276,6 +277,7 @@ impl Engine {
                 kit.board.warn(crate::Error::StoreMismatch);
                 self.volume.id = Some(id);
                 self.volume.obstacle = Some(obstacle);
+                // `remount` replaces this placeholder with the real deadline.
                 self.volume.follows_by = Some(Instant::NEVER);
                 return self.remount(kit);
             }
@@ -355,11 +357,14 @@ impl Engine {
         }
 
         let mount = expect_mount(self.mount);
+        // A stranger is a former leader that is neither of the pair's two controllers.
         let is_stranger = |leader: &LogEntry| ![peer, kit.board.fence_param()].contains(&leader.fence_param);
         self.volume.unfenceable = mount
             .unfenceable_predecessor()
             .filter(is_stranger)
             .map(|leader| leader.ballot);
+        // Leave if the leader has no store. Without a leader, leave if the store is known to be unusable,
+        // or if a stranger that cannot be fenced blocks the election.
         self.volume.is_leaving = match mount.connected_to() {
             Some(_) => mount.service().is_refused,
             None => self.volume.obstacle.is_some() || self.volume.unfenceable.is_some(),

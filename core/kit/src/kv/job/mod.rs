@@ -214,13 +214,14 @@ impl Job {
 
     /// Starts to list at most `limit` keys with this prefix, from the key `from` on.
     pub(super) fn start_listing(&mut self, prefix: &[u8], from: &[u8], limit: usize) {
+        // A `from` that sorts before the prefix starts the listing at the prefix itself.
         let first = from.max(prefix);
         self.start_with(Operation::List, first);
         self.state.entries_left = Some(limit);
 
         match first.strip_prefix(prefix) {
             Some(suffix) if limit > 0 => self.state.suffix_bytes = suffix.len(),
-            // No key can match, and the store would take a limit of 0 for none.
+            // `from` is past all keys with this prefix, or the limit is 0, which the store reads as no limit.
             _ => self.finish(Ok(true)),
         }
     }
@@ -422,6 +423,7 @@ impl Job {
 
         // Only the barrier's place in the order of requests matters. Its result is ignored.
         let barrier: [Compare<'_>; 1] = [Compare {
+            // A key cannot be empty, so a listing of all keys compares an arbitrary one.
             keys: Keys::One(if subject.is_empty() { &[0] } else { subject }),
             relation: Relation::Equal,
             field: Field::Version(0),
@@ -492,6 +494,7 @@ pub(super) fn encode(request: &Request<'_>, buffer: &mut [u8]) -> usize {
 
 /// The exclusive upper bound of the keys with this prefix. `None` if the range is unbounded.
 fn prefix_end<'a>(prefix: &[u8], end: &'a mut [u8]) -> Option<&'a [u8]> {
+    // Increment the last byte that is below 0xff, and drop the rest: "ab" gives "ac".
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
     end[..last].copy_from_slice(&prefix[..last]);
     end[last] = prefix[last] + 1;

@@ -30,6 +30,7 @@ impl Job {
             self.is_write() && !self.is_maintenance() && matches!(piece, Piece::Outcome { .. });
 
         let state = &mut self.state;
+        // The order of the arms matters: the general `Outcome` and `Item` arms get what the others leave.
         match (piece, state.operation) {
             // The key already has the value, so nothing is written.
             (Piece::Outcome { succeeded: true, .. }, Operation::Compare) => {
@@ -135,6 +136,7 @@ impl Job {
         } else if !state.queue.is_unused() {
             state.has_overflowed = true;
             state.stage = Stage::Due;
+        // The 4 is the size of `length`, which this record holds in place of the value.
         } else if let Some(()) = state.queue.begin(records, RecordKind::Oversized, item.key, 4) {
             self.handle_value(&length);
         } else {
@@ -146,6 +148,7 @@ impl Job {
         let state = &mut self.state;
         if state.queue.extend(&mut self.buffer[state.request_end..], bytes) {
             state.queued += u32::from(state.operation == Operation::WatchStream);
+            // A whole entry has arrived, so restart the timeout.
             state.deadline = None;
 
             if let Some(left) = &mut state.entries_left {
@@ -169,6 +172,7 @@ impl Job {
                 return self.advance_to(Operation::WriteAgain);
             }
             (Ok(()), Operation::WatchLoad) => {
+                // The keys were loaded at this revision, so the stream of changes starts at the next one.
                 self.state.revision = self.state.revision.saturating_add(1);
                 self.state.synced_pending = true;
                 return self.advance_to(Operation::WatchStream);
@@ -204,6 +208,7 @@ impl Job {
             || matches!(state.stage, Stage::Ended(_))
     }
 
+    /// Whether there is progress for which the reader has not been woken yet. Records that it now is.
     pub(in crate::kv) const fn announce(&mut self) -> bool {
         self.has_progress() && !replace(&mut self.state.is_announced, true)
     }

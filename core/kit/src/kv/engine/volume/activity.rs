@@ -148,6 +148,7 @@ impl Activity {
             .and(bytes.first_chunk())
             .map_or(0, |&sum| u32::from_le_bytes(sum));
 
+        // Of the scanned blocks, only the store's head lies at or after the start of the reserved area.
         if let Some(index) = at.0.checked_sub(state.geometry.reserved.0) {
             self.store_head = self.store_head.rotate_left(1).wrapping_add(sum);
             if let Some(HeadEvidence::Checkpoint(term)) = HeadEvidence::of(bytes, index, state, checksum) {
@@ -165,12 +166,14 @@ impl Activity {
                 self.leader_write = self.leader_write.max(head.write_nr);
             }
             if !tags.contains(&head.boot) {
+                // The region's blocks are consecutive, so the remainder gives each its own index.
                 self.foreign_votes[at.0 as usize % REGION_BLOCKS] = Some(WriteMark::of(head.write_nr));
             }
         } else if let Ok(table) = TableBlock::decode(bytes, at, state.volume, checksum) {
             let has_foreign = (0..CLIENTS_PER_BLOCK)
                 .filter_map(|index| table.record(index))
                 .any(|client| {
+                    // A record from before the last unmount barrier belongs to a client that was released.
                     !client.evicted && client.barrier >= state.unmount_barrier && !tags.contains(&client.boot)
                 });
             let clients = if has_foreign {

@@ -146,6 +146,7 @@ const fn is_of_replica(place: usize) -> bool {
 }
 
 const fn super_block(place: usize) -> BlockNo {
+    // A replica's label takes each superblock's usual place, and the superblock is the next block.
     BlockNo(SUPER_COPIES[place % SUPER_COPIES.len()].0 + is_of_replica(place) as u64)
 }
 
@@ -384,8 +385,9 @@ impl Examiner {
             round.other_version = Some((version, volume));
         }
 
+        // The order of the arms matters. A reformat first reads both copies, and checks their versions.
         match (round.found, round.other_version, &self.reformat) {
-            // The other copy may be of a newer release.
+            // Even if the first copy is valid, the second may have been written by a newer release.
             (_, _, Some(_)) if step == 0 => Stage::Supers(1),
             // A reformat never erases a volume of which a newer release has written even one copy.
             (Some((place, _)), Some((version, _)), Some(_)) if !is_of_replica(place) => {
@@ -442,6 +444,7 @@ impl Examiner {
         let is_blocked = |(volume, leader): (VolumeId, Ballot)| {
             volume == state.volume && !state.silent_up_to.covers(leader)
         };
+        // A guest joins a larger cluster's volume over the network, even if it cannot serve it.
         let is_guest = self.capacity.joins_as_guest(&state.geometry);
         match (self.verdict(state), &self.reformat) {
             (Verdict::Newer(error), None) if is_guest => Stage::Done(Conclusion::Follow(state.volume, error)),
