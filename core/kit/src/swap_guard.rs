@@ -81,7 +81,7 @@ pub(crate) struct SwapGuard {
     pub(crate) is_swapped: bool,
 
     data_check: DataCheck,
-    /// The low bits of the last read's first block.
+    /// The low 32 bits of the block number at which the last read began, to recognize a repeated read.
     last_read: u32,
     /// Counts the reads that began at the same block as their predecessor.
     repeats: u8,
@@ -185,6 +185,7 @@ impl SwapGuard {
 
     /// How long the volume has been in doubt. The first call after a confirmation starts that time.
     fn glitch_time(&mut self, now: Instant) -> Duration {
+        // Without a glitch, `glitch_since` is `NEVER`, which is later than any `now`.
         self.glitch_since = self.glitch_since.min(now);
         now.since(self.glitch_since)
     }

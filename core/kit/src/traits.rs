@@ -253,8 +253,11 @@ pub trait Disk {
     /// may wait for read errors to pass. A wrapper should forward this call.
     fn set_read_retry_time(&mut self, _time_max: Duration) {}
 
-    /// Called in each turn, with the time while this board leads and no earlier leader's write can still land. The
-    /// disk may then rely on what it has written since. A wrapper should forward this call.
+    /// Called in each turn, with the current time if this board leads and no earlier leader's write can
+    /// still land, and otherwise with `None`.
+    ///
+    /// While it gets a time, the disk may rely on what it has written since. A wrapper should forward
+    /// this call.
     fn note_leadership(&mut self, _now: Option<Instant>) {}
 
     /// Whether a fence's `Done` counts as `Drained`, because this is the only shared storage, and no request can

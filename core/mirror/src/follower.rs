@@ -114,6 +114,7 @@ impl Follower {
             // C6: only an accepted invitation allows I/O. Before its header is durable, a crash would leave
             // overwritten blocks on a replica that may still lead.
             (SessionRequest::RequestConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
+            // The leader sends this for each read. The reply shows that this host still follows it (C3).
             (.., Operation::Confirm) => {
                 self.reply(io, Reply::Done(leader_ticket, OperationResult::Nothing));
                 return Some(());
@@ -222,6 +223,7 @@ impl Follower {
                     // replica without the blocks that the resync copied (C8).
                     replica.write_header_and_history(io, paired, self.history.take(), Occasion::Pair);
                 } else if paired != header {
+                    // The pairing is already recorded, and only its witness has changed.
                     replica.write_header(io, paired, Occasion::Other);
                 } else {
                     replica.note_durable_end();

@@ -46,13 +46,17 @@ pub struct Settings {
 const LINK_TIMEOUT_MIN: Duration = Duration::from_millis(800);
 const SILENCE_DEFAULT: Duration = Duration::from_millis(1_500);
 
-/// A dead link is detected this much earlier than a slow peer, because only it delays a claim.
+/// How much the peer timeout exceeds the link timeout.
+///
+/// A dead link also stalls requests, and must be recognized first. Only then does the leader delay its
+/// claim on the witness, in case its own network has failed.
 const PEER_MARGIN: Duration = Duration::from_millis(200);
 
 impl Settings {
     /// The link is dead if nothing arrives for this long. Store requests wait meanwhile, so half of their
     /// timeout is left for going standalone. No safety rule depends on it, and the hosts need not agree.
     pub(crate) fn link_timeout(&self) -> Duration {
+        // Scale in proportion to `silence_max`, so that `SILENCE_DEFAULT` gives `LINK_TIMEOUT_MIN`.
         let scaled = self.silence_max.0.saturating_mul(LINK_TIMEOUT_MIN.0) / SILENCE_DEFAULT.0;
         Duration(scaled.min(self.write_time_max.0 / 2)).max(LINK_TIMEOUT_MIN)
     }
@@ -140,6 +144,8 @@ pub enum Output {
 }
 
 /// Tags an I/O id as the store's, so that the platform uses its fast path for the replica.
+///
+/// The top byte of an id names its owner, and the bits of `ID_MASK` number the request.
 const BACKEND_TAG: u32 = 4 << 24;
 const ID_MASK: u32 = (1 << 24) - 1;
 
@@ -175,6 +181,7 @@ impl Io {
         NonZeroU64::new(u64::from_le_bytes(self.entropy.draw().as_chunks().0[0])).unwrap_or(NonZeroU64::MIN)
     }
 
+    /// A new number, by which a reply or a completion is matched with its request.
     pub(crate) const fn ticket(&mut self) -> Ticket {
         self.last_ticket += 1;
         self.last_ticket

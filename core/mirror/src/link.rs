@@ -43,7 +43,8 @@ pub(crate) struct Link {
     pub(crate) lost_at: Instant,
     /// The peer's address in its last status.
     pub(crate) addr: Option<SocketAddr>,
-    /// The pair id and ballot with which this host last asked, on this connection, to run standalone (C5).
+    /// The pair id and ballot (term and rid) with which this host last asked, on this connection, to run
+    /// standalone (C5).
     pub(crate) consent_request: Option<(PairId, (u64, u64))>,
     connect_at: Instant,
     /// The last refusal, unless a status has arrived since.
@@ -189,7 +190,8 @@ impl Link {
         match (&mut self.connection, to) {
             (Some(Connection { last_sent, .. }), _) => {
                 let tip = history.map(|history| history.tip);
-                // A replica that has lost records lowers its ancestors' ends, and changes only its header.
+                // The whole history is sent again if its tip or the header has changed. The header counts
+                // because a replica that has lost records lowers its ancestors' ends without a new tip.
                 let is_known =
                     last_sent.is_some_and(|(status, sent, _)| sent == tip && status.header == own.header);
                 if !is_known

@@ -107,6 +107,7 @@ impl Node {
             let record = self.witness.view.status_record(other(self.io.settings.seat));
             return rank::is_split_brain(rules, &header, was_split_brain, self.peer(), record);
         }
+        // Recorded split brain stands while the peer is away. A connected peer is judged afresh.
         self.verdict()
             .is_split_after(was_split_brain && self.peer().is_none())
     }
@@ -271,6 +272,7 @@ impl Node {
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {
+        // The replicas are in sync if both are paired, under the same pair id.
         let pair = |header: Option<Head>| header.filter(|header| header.standing == Standing::Paired)?.pair;
         pair(self.replica.header()).is_some_and(|own| pair(self.peer_header()) == Some(own))
     }
@@ -330,6 +332,7 @@ impl Node {
         } else if self.needs_operator_choice() {
             Redundancy::One(Degraded::Split)
         } else if let Some(peer) = peer {
+            // Only a paired or standalone replica has a rank.
             let has_no_rank = |header: &Option<Head>| header.is_none_or(|header| header.rank().is_none());
             if self.is_peer_shutting_down() {
                 Redundancy::One(Degraded::Peer)

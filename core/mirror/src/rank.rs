@@ -21,7 +21,8 @@ pub const PROMOTED: WitnessId = WitnessId::MAX;
 /// The stamp of a status record that an offline command has written. A voter's stamps are random.
 pub const OFFLINE_STAMP: u64 = 0;
 
-/// An older release has no heartbeat on the witness, but rewrites its status record within this time.
+/// An older release has no heartbeat on the witness, but rewrites its status record (its *card*) within
+/// this time.
 pub const CARD_INTERVAL_MAX: Duration = Duration::from_secs(12);
 
 impl Rules {
@@ -59,6 +60,7 @@ pub(crate) fn is_split_brain(
         history: None,
         newest: header.rank(),
     };
+    // Compare from the side of the peer if it has a history. Otherwise only the ranks can tell.
     match peer.map(|peer| (peer.head, peer.history)) {
         Some((theirs, Some(history))) => relation_to_peer(&theirs, history, &own) == Relation::Diverged,
         Some((theirs, None)) if theirs.standing == Standing::Behind => false,
@@ -147,6 +149,7 @@ fn abandoned_rank(record: StatusRecord) -> Option<Rank> {
 
 /// Whether this replica must not yield to a higher rank. `own_record` is its status record on the witness.
 pub fn is_protected(rules: Rules, header: &Head, own_record: Option<StatusRecord>) -> bool {
+    // These values mark a replica that was promoted, and has not paired since.
     (header.standing, header.pair, header.witness) == (Standing::Alone, None, Some(PROMOTED))
         && own_record.and_then(abandoned_rank) != header.rank()
         && rules.hold(Rule::OwnHistory)

@@ -62,6 +62,7 @@ impl Tunnel {
             side,
             mirror: VolumeId(settings.codec.identity.mirror),
             key: settings.state.key,
+            // Seeded with the volume key, so that both hosts derive the same pair.
             identity: KeyPair::draw(&mut Entropy::new(settings.state.key.0)),
             entropy: Entropy::new(seed),
             incoming: Vec::new(),
@@ -174,6 +175,7 @@ impl Tunnel {
         }
 
         for payload in self.outgoing.chunks(PAYLOAD_BYTES_MAX) {
+            // A short frame is padded to `FRAME_BYTES`, and the padding must not hold the previous frame.
             frame[..FRAME_BYTES].fill(0);
             frame[LENGTH_BYTES..FRAME_HEADER_BYTES].copy_from_slice(&(payload.len() as u16).to_le_bytes());
             frame[FRAME_HEADER_BYTES..][..payload.len()].copy_from_slice(payload);

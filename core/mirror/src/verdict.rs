@@ -28,6 +28,7 @@ impl Peer<'_> {
 
     /// C10: whether a resync from this peer may overwrite a replica with this history.
     pub fn may_overwrite(&self, rules: Rules, header: &Head, own: Option<&History>) -> bool {
+        // Only a replica with a history is protected here. The source's history must supersede it.
         own.is_none_or(|own| self.seen_from(rules, header, own) == Relation::Superseded)
     }
 
@@ -70,6 +71,7 @@ impl WitnessView {
     /// Whether a replica of `seat` with this header and history may still lead, as far as the witness shows.
     pub fn is_current(&self, seat: SeatNumber, header: &Head, own: Option<&History>) -> bool {
         header.standing != Standing::Behind
+            // A replica without a history is judged by rank. With one, the verdict must find nothing (C10).
             && own.map_or(header.rank() >= self.newest(), |own| {
                 self.verdict(Rules::ALL, seat, header, own, None) == Verdict::default()
             })
@@ -112,6 +114,7 @@ impl WitnessView {
         let mut present = SeatNumber::ALL
             .into_iter()
             .filter_map(|seat| self.of(seat)?.present.as_ref());
+        // A replica whose history is a leap behind the newest epoch has missed a promotion.
         (present.any(|history| rank::was_promoted_since(&header(history.rank.epoch), &promoted)))
             .then(|| Rules::ALL.term_floor(&promoted))
     }

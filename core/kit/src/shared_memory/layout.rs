@@ -148,6 +148,7 @@ impl Area {
     }
 
     pub(super) const fn frame_offset(&self, frame: u8) -> u32 {
+        // The arms overlap, so their order matters: layout 2's exceptions precede the places that both share.
         let at = match (self.layout, frame) {
             (Layout::Two, MOVED_FRAME) => SETTINGS_AT + self.settings_bytes() - REGION_FRAME_BYTES,
             (_, ..SUPER_FRAME) => LABEL_BYTES + frame as usize * REGION_FRAME_BYTES,
@@ -162,6 +163,7 @@ impl Area {
                 SMALL_FRAMES_AT + (frame - SUPER_FRAME) as usize * SMALL_FRAME_BYTES
             }
             _ => {
+                // The remaining headers lie just before the last label, at the area's end.
                 return self.end - (TAIL_BYTES - (frame - HEADER_FRAME) as usize * HEADER_FRAME_BYTES) as u32;
             }
         };
@@ -170,6 +172,8 @@ impl Area {
 
     /// The frame that has `position` frames before it on the chip. `None` after the last.
     pub(super) fn frame_at_position(&self, position: u8) -> Option<u8> {
+        // In layout 2, two superblock frames and both doorbells take the place of `MOVED_FRAME`.
+        // The frames after them therefore come three positions later.
         Some(match (self.layout, position) {
             (_, FRAMES..) => return None,
             (Layout::Two, MOVED_FRAME..20) => SECOND_SUPER_FRAME + position - MOVED_FRAME,
@@ -183,6 +187,7 @@ impl Area {
     /// Whether these bits of an SPI chip's status register protect a part of the area. BP1 and BP0 protect
     /// the chip's upper quarter, its upper half, or all of it.
     pub(super) const fn is_protected_by(&self, status: u8) -> bool {
+        // BP0 and BP1 are bits 2 and 3. Levels 1 to 3 protect the last `chip_bytes >> (3 - level)` bytes.
         let level = status >> 2 & 3;
         level > 0 && self.end > self.chip_bytes - (self.chip_bytes >> (3 - level))
     }
@@ -238,6 +243,7 @@ impl Area {
         } else if (start, end) != (self.start, self.end) {
             Err(Error::OtherArea { start, end })
         } else if offset != start && !self.in_layout(Layout::Two).label_offsets().contains(&offset) {
+            // This area's label appears where none was written, so two addresses reach the same memory.
             Err(Error::Aliased { offset })
         } else {
             Ok(())

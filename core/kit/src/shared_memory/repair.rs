@@ -235,6 +235,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     let source = usize::from(check.source % 2);
                     let length = CHUNK_BYTES.min((header.length - check.at) as usize);
                     let chunk = &mut self.block[..length];
+                    // In a splice, the two copies exchange their roles from `SPLICE_AT` on.
                     let from = source ^ usize::from(check.is_spliced && check.at >= SPLICE_AT as u32);
                     let offset = chip.area.settings_offset(from) + check.at;
                     chip.read(clock, operation, offset, length, &|_: &[u8], reads: u8| reads > 1)
@@ -245,7 +246,8 @@ impl<M: Bus> MemoryDisk<'_, M> {
                     found.offset = chip.area.settings_offset(1 - from) + check.at;
                     let mut other = &*chunk;
                     if chip.differs(clock, operation, found.offset, chunk).await? {
-                        // A new difference may be damage to the source, since its hash was verified.
+                        // Rewrite only a chunk that also differed when the source's hash was verified. A new
+                        // difference may mean that the source itself has been damaged since.
                         let bit = 1 << (check.at / CHUNK_BYTES as u32 % u32::BITS);
                         if check.stage == CheckStage::Copy && check.differing_chunks & bit != 0 {
                             found.length = length;

@@ -31,7 +31,7 @@ const FIRST_LABEL: u8 = DOORBELL_FRAME + 1;
 const LAST_LABEL: u8 = DOORBELL_FRAME;
 const SETTINGS: u8 = u8::MAX;
 
-// This order keeps the flags within reach of short instructions.
+// `repr(C)` keeps the flags first, where small offsets allow shorter machine instructions.
 #[repr(C)]
 pub(super) struct Scrub {
     /// A load or a save is running.
@@ -89,6 +89,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
     pub(super) fn follow_leadership(&mut self, now: Instant, elector: &Elector) {
         let has_led = core::mem::replace(&mut self.scrub.leads, leads(now, elector));
         if !(has_led && self.scrub.leads) {
+            // Another leader may save at any time, so forget the header and how much of each copy is in use.
             self.chip.commit.header = None;
             self.used_bytes = u16::MAX;
             self.scrub.skip_settings();
@@ -117,6 +118,7 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 let operation = &mut Operation::until(deadline);
 
                 let found = &mut Finding::new();
+                // The ranges are open-ended, so the arms must stay in descending order.
                 let (part, result) = match self.scrub.step {
                     SETTINGS => (
                         ChipPart::Settings,
@@ -205,7 +207,8 @@ impl<M: Bus> MemoryDisk<'_, M> {
             found.is_repaired = self.scrub.note_vote_block(frame, payload.is_none());
 
             let now = clock.now();
-            // A leader stops if the chip refuses two of its writes to the region.
+            // Frame 0 is the last vote block of a pass. Ask for no repair soon after the chip has refused a
+            // write, because a leader stops if the chip refuses two of its writes to the region.
             if frame == 0 && core::mem::take(&mut self.scrub.has_damage) && now >= self.reports_refusal_from {
                 self.scrub.next_step_at = now + REGION_REPAIR_PAUSE;
                 elector.repair_region(now);

@@ -182,6 +182,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     (header, settings)
                 };
                 let is_new = is_save && step > 0;
+                // Steps 0 and 2 write the copy of `newest`, and step 1 writes the other.
                 let copy = newest.copy ^ (step % 2);
 
                 let has_written = self
@@ -306,8 +307,8 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 let mut all_reads = self.disk.chip.read_headers(&self.clock, operation).await?;
                 let Commit { header, is_in_copy } = self.disk.chip.commit;
 
-                // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of
-                // each.
+                // The record's hash verifies its chunks, so the first attempt reads each once. That may
+                // keep failing on a noisy bus, so later attempts need two equal reads of each chunk.
                 let proof: Proof<'_> = &|_: &[u8], reads: u8| attempt == 0 || reads > 1;
                 let mut newest = Newest {
                     header: header.unwrap_or(Header::UNUSED),
@@ -390,6 +391,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     self.has_lost_chip |= error == crate::Error::DiskLost;
                     return Err(error.into());
                 }
+                // The disk has a deadline only while a request is pending.
                 if self.disk.next_deadline().is_none() {
                     break;
                 }

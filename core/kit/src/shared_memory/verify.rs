@@ -107,7 +107,10 @@ impl Operation {
 /// The progress of one read.
 struct Agreement {
     streak: Streak,
-    /// The label to read next. The reads of a dead bus agree too, so a label must be readable between them.
+    /// What the next transfer reads: `None` for the requested bytes, or else the index of a label.
+    ///
+    /// The reads of a dead bus agree too. The area's two labels have known content, so reading one in
+    /// between tests the bus.
     label: Option<usize>,
 }
 
@@ -158,14 +161,18 @@ impl<M: Bus> Chip<'_, M> {
         length: usize,
         proof: Proof<'_>,
     ) -> Result<bool, DiskError> {
-        // The transfer was either a label or the requested bytes. The bus is dead only if both labels fail.
+        // `label` says what this transfer has read. `take` clears it, so the next transfer reads the
+        // requested bytes unless an arm sets it again. The order of the arms matters.
         match agreement.label.take() {
+            // A label is intact, so the bus works.
             Some(_) if self.area.has_label(self.buffer) => {}
+            // The first label may just be damaged. The bus counts as dead only if the second fails too.
             Some(0) => agreement.label = Some(1),
             Some(_) => {
                 agreement.streak = Streak::NEW;
                 return Err(DiskError::Failed);
             }
+            // The requested bytes prove themselves in one read. Otherwise, the last arm counts equal reads.
             None if proof.holds(self.received(length), 1) => return Ok(true),
             None => {
                 let bytes = self.received(length);
@@ -224,6 +231,7 @@ impl<M: Bus> Chip<'_, M> {
                 }
 
                 operation.refusals.extend(hash(found));
+                // Noise can spoil one attempt. Only repeated refusals count as a medium error.
                 let error = match result {
                     Ok(()) | Err(DiskError::Medium) if operation.is_refused() => DiskError::Medium,
                     Ok(()) | Err(DiskError::Medium) => DiskError::Failed,

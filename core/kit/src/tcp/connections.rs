@@ -168,6 +168,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         let state = self.sockets.get::<Socket<'_>>(self.table.handles[index]).state();
         match (self.table.roles[index], state) {
             (SocketRole::Free, _) => Some(ReclaimCost::Nothing),
+            // In these states, the peer has acknowledged all output, or none can be sent any more.
             (SocketRole::Lingering, State::FinWait2 | State::TimeWait | State::Closed) => {
                 Some(ReclaimCost::Teardown)
             }
@@ -227,6 +228,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             State::Closed => self.table.roles[index] = SocketRole::Free,
             // Leave the established connection pending until core can accept it.
             _ if !sink.may_accept(now) => {
+                // The handshake is complete, so its timeout must not abort the waiting connection.
                 socket.set_timeout(None);
                 self.table.due = self.table.due.or(Some(now + ACCEPT_INTERVAL));
             }
@@ -270,6 +272,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             }
         }
 
+        // After the peer has closed its half, the connection stays open until the queued output is delivered.
         let is_closed = !socket.is_active() || (!socket.may_recv() && socket.send_queue() == 0);
         if is_closed {
             self.close(index);
@@ -373,6 +376,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let message = self.table.message.get(..length).ok_or(Closed)?;
         let free_bytes = socket.send_capacity() - socket.send_queue();
+        // `send_slice` would queue part of a message that does not fit, so check the space first.
         if !socket.may_send() || (free_bytes >= message.len() && socket.send_slice(message).is_ok()) {
             return Ok(());
         }

@@ -99,6 +99,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
             (true, Some(_)) => info!("net: the interface is up"),
             _ => {}
         }
+        // Keep the start of an outage for as long as it lasts.
         self.down_since = (!is_link_up).then(|| self.down_since.unwrap_or(now));
     }
 
@@ -162,6 +163,7 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
             interface.poll_ingress_single(time(now), &mut self.device, &mut self.sockets)
         };
         let is_drained = |_: &usize| receive() == PollIngressSingleResult::None;
+        // If the limit ends the loop before the NIC is drained, the next poll is due at once.
         self.due = (0..FRAMES_PER_POLL).find(is_drained).is_none().then_some(now);
 
         self.send_frames(now);

@@ -145,6 +145,7 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> Network for SharedTcp<'a, S, SOCKET
         let after = self
             .stack
             .lend(|_, sockets| self.table.with_sockets(sockets).snapshot());
+        // `seen` also reveals what the firmware's own polls have received since `receive`.
         let has_changed = after != before || after != self.seen;
         earliest(&[
             delay.map(|delay| now + delay),

@@ -19,7 +19,8 @@ pub(super) struct Transfer {
     pub(super) bytes: usize,
 }
 
-/// A device with one buffer per request slot. Its writes are durable on completion.
+/// A device with one buffer per *slot*, which holds one request at a time. Its writes are durable on
+/// completion.
 pub(super) trait Device {
     fn blocks(&self) -> u64;
     fn slots(&self) -> usize;
@@ -88,6 +89,7 @@ impl<D: Device> Requests<D> {
         self.failing = None;
         for slot in &mut self.slots {
             match slot {
+                // The device still owns this buffer, so the slot stays taken. Only its result is discarded.
                 Slot::InFlight(id, ..) => *id = None,
                 Slot::Free | Slot::Completed(..) => *slot = Slot::Free,
             }
@@ -117,6 +119,7 @@ impl<D: Device> Requests<D> {
 
         let id = request.id();
         self.slots[slot] = match request {
+            // Each completed write is already durable, so a flush has nothing to do.
             DiskRequest::Flush { .. } => Slot::Completed(id, Ok(())),
             DiskRequest::Read {
                 first, count, limit, ..
@@ -143,6 +146,7 @@ impl<D: Device> Requests<D> {
     /// Reports all completions, and then all timeouts.
     pub(super) fn complete(&mut self, now: Instant, mut on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
         while let Some((slot, succeeded)) = self.device.next_completed() {
+            // A failure extends the current run of failures, and a success ends it.
             let since = self.failing.map_or(now, |(since, _)| since);
             self.failing = (!succeeded).then_some((since, now));
             if let Slot::InFlight(Some(id), transfer, _) =

@@ -34,7 +34,7 @@ pub struct ReplicaHistories {
     pub rival: Option<History>,
 }
 
-/// The histories that a host publishes on the witness.
+/// The histories that a host publishes on the witness. Its *seat* says which of the two hosts it is.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SeatHistories {
     /// Changes with each write, and so serves as a heartbeat.
@@ -95,11 +95,13 @@ impl WitnessView {
 /// The two copies of the histories of the label with this sequence number. Successive labels use
 /// different blocks, so a crash between the two writes leaves the old label complete.
 pub fn history_blocks(seq: u64) -> [BlockNo; 2] {
+    // The blocks in between hold a superblock, the witness's status records and the bitmap.
     LABELS.map(|label| BlockNo(label.0 + 5 + seq % 2))
 }
 
 /// The witness block of a seat's histories.
 pub const fn seat_history_block(seat: SeatNumber) -> BlockNo {
+    // The two status records come first, and the two histories follow in the same order.
     BlockNo(status_record_block(seat).0 + 2)
 }
 
@@ -209,6 +211,7 @@ impl Codec {
             return ReplicaHistories::default();
         }
 
+        // Encoding the result again checks the block's header, sequence number and checksum.
         let intact = |(at, bytes): (BlockNo, &[u8])| {
             let [own, rival] = decode_both(bytes);
             Some(ReplicaHistories { own, rival })

@@ -50,7 +50,8 @@ const VERSION: u16 = 2;
 /// those fields and rewrites them as zeros, which invalidates the other two.
 const RESYNC_VERSION: u16 = 3;
 
-/// The first of those fields has the version in its low byte, then flags, then the undo file's id.
+/// The first of the label's fields for the bitmap and the undo file has `RESYNC_VERSION` in its low
+/// byte, then these flags, then the undo file's id.
 const DIVERGED_FLAG: u64 = 1 << 8;
 const HISTORIES_FLAG: u64 = 1 << 9;
 const CONFIRMED_FLAG: u64 = 1 << 10;
@@ -287,6 +288,7 @@ impl Codec {
         ]
         .concat();
 
+        // The first four bytes are left for the checksum.
         block[4..][..header.len()].copy_from_slice(&header);
         for (bytes, field) in block[HEADER_BYTES..].chunks_mut(8).zip(fields) {
             bytes.copy_from_slice(&field.to_le_bytes());
@@ -485,11 +487,13 @@ fn encode_id(id: Option<PairId>) -> u64 {
     id.map_or(0, PairId::get)
 }
 
+/// Decodes a field that stores an index into `from`. `None` if it is out of range.
 fn choose<T: Copy, const N: usize>(index: u64, from: [T; N]) -> Option<T> {
     from.get(usize::try_from(index).ok()?).copied()
 }
 
 fn encode_rank(rank: Option<Rank>) -> [u64; 2] {
+    // The first word is the replica state: 0 for no rank, 1 for paired and 2 for standalone.
     rank.map_or([0; 2], |rank| [1 + u64::from(rank.is_alone), rank.epoch])
 }
 

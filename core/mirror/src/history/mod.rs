@@ -179,7 +179,8 @@ impl History {
         } else {
             BranchKind::Paired
         };
-        // Release 0.9.0 exports an abandoned branch only if the history lacks a record of it.
+        // After corruption, claim no record of the old branch. A peer of release 0.9.0 exports an abandoned
+        // branch only if this history lacks one of its records.
         let end = if self.is_corrupt() { 0 } else { end };
 
         let mut next = Self {
@@ -283,7 +284,8 @@ impl History {
 
     /// Records that corruption has taken data which a replica in `branch` may still have (C21).
     pub(crate) fn note_loss_of(&mut self, branch: BranchId) {
-        // Release 0.9.0 exports an abandoned branch only if the history lacks a record of it.
+        // Claim no record of the branch any more. A peer of release 0.9.0 exports an abandoned branch only if
+        // this history lacks one of its records.
         for ancestor in &mut self.ancestors {
             if ancestor.id == branch && ancestor.kind != BranchKind::Abandoned {
                 ancestor.end = 0;
@@ -341,6 +343,7 @@ impl History {
         // like a write that was never acknowledged.
         let was_promoted = self.has_abandoned(other.tip)
             || self.rank.epoch.saturating_sub(other.rank.epoch) >= EPOCHS_PER_LEAP;
+        // Branches from before a corruption do not count, because the lost data may be of any age.
         let mut since_corruption = self
             .ancestors
             .iter()
@@ -383,6 +386,7 @@ impl History {
             && self.count(BranchKind::Abandoned) == 0
             && self.ancestors[0].kind == BranchKind::Paired;
         (has_just_migrated && other.rank.epoch < self.rank.epoch)
+            // Standalone branches have a low limit, so this distance may have displaced `other`'s tip.
             || self.depth.saturating_sub(other.depth) > BranchKind::Standalone.retained() as u64
     }
 }

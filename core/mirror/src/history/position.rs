@@ -100,6 +100,7 @@ impl LastRecord {
         if self.last_block < block {
             self.index
         } else if self.first.number < block {
+            // This record is incomplete, but its predecessor ends no later than the block in which it begins.
             self.index.saturating_sub(1)
         } else {
             0
@@ -177,6 +178,8 @@ impl LogTracker {
             }
             for at in codec.log_blocks(checkpoint.name, number) {
                 let bytes = read(at)?;
+                // `end` is the first missing block. A later block counts only if it or the
+                // checkpoint shows that `end` was durable, which makes the missing part a gap.
                 if let Some((name, durable)) = codec.read_log(bytes.as_ref(), at)
                     && (name.generation, name.number) == (checkpoint.name.generation, number)
                     && (number == end || durable.max(checkpoint.log_until) > end)
@@ -254,6 +257,7 @@ impl LogTracker {
             generation,
             next_block: 0,
         });
+        // The checkpoint of a newer generation shows that the store has recovered, which ends the gap.
         self.has_gap &= Some(generation) <= self.settled_generation;
         self.settled_generation = self.settled_generation.map(|settled| settled.max(generation));
         self.position = self.position.merged(Position {

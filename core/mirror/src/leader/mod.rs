@@ -205,6 +205,7 @@ impl Leader {
         match session.stage {
             SessionStage::AwaitingConsent | SessionStage::Consented => None,
             SessionStage::Inviting(_) | SessionStage::Resyncing(_) => Some(self.progress.percent()),
+            // All blocks are copied, but the resync is not complete until the peer has recorded the pairing.
             SessionStage::Pairing(_) | SessionStage::Paired(_) => Some(99),
         }
     }
@@ -221,6 +222,7 @@ impl Leader {
         };
         let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
+            // The lineage limits which of the peer's blocks may repair local ones (C16).
             lineage: if is_in_sync || sync.shares_history {
                 Lineage::Shared
             } else {
@@ -575,7 +577,8 @@ impl Leader {
             && let Some(policy) = self.peer_undo.policy(now, node, &mut self.verifications)
         {
             let random = node.io.random_id();
-            // A removed replica may have left a higher rank on the witness, to which a replica without a history yields.
+            // A removed replica may have left a higher rank on the witness. The new epoch must exceed it,
+            // because a replica without a history yields to any higher rank (C18).
             let epoch = header.epoch.max(node.highest_rank.epoch);
             let invitation = node.io.rules().invitation(&Head { epoch, ..header }, random);
 

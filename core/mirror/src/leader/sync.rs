@@ -58,6 +58,7 @@ impl Scan {
             self.cursor = *self.due.range(self.cursor..).next().or(self.due.first())?;
             let start = regions.blocks(self.cursor).start;
             self.current = start..start;
+            // Regions may be smaller than a chunk, so join adjacent ones that are due.
             while self.current.end - start < CHUNK_BLOCKS && self.due.remove(&self.cursor) {
                 self.current.end = regions.blocks(self.cursor).end;
                 self.cursor += 1;
@@ -110,6 +111,7 @@ impl Synchronizer {
         // C11: marks only tell what has changed since a sync point. Without a shared one, any region may
         // differ.
         let is_due = |region: &Region| {
+            // Each bitmap knows two sync points. `own` and `other` are the shared one's index in each.
             shared.is_none_or(|[own, other]| {
                 rules.must_compare(
                     ours.since[own].contains(region),

@@ -99,7 +99,8 @@ impl Verifications {
                 }
                 return Some(verification);
             }
-            // The store has continued without the peer since that session.
+            // An earlier session's verification still holds, but the store has continued without the peer
+            // since. So only the pages from its newest checkpoint on remain to be verified.
             Some((latest, Verification::Intact))
                 if latest.first_checkpoint <= first_checkpoint && node.replica.corrupt.is_empty() =>
             {
@@ -161,9 +162,11 @@ impl PeerUndo {
         if node.io.settings.undo_policy == UndoPolicy::Required {
             return Some(UndoPolicy::Required);
         }
+        // If the peer has no keys that the resync could destroy, it needs no undo file.
         let Some(branch) = unsaved_branch(node) else {
             return Some(UndoPolicy::Optional);
         };
+        // Insist on the undo file until it has failed. Only then is a verification worth its cost.
         let Self::Unreliable(scope) = *self else {
             return Some(UndoPolicy::Required);
         };

@@ -74,6 +74,7 @@ pub(crate) enum Body {
 impl Body {
     /// Whether the epoch and history that this host may adopt from the message fit the disk format.
     pub(crate) fn is_valid(&self) -> bool {
+        // The history is checked first, so that a status with a valid one still reaches the epoch check.
         match self {
             Self::Status(_, HistoryUpdate::Changed(history), _)
             | Self::Command(_, Command::Pair(_, history))
@@ -105,7 +106,8 @@ pub(crate) struct Status {
     pub(crate) is_slow: bool,
     /// The highest rank that the sender knows of (C18).
     pub(crate) highest_rank: Rank,
-    /// The witness id, and the stamp of the sender's status record on that witness.
+    /// The witness id, and the stamp of the sender's status record on that witness. The receiver looks for
+    /// that stamp on its own witness, to prove that both use the same device (C8).
     pub(crate) record: Option<(WitnessId, u64)>,
     /// Whether the sender finds the witness healthy and fast enough for the election.
     pub(crate) can_use_witness: bool,

@@ -46,6 +46,7 @@ impl Mirror {
             return self.demote_by_rank(now, header);
         };
 
+        // A promotion that involves a release without histories shows only in the status records (C18).
         let has_old_proof = rank::is_abandoned(history, &self.node.witness.view, self.node.io.settings.seat);
         if header.standing == Standing::Behind || (!has_old_proof && !self.node.verdict().is_superseded) {
             return;
@@ -84,7 +85,9 @@ impl Mirror {
             return LateWrites::Possible;
         }
 
-        // Heartbeats prove nothing on a witness that the promotion has not watched, such as a clone.
+        // A promotion waits until the leader's lease on its branch has expired. So a lease that still holds
+        // means that the promotion has watched another witness, such as a clone, and may have missed
+        // writes. That does not apply if this witness shows the promotion too.
         let has_lease = self.leader().is_some_and(|leader| leader.is_serving())
             && !witness.has_branch_expired(now, own.tip);
         let on_witness = (witness.view).verdict(io.rules(), io.settings.seat, header, own, None);

@@ -269,6 +269,7 @@ impl Mirror {
                         follower.execute(now, io, replica, ticket, operation)?;
                     }
                     Command::Pair(witness, history) => follower.pair(witness, history)?,
+                    // `Open` never gets here, because an earlier arm takes it.
                     Command::Open(..) | Command::End => self.role = Role::Idle,
                 }
             }
@@ -351,6 +352,7 @@ impl Mirror {
         if is_eligible && let Some(header) = self.node.replica.header() {
             mount.raise_term(self.node.io.rules().term_floor(&header));
         }
+        // Keep an ineligible node unwilling in every turn, but restore its eagerness only once.
         if core::mem::replace(&mut self.was_eligible, is_eligible) != is_eligible || !is_eligible {
             mount.set_eagerness(if is_eligible {
                 Eagerness::Usual
@@ -477,6 +479,7 @@ impl Mirror {
         let [own, leader] = [header, self.node.peer_header()].map(Option::unwrap_or_default);
         self.node.witness.inherited.begin_session(&own, &next, &leader);
         let Node { io, replica, .. } = &mut self.node;
+        // `Required` is the greater policy, so the stricter host decides (C21).
         replica.undo_policy = policy.max(io.settings.undo_policy);
         replica.write_header(io, next, Occasion::Role);
         self.role = Role::Follower(Follower::new(session, session_request));

@@ -34,7 +34,7 @@ pub(crate) struct IntentBitmap {
     /// The marks since the newer point.
     recent: Regions,
     pending_point: Option<PendingSyncPoint>,
-    /// The sync point that waits for the next write.
+    /// The sync point whose flush has completed, and which the next bitmap write makes durable.
     committed: Option<Ticket>,
     is_paired: bool,
     /// No checkpoint record was written since the replica was last paired.
@@ -157,6 +157,7 @@ impl IntentBitmap {
         self.are_checkpoints_shared =
             is_paired || (self.are_checkpoints_shared && replica_state == Standing::Alone);
         if is_paired {
+            // Any value, even 0, also records that the replicas were in sync: see `summary`.
             self.next.shared_checkpoint = self
                 .last_checkpoint_written
                 .or(self.next.shared_checkpoint)

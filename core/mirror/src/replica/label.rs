@@ -185,6 +185,7 @@ impl Replica {
     fn step_after_flush(&self) -> Step {
         match self.pending_label.map(|(next, reason)| (next.undo, reason)) {
             // The file is new, or an earlier process has left it.
+            // The replica is not ready until this process has written its label once.
             Some((next @ Some(_), _)) if next != self.undo_id() || !self.is_ready() => Step::PrepareUndo,
             // It has failed in the previous session, and this one tries it again.
             Some((Some(_), Occasion::Role)) if self.undo.is_blocking => Step::PrepareUndo,
@@ -309,7 +310,8 @@ impl Replica {
                 // that is still marked inconsistent, and cannot be rolled back (C12).
                 self.remove_unused_undo(now, io);
             }
-            // The first read since the replica was opened.
+            // Only `Probe` and `Check` get past the arms above, and both have read the label. This is the
+            // first read since the replica was opened.
             (_, None, Some(found)) => {
                 self.label = Some(found);
                 self.peer = self.peer.or(found.peer);

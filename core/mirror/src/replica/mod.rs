@@ -272,6 +272,7 @@ impl Replica {
     /// Closes the replica, and forgets all that was known about its content. Open I/O never completes, so a
     /// failed write is never acknowledged. The platform reopens it, and the label is then read again.
     pub(crate) fn fail(&mut self, io: &mut Io, fault: ReplicaTrouble) {
+        // If the same disk returns, its tip shows that it needs no new confirmation to lead (C19).
         let confirmed_tip = match (self.label, &self.histories.own) {
             (Some(label), Some(own)) if self.is_confirmed && label.head.standing == Standing::Alone => {
                 Some(own.tip)
@@ -337,6 +338,8 @@ impl Replica {
             self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
         }
 
+        // The order matters: the arms above `(_, Err(_))` handle their own errors, and those below it
+        // see only successes.
         match (purpose, bytes) {
             (IoPurpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
             // On a timeout, reopen the replica and keep the undo file: it holds the only consistent state.
@@ -345,6 +348,7 @@ impl Replica {
                 Err(DiskError::TimedOut),
             ) => self.fail(io, ReplicaTrouble::Fails),
             (IoPurpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
+            // A bad label block reads as empty, because the label has a second copy.
             (IoPurpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
                 self.label_read(index, bytes.unwrap_or_default());
             }

@@ -94,6 +94,7 @@ impl Replica {
             .retain(|_, at| now.since(*at) < BAD_BLOCK_TIME);
         let has_known_bad = self.slow_bad_blocks.range(blocks.clone()).next().is_some();
         let step = match policy {
+            // A read of the whole range would stall on the known bad block, so go block by block.
             ReadPolicy::SkipKnownBad if has_known_bad => Step::Control {
                 at: blocks.start,
                 failures: 0,
@@ -169,6 +170,7 @@ impl Replica {
                 }
                 self.read_block_by_block(now, io, read, at + 1, 0);
             }
+            // The disk responds, so the error was a block's. Continue at the block that is in doubt.
             (Step::Control { at, failures }, Ok(_) | Err(DiskError::Medium)) => {
                 self.read_block_by_block(now, io, read, at, failures);
             }

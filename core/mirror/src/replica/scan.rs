@@ -83,6 +83,8 @@ impl Replica {
         let state = io.settings.state;
         let checksum = io.settings.codec.checksum;
         let end = state.geometry.total_blocks().max(label.extent);
+        // `LogTracker::scan` cannot wait for I/O. So a block that was not read yet fails it with that
+        // block's number, and it runs again from the start once the block has arrived.
         let read = |offset: u64| match state.geometry.reserved.0 + offset {
             at if at >= end => Ok(&[][..]),
             at => scan.blocks.get(&at).map(Vec::as_slice).ok_or(at),
@@ -131,6 +133,7 @@ impl Replica {
         let mut position = log.position.or_recorded(known);
         let is_current = !self.is_out_of_date();
         if is_current && !has_lost_writes {
+            // The log need not show yet that its last records were committed, so keep what was known.
             position.committed = known.committed.min(position.logged).max(position.committed);
         }
 
@@ -150,7 +153,7 @@ impl Replica {
 
         if has_lost_writes {
             self.has_lost_writes = true;
-            // The lost blocks need not be marked, so the next resync compares everything.
+            // The bitmap may have no marks for the lost blocks, so the next resync must compare everything.
             self.intent = IntentBitmap::empty(io.random_id());
             // A paired replica has acknowledged nothing without its peer, so it may still consent (C5). A
             // standalone one cannot tell what it has acknowledged.

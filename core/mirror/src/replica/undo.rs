@@ -37,7 +37,7 @@ pub(super) enum UndoStep {
 
 #[derive(Debug, Default)]
 pub(super) struct Undo {
-    /// A sparse bit set of the blocks that this process has saved.
+    /// A sparse bit set of the blocks that this process has saved. The key is the index of a 64-bit word.
     saved: BTreeMap<u64, u64>,
     /// The file cannot be used, so the label must stop referring to it.
     pub(super) has_failed: bool,
@@ -45,6 +45,7 @@ pub(super) struct Undo {
     pub(super) is_blocking: bool,
     /// It has failed and saved no block since, but the label has not dropped it: the fault may be transient.
     pub(super) is_suspect: bool,
+    /// The removal of the file was requested, so that later label writes do not repeat it.
     is_removed: bool,
 }
 

@@ -114,6 +114,7 @@ impl Lineage {
     /// Derives the lineage from both headers as they were before the invitation. A promoted replica has
     /// no pair id, and an outranked one has dropped its own.
     pub fn of_heads(own: &Head, theirs: &Head) -> Self {
+        // The peer has the same epoch, and either the same pair id or none.
         let was_paired_together =
             own.pair.is_some() && own.epoch == theirs.epoch && theirs.pair.or(own.pair) == own.pair;
         // The leader records the pairing first. Until the peer flushes, it can still lose the resync's
@@ -392,6 +393,7 @@ impl Rules {
     /// after its leadership has ended. If both hosts consented, both replicas would be out of date.
     pub fn gives_way<B: Ord>(self, leads: Option<B>, asked: Option<B>, theirs: B) -> bool {
         let asked = if self.hold(Rule::OneConsent) { asked } else { None };
+        // `None` orders below every ballot, so a host that neither leads nor has asked gives way.
         leads.max(asked) < Some(theirs)
     }
 
@@ -483,6 +485,7 @@ impl Rules {
         ours: [Option<P>; 2],
         theirs: [Option<P>; 2],
     ) -> Option<[usize; 2]> {
+        // Index 1 is the newer point, so the newest combination comes first.
         [[1, 1], [1, 0], [0, 1], [0, 0]]
             .into_iter()
             .find(|&[own, other]| {
@@ -543,6 +546,7 @@ impl Rules {
     /// whichever election blocks the host starts with.
     pub fn term_floor(self, header: &Head) -> Term {
         let leaps = header.epoch / EPOCHS_PER_LEAP * u64::from(self.hold(Rule::TermLeap));
+        // The cap leaves half of all terms for later elections.
         Term(leaps.saturating_mul(TERMS_PER_LEAP).min(TERM_MAX / 2))
     }
 

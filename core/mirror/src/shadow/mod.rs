@@ -183,8 +183,8 @@ impl Shadow {
         }
     }
 
-    /// For a guarded host and a superblock: the leader that it names, and how that compares with the
-    /// shadow's.
+    /// The leader that a superblock names, and how its ballot compares with the one in the shadow. `None`
+    /// for other blocks, and unless `sharing` is `Guarded`.
     fn compare_leader(&self, io: &Io, at: u64, block: &[u8]) -> Option<(Option<Ballot>, Ordering)> {
         if self.sharing != Sharing::Guarded || !SUPER_COPIES.contains(&BlockNo(at)) {
             return None;
@@ -207,6 +207,7 @@ impl Shadow {
             // The witness names an earlier leader, such as one that a promotion has replaced. Overwrite that,
             // or clients would follow it (C20).
             Some((_, Ordering::Less)) => _ = self.dirty_for_witness.insert(at),
+            // A new successor may come from a promotion, so probe the witness before accepting it (C20).
             Some((successor, Ordering::Greater)) if successor != self.checked_successor => {
                 self.checked_successor = successor;
                 self.witness_state.leave();
@@ -400,6 +401,7 @@ impl Shadow {
     pub(crate) fn link_ended(&mut self, io: &mut Io) {
         self.is_sent_to_peer = false;
         self.withheld.clear();
+        // Without a link, no acknowledgement will come. The shadow already has these writes.
         for id in core::mem::take(&mut self.awaiting_peer).into_values() {
             io.complete(id, Ok(None));
         }

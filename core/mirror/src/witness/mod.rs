@@ -44,7 +44,8 @@ const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
 /// show that it is out of date.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
-/// A status record with a stamp that is up to this much higher was written later by the same process.
+/// Each process counts its stamps up from a random number. So a status record whose stamp is up to this
+/// much higher was written later by the same process.
 const STAMPS_MAX: u64 = 1 << 32;
 
 /// The id of a witness, and the stamp of a status record on it.
@@ -208,6 +209,7 @@ impl Witness {
     }
 
     pub(crate) fn record_latency(&mut self, latency: Duration) {
+        // A new sample has a weight of one quarter. The cap limits the effect of a single stall.
         self.mean_latency = Duration((3 * self.mean_latency.0 + latency.min(SLOW_AFTER).0) / 4);
     }
 
@@ -223,6 +225,7 @@ impl Witness {
             && self.probe.is_none()
             && (now >= self.probe_at || has_changed || self.suspects_promotion())
         {
+            // One read covers the first label, both status records and both seats' histories.
             let count = seat_history_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
             self.input = input;
             self.history = history.cloned();

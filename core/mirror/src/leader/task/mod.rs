@@ -243,6 +243,7 @@ impl Task {
         self.local_pending -= 1;
         self.since = now;
         // A write or flush completes without blocks, and must not replace those that were read.
+        // Errors are always kept.
         if !result.as_ref().is_ok_and(|blocks| blocks.bytes.is_empty()) {
             self.ours = result;
         }
@@ -258,6 +259,7 @@ impl Task {
             (OperationResult::Blocks(blocks), Stage::Fetching(_)) => {
                 blocks.bytes.len() == count * BLOCK_BYTES
             }
+            // The peer confirms a read of the store without sending data.
             (OperationResult::Nothing, Stage::Reading) => self.request_id().is_some(),
             (result, stage) => matches!((result, stage), (OperationResult::Nothing, Stage::Completing)),
         };
@@ -296,6 +298,7 @@ impl Task {
             match (self.stage, context.peer) {
                 (Stage::Waiting, _) => break,
                 (Stage::Completing, _) => return Ok(self.end(context)),
+                // Without a peer, there is nothing to compare with or repair from.
                 (_, None) => self.stage = Stage::Completing,
                 // A transient read error must not let an out-of-date replica's blocks win.
                 (_, Some(peer)) if self.ours.is_err() && !peer.is_in_sync => {

@@ -121,12 +121,14 @@ impl Task {
                     .ours
                     .as_ref()
                     .map_or(vec![None; all.end], |ours| ours.hashes(peer.seed));
-                // An unreadable block of an unrelated peer may become readable later.
+                // A missing hash means an unreadable block. That of an unrelated peer may become readable
+                // later, so it is overwritten even if the local one is unreadable too (C16).
                 let is_trusted = io.rules().may_take(peer.lineage, false);
                 mask_of(all.filter(|&index| {
                     ours[index] != theirs[index] || (theirs[index].is_none() && !is_trusted)
                 }))
             }
+            // A read of the store has no hashes to compare, so only the local blocks' condition counts.
             _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
         };
 
@@ -184,6 +186,8 @@ impl Task {
                 self.arbitrate(context, peer, index, theirs.version(index))
             };
 
+            // A promotion advances the store's generation by a large step, a leap. A block that is so far
+            // ahead of this replica may come from another history (C16).
             let is_leap_ahead =
                 other == Condition::Intact && context.replica.is_leap_ahead(theirs.version(index));
             let confined = rules.confine(repair, peer.lineage, is_leap_ahead);
@@ -240,7 +244,7 @@ impl Task {
         // A resync's writes need not be durable yet: the peer flushes before it records the pairing (C8).
         self.copy_to_peer(context, to_peer, peer.is_in_sync);
 
-        // The peer is in sync before the label says so.
+        // Check `is_in_sync` first, because the peer is in sync before the label records the pairing.
         let was_paired = context
             .replica
             .header()
