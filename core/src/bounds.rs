@@ -3,7 +3,8 @@
 //! The capital letters (P, T, D, K, N) are the parameters of the safety argument: see [`crate::safety`].
 //! W is the longest time that a write may take. A *collect* is a read of the whole quorum region, and a
 //! *cycle* is a collect followed by one write. A *pre-candidate* is a voter in its pre-vote. It *rings*
-//! the doorbell, by writing that block, to ask whether the leader is alive.
+//! the doorbell, by writing that block, to ask whether the leader is alive. A winner *seals* its ballot:
+//! it writes it to so many blocks that every later collect sees it.
 
 use crate::base::time::Duration;
 
@@ -411,8 +412,8 @@ pub const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 /// A serving leader renews its seal this often, which resets the budgets T and D.
 pub(crate) const RESEAL_INTERVAL: Duration = Duration::from_secs(600);
 
-/// After a failed claim, a ballot may be declared void if this many consecutive reads of both
-/// copies do not name it (R3).
+/// After a failed claim (the superblock write that names a new leader), a ballot may be declared void if
+/// this many consecutive reads of both copies do not name it (R3).
 pub(crate) const READINGS_TO_VOID: u8 = 2;
 
 /// Failed reads in a row after which a leader stops serving.

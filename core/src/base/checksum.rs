@@ -70,6 +70,7 @@ impl Zeros {
     /// An empty run.
     pub const NONE: Self = Self {
         bytes: 0,
+        // The polynomial 1. In reflected form, the lowest power is in the highest bit.
         power: 1 << 31,
     };
 
@@ -99,6 +100,7 @@ impl Zeros {
         if self.bytes == 0 {
             return checksum;
         }
+        // Undo the final XOR, advance the CRC register over the zero bits, and apply the XOR again.
         product(checksum ^ ONES, self.power) ^ ONES
     }
 }
@@ -130,6 +132,7 @@ impl<const STEP: usize, const N: usize> ZeroRuns<STEP, N> {
 
 /// A polynomial times x. The lowest power is in the highest bit.
 const fn times_x(factor: u32) -> u32 {
+    // Negating the bit that is shifted out gives all ones or zero, which selects the reduction.
     (factor >> 1) ^ (POLYNOMIAL & (factor & 1).wrapping_neg())
 }
 

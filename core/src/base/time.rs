@@ -44,6 +44,7 @@ impl Duration {
     #[doc(alias = "jitter")]
     #[must_use]
     pub const fn drawn(self, random: u32) -> Self {
+        // Multiply each 32-bit half separately, because the whole product would overflow 64 bits.
         let high = self.0 >> 32;
         let low = self.0 & 0xffff_ffff;
         Self(high * random as u64 + ((low * random as u64) >> 32))
@@ -96,6 +97,8 @@ impl Instant {
     pub(crate) const fn wrap_watch_start(self) -> Self {
         /// Two ticks of a clock with 100 Hz.
         const BEFORE_WRAP: u64 = 20_000;
+        // A microsecond counter wraps at 2^32 microseconds (72 minutes), and a millisecond counter at
+        // 1,000 times that (50 days). The upper half of the time says which of these comes next.
         match self.0 >> 32 {
             0 => Self((1 << 32) - BEFORE_WRAP),
             1..1_000 => Self((1_000 << 32) - BEFORE_WRAP),

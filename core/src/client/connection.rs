@@ -90,6 +90,7 @@ impl Client {
     /// Pings the server. If it does not respond, checks for a successor, and finally disconnects. Only a
     /// `remote` server can have a successor.
     pub(super) fn keep_alive(&mut self, now: Instant, remote: bool) {
+        // How long the earlier of these two timers is overdue.
         let late = now.since(self.due_at(Timer::Ping).min(self.due_at(Timer::Suspect)));
         // A poll that comes late means that this host was paused, which must not count as the server's
         // silence. Only one pause counts, or a host that is always late would never find its server dead.
@@ -97,7 +98,8 @@ impl Client {
             && !self.connection.is_suspected
             && self.connection.paused == Duration::ZERO
         {
-            // The answer to an earlier ping may still be on its way.
+            // Excuse an eighth of `silence_max` beyond the pause itself, because the answer to an
+            // earlier ping may still be on its way.
             self.connection.paused = now
                 .since(self.connection.last_response_at)
                 .min(late + self.config.silence_max.divided(8));

@@ -89,6 +89,7 @@ impl Client {
 
     /// Whether this node is leaving, and the read shows that the barrier deleted its record.
     pub(super) fn released_by(&self, view: &SuperView) -> bool {
+        // The welcome reported the barrier at the time of admission, so only a higher one counts.
         let barrier = self.admission.welcome.map(|welcome| welcome.barrier);
         // A successor may miss a barrier that is in only one copy so far.
         let half_written = matches!(view.copies, Copies::Newer(_)) && !view.state.alone;

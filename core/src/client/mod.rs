@@ -123,8 +123,8 @@ pub(crate) struct Client {
     connection: Connection,
     config: Config,
     entropy: Entropy,
-    /// Proves that this node owns its rid. Generated at the first connect, because firmware has little
-    /// stack left while it constructs a `Mount`.
+    /// Proves that this node owns its rid (node ID). Generated at the first connect, because firmware has
+    /// little stack left while it constructs a `Mount`.
     identity: Option<KeyPair>,
     pub(crate) requests: Requests,
     events: heapless::Deque<Event, EVENTS_MAX>,
@@ -180,6 +180,7 @@ impl Client {
 
         // Switch to a successor, even if the current server still responds.
         if let Some(to) = self.target()
+            // Only a remote server has an address. `set_local_server` handles this node's own.
             && view.live_server().is_some_and(|server| server > to.server)
             && to.addr.is_some()
         {

@@ -170,7 +170,8 @@ impl Reconnect {
     /// A connection attempt failed.
     pub(super) fn failed(&mut self, now: Instant) {
         self.count_failure();
-        // The wait is bounded, because a jump of the clock looks like a slow server.
+        // Leave the lost server alone for half as long as this attempt took. The wait is bounded,
+        // because a jump of the clock looks like a slow server.
         let took = Duration(now.since(self.try_began).0 / 2);
         self.retry_lost_at = now + took.clamp(RECONNECT_WAIT_MIN, RECONNECT_WAIT_MAX);
         self.schedule_retry(now);

@@ -1,4 +1,7 @@
 //! Changes the image. The application works on a copy of the state, so that a failure changes nothing.
+//!
+//! The *image* is what a commit writes: the state, the table of fenced clients, and a *session* with each
+//! client's last response. A *slot* holds one client's current request, and later its response.
 
 use zerocopy::FromBytes;
 
@@ -179,6 +182,7 @@ impl Batch<'_> {
                 slot.sequence = PROBE.into();
                 slot.set(SlotState::COMMITTING, 0, &[]);
             }
+            // A resent request gets its saved response, and is not applied again.
             Some(last) if last.head.sequence == slot.sequence => {
                 slot.set(
                     SlotState::COMMITTING,
@@ -188,6 +192,7 @@ impl Batch<'_> {
             }
             // A damaged client table readmits even a client that was reclaimed.
             None if slot.flags == Slot::HAS_SESSION => refuse(slot, Error::Evicted),
+            // The server has refused this request on arrival, and the slot already has the error.
             _ if slot.result.get() != 0 => slot.state = SlotState::COMMITTING,
             _ if is_for_table => return self.change_table(now, client, slot),
             _ if view.has_table && !matches!(view.entry(client), Some((_, FenceStage::Registered))) => {
@@ -239,6 +244,7 @@ impl Batch<'_> {
             None if view.first_confirmed().is_none() => {
                 return refuse(slot, Error::TooManyFencedClients);
             }
+            // Wait until a confirmed client's entry is removed. The registration is then queued again.
             None | Some((_, FenceStage::Confirmed)) => {
                 slot.state = SlotState::WAITING;
                 slot.flags |= Slot::HAS_WAITED;

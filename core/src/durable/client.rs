@@ -138,6 +138,8 @@ impl Client {
     }
 
     /// The sequence number of the frame that is due, or whose response is.
+    ///
+    /// The first frame is a *probe*: it asks whether an earlier node has left a result under this ID.
     fn current_sequence(&self) -> u64 {
         // A request to the table needs no probe, and must not wait for one: its arrival can avert a fence.
         if self.saved_result == SavedResult::Unknown && self.marker == MARKER {
@@ -176,6 +178,7 @@ impl Caller for Client {
 
         let head = RequestHead {
             marker: self.marker,
+            // A probe claims a session, so a leader that has none for this ID responds with `Evicted`.
             has_session: (self.has_session || is_probe).into(),
             sequence: sequence.into(),
             label: self.spec.label,

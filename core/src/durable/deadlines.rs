@@ -1,4 +1,7 @@
 //! Decides when a leader may reclaim or fence a client. None of this is stored: each leader starts again.
+//!
+//! The *recovery time* is how long an absent client has to return. During a *hold*, no client is
+//! reclaimed merely because it is missing. `Instant::NEVER` in `hold_until` means that there is no hold.
 
 use super::wait::Wait;
 use crate::platform::time::{Duration, Instant};
@@ -147,6 +150,8 @@ impl Deadlines {
         now >= self.fences_from
     }
 
+    /// Whether another voter was heard recently, and since the last quarantine. Otherwise this leader,
+    /// and not the client, may be the one that has lost its network.
     pub(super) fn hears_voter(&self, now: Instant) -> bool {
         self.voter_heard_at > self.quarantined_at
             && now.since(self.voter_heard_at) < self.timeouts.silence_max

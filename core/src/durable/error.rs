@@ -69,7 +69,7 @@ impl Problem {
     }
 }
 
-/// Each result's number is its index.
+/// Each result's number is its index. The numbers are stored and sent, so new results go at the end.
 const RESULTS: [Result<(), Error>; 18] = [
     Ok(()),
     Err(Error::RequestTooLarge),

@@ -12,7 +12,7 @@ use super::fenced::{ENTRY_BYTES, Entry};
 use super::{FenceStage, FencedClient, Problem, Spec, wire};
 use crate::format::ids::Rid;
 
-/// The image of a new volume is this many zeros.
+/// The size of the length field that begins an image. A new volume's image is just this many zeros.
 pub(super) const EMPTY_BYTES: usize = size_of::<U32>();
 
 pub(super) const SESSION_BYTES: usize = size_of::<SessionHead>();
@@ -158,6 +158,7 @@ impl<'a> View<'a> {
 }
 
 const fn entry_start(index: u16) -> usize {
+    // An entry begins where a table of `index` entries would end.
     EMPTY_BYTES + table_bytes(index)
 }
 
@@ -206,7 +207,8 @@ impl Image<'_> {
         self.set_entry_count(self.view().entry_count() - 1);
     }
 
-    /// Moves an entry to the end of the table, and returns its new index.
+    /// Moves an entry to the end of the table, and returns its new index. This keeps the entries in the
+    /// order in which their waits began.
     pub(super) fn move_entry_to_end(&mut self, index: u16) -> u16 {
         let count = self.view().entry_count();
         self.memory[entry_start(index)..entry_start(count)].rotate_left(ENTRY_BYTES);

@@ -38,7 +38,7 @@ pub struct Server<A, M> {
     storage: Option<Storage>,
     /// The bytes of `memory` that the image fills.
     image_length: usize,
-    /// The slots in `memory` that are initialized.
+    /// The slots in `memory` that are initialized. Each holds one client's request, and then its response.
     slots_used: usize,
     /// The changes of the image since the last commit began.
     changes: u8,
@@ -233,6 +233,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         if self.memory.as_mut().len() < self.spec.memory_bytes(site.clients) {
             return self.report(Problem::MemoryTooSmall);
         }
+        // No I/O begins until `expect_late_writes` says when a former leader can no longer write.
         self.storage = Some(Storage::new(*site, Instant::NEVER));
         if site.blocks < self.spec.disk_blocks(site.clients) {
             self.report(Problem::VolumeTooSmall);
@@ -378,6 +379,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             Membership::Evicting { now, is_table_full } => {
                 return self.deadlines.note_eviction(now, is_table_full);
             }
+            // An early eviction proves no full absence. The search for missing clients follows the hold.
             Membership::Evicted(_) if self.deadlines.evicts_early => return,
             // A report of a fenced client's end needs the slot that has only now become free. So its host gets
             // one more recovery time, as after a departure without a release.

@@ -46,6 +46,7 @@ impl RawLabel {
     }
 
     fn name(&self) -> &[u8] {
+        // The field holds the name, then any `FENCED_SUFFIX`, zero padding, and any `FENCED_MARK`.
         let field = &self.name[..NAME_BYTES_MAX - usize::from(self.is_fenced())];
         let name = &field[..field
             .iter()
@@ -220,6 +221,7 @@ impl Spec {
     }
 
     pub(super) const fn slot_bytes(&self) -> usize {
+        // A slot holds one request, which may also be an entry for the table of fenced clients.
         if self.label.is_fenced() && self.message_bytes < fenced::ENTRY_BYTES {
             slots::HEAD_BYTES + fenced::ENTRY_BYTES
         } else {

@@ -140,6 +140,7 @@ impl Storage {
 
     /// The part of the image in the block with this index.
     fn span(&self, index: usize) -> core::ops::Range<usize> {
+        // The blocks of a copy are numbered from 1.
         (index - 1) * PAYLOAD_BYTES..(index * PAYLOAD_BYTES).min(self.commit.length.get() as usize)
     }
 
@@ -272,11 +273,13 @@ impl Storage {
                 self.step = Step::Load { index: index + 1 };
                 if self.span(index).end == *image.length {
                     self.step = Step::Loaded;
+                    // Every leader's term is above 0, so only an import writes this one.
                     let is_imported = commit.term.get() == 0;
                     return Ok(Some(Origin::Copy { label, is_imported }));
                 }
             }
             (Step::Scan(at), _) => return self.scan(spec, at, content),
+            // A block of this copy is damaged or from another commit, so try the other copy.
             _ => self.load_newest(image)?,
         }
         Ok(None)
@@ -314,6 +317,7 @@ impl Storage {
             match content {
                 Content::Blank => {}
                 Content::OtherVolume if self.was_reformatted => {}
+                // A crash may have torn the very first write to a blank area.
                 Content::Corrupt | Content::Unknown if at == FIRST_WRITE => {}
                 Content::Unknown | Content::OtherVolume => return Err(Problem::Occupied),
                 _ => return Err(Problem::Corrupt),

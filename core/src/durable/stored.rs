@@ -96,6 +96,7 @@ impl<M: AsRef<[u8]>> Stored<M> {
         let commit = Commit {
             length: (self.length as u32).into(),
             sequence: sequence.saturating_add(1 + u64::from(salt)).into(),
+            // No leader has term 0, so it marks the image as imported.
             term: 0.into(),
         };
 
@@ -104,6 +105,7 @@ impl<M: AsRef<[u8]>> Stored<M> {
             blocks::encode(&mut block, site, at, self.label.0, commit, payload);
             write(Transfer::locate(site.first, at), &block)
         };
+        // The copy from which `replaced` was loaded is overwritten last.
         for copy in [1 - source, source] {
             for (index, payload) in (1..).zip(self.image().chunks(PAYLOAD_BYTES)) {
                 write_block(position(copy, index), commit, payload)?;

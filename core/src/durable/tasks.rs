@@ -6,6 +6,9 @@
 //! A *fenced client* has an entry in the image's table. When it is lost, it is *quarantined*, and keeps what
 //! it holds. It is *confirmed* once it issues no more writes, and reclaimed once the last one has *drained*.
 //! `deadlines` has the waits between these steps, and the *hold* during which no missing client is reclaimed.
+//!
+//! A *slot* holds one client's request and then its response, or remembers a client's departure. A
+//! *session* is a client's last response in the image, and shows that the client may hold something.
 
 use super::batch::{Batch, is_confirmation};
 use super::slots::{Slot, SlotState, Slots};
@@ -82,6 +85,8 @@ impl Parts<'_> {
             self.release_responses();
         }
 
+        // A queued request to the table may report a client's end, so it holds back fences. Recompute the
+        // flag here, because the task may have handled the last such request.
         if self.cursors.has_table_request {
             let mut queued = self.slots.in_state(SlotState::QUEUED);
             self.cursors.has_table_request = queued.any(|(_, slot)| slot.flags & Slot::FOR_TABLE != 0);
@@ -149,6 +154,8 @@ impl Parts<'_> {
         }
 
         let view = self.batch.image.view();
+        // A fenced client that has left without a release is not missing until its host's time to report
+        // its end has passed. `index` is that of its entry in the table.
         let may_restart = |(index, _)| !deadlines.restart.has_elapsed(index);
         let missing = view
             .sessions()
@@ -230,6 +237,8 @@ impl Parts<'_> {
         }
 
         match view.entry(client) {
+            // A fenced client has left without a release. Its host may still report its end, so it is
+            // not quarantined yet.
             Some((entry, _)) if departure == SlotState::LEFT => self.batch.await_restart(now, entry),
             _ => self.batch.depart(now, client)?,
         }

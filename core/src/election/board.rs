@@ -35,7 +35,7 @@ impl Election {
         self.voter.note_named(entry);
     }
 
-    /// Records that this leader has this board's slot.
+    /// Records that this leader has this board's slot. Such a leader is called the board's *namesake*.
     #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) const fn set_namesake(&mut self, leader: Ballot) {
         self.voter.namesake = Some(leader);
@@ -140,6 +140,7 @@ impl Voter {
         } else {
             BOOT_SKEW_MAX
         };
+        // The last leader has this board's fence parameter if it was this board, which then goes first.
         (waited < wait_max).then(|| !entry.has_fence_param(&self.settings.fence_param))
     }
 

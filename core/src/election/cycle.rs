@@ -122,6 +122,7 @@ impl Election {
             Next::ReadSuper => self.step = CycleStep::SuperDue { after: false },
             Next::ReadSuperAgain => self.step = CycleStep::SuperDue { after: true },
             Next::Collect => self.begin_collect(now),
+            // The two guarded `Vote` arms must stay in this order, and before the unguarded one.
             Next::Vote if self.voter.seen.may_write => match self.choose_block() {
                 Some(index) => self.step = CycleStep::WriteDue(index),
                 None => self.pause(now, RETRY_PAUSE),
@@ -591,6 +592,7 @@ impl Voter {
 
         let lone_pause =
             |since| Duration(now.since(since).0 / LONE_PAUSE_DIVISOR).clamp(short, LONE_VOTER_PAUSE_MAX);
+        // The first matching arm decides, so each stage's special cases precede its general one.
         match stage {
             // The claim may have to wait until a failed superblock write can no longer land.
             VoterStage::Claim(_) if self.failed_writes.may_outdate_reading() => short,

@@ -218,6 +218,7 @@ impl Election {
         let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
 
         // Alarms are spaced out, so that a loose wire cannot cause one election after another.
+        // Zero means that there has been no alarm yet.
         let is_armed = inputs.alarm_until == Instant(0) || now.since(inputs.alarm_until) >= ALARM_INTERVAL;
         let raises = has_fallen && is_armed && !self.stage.has_won();
         if raises {
@@ -238,6 +239,7 @@ impl Election {
     /// response from the server (`heard`) cancels the alarm.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn is_alarmed(&self, now: Instant, heard: Instant) -> bool {
+        // An alarm raised at `heard` would end no later than this one, so the response preceded it.
         self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.inputs.alarm_until
     }
 

@@ -55,6 +55,7 @@ impl Observed {
     pub(super) const fn new(limits: Limits) -> Self {
         Self {
             volume: None,
+            // No count of votes reaches this before the superblock has been read.
             quorum_count: u16::MAX,
             has_seats: false,
             silent_up_to: Mark::NONE,
@@ -147,6 +148,7 @@ impl Observed {
 
     /// Adds the entry of this node's ballot.
     pub(super) fn add_own(&mut self, entry: &PackedEntry) {
+        // This node's current ballot is never void, so no void terms apply.
         self.log.add(entry, self.silent_up_to, &|_| Term(0));
     }
 

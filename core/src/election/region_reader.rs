@@ -99,6 +99,7 @@ impl Collect {
         } else {
             match self.suspects {
                 0 => transfer,
+                // Read half of the suspect run, to narrow down its unreadable block.
                 suspects => transfer.min(suspects.div_ceil(2).into()),
             }
         };
@@ -167,6 +168,7 @@ impl Collect {
         let (first, count) = self.completed(id)?;
         match outcome {
             DiskOutcome::Read(bytes) if bytes.len() == count * BLOCK_BYTES => {
+                // A block that was unreadable is always read alone, so only `first` can be one.
                 self.unreadable.set(first, false);
                 let mut newest = None;
                 for (offset, block) in bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {

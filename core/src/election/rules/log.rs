@@ -218,6 +218,7 @@ impl Log {
     ) -> Result<(), LogFull> {
         self.drop_obsolete(silent_up_to, void_term);
         if let Some(own) = own {
+            // This node's live ballot is never void, so no void terms apply.
             self.add(&own.into(), silent_up_to, &|_| Term(0));
         }
         if core::mem::take(&mut self.overflowed) {

@@ -310,6 +310,7 @@ impl SealCheck {
         if !self.completed {
             return Blocks::NONE;
         }
+        // Without a previous collect to compare with, only this node's own writes prove anything.
         if !self.is_consecutive {
             return self.spread;
         }
