@@ -1,6 +1,9 @@
 //! The election's superblock I/O, through the node's [`SuperStore`]: reads before and after a collect (a
 //! read of the whole quorum region), and the first and last writes of a leadership, the *claim* (R8) and
 //! the *clean stop* (R9).
+//!
+//! The claim names a new leader in the superblock. The clean stop records that it writes no more, so that
+//! nobody needs to fence it. The `safety` module describes the numbered rules.
 
 use super::Election;
 use super::cycle::CycleStep;
@@ -105,6 +108,7 @@ impl Election {
 
     /// Begins the claim or the clean stop. The first claim of a ballot tries both copies.
     fn begin_update(&mut self, supers: &mut SuperStore, reading: Reading) {
+        // `refused` is the copy of the superblock whose last write failed, if any.
         let refused = self.voter.failed_writes.failed_copy.take();
         let refused = if self.stage.is_claimed() { refused } else { None };
         supers.update(reading, refused, |state| match &self.stage {
@@ -122,6 +126,7 @@ impl Election {
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
         let writer = supers.writer().filter(|writer| writer.is_due())?;
+        // `stops` is true only in a test that has disabled the rule that a clean stop needs a valid lease.
         let stops = matches!(self.stage, VoterStage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
         if !self.voter.lease_holds(now) && !stops {
             // If the lease is renewed later, the update restarts from a fresh read.

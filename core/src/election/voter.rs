@@ -60,7 +60,8 @@ pub(super) struct Inputs {
     pub(super) disk_is_clone: bool,
     /// This voter would hand over at once, because its backend is missing or unfit.
     pub(super) cannot_serve: bool,
-    /// The peer signal has said "alive" since it last said "down".
+    /// The *peer signal*, by which hardware shows that the other board runs, has said "alive" since it last
+    /// said "down".
     pub(super) peer_was_alive: bool,
     /// The end of the last alarm that the peer signal has raised; zero before the first.
     pub(super) alarm_until: Instant,
@@ -161,8 +162,8 @@ pub(super) struct Voter {
     /// The leader that was presumed dead, and when. The `PreVote` stage sets this, and `Silence` then
     /// fences that leader without a grace period.
     pub(super) dead: Option<(Ballot, Instant)>,
-    /// The highest leader of another rid with this board's identity. It is a twin if it is alive, and
-    /// otherwise an earlier boot.
+    /// The highest leader of another rid with this board's identity. If it is alive, it is a *twin*: a second
+    /// board with the same identity. Otherwise it is an earlier boot of this board.
     pub(super) namesake: Option<Ballot>,
     /// When the lease expires. Unused without a lease.
     pub(super) lease_until: Instant,
@@ -416,6 +417,8 @@ impl Voter {
     /// fence may be at fault.
     pub(super) fn note_leader(&mut self, now: Instant) {
         let holdoff = &mut self.holdoff;
+        // `void_term` is the term of the ballot that this voter gave up. A leader's claim raises
+        // `silent_up_to` to its own term, so this shows that one has led since.
         if holdoff.is_for_fence && self.seen.silent_up_to().term >= self.published.void_term {
             holdoff.is_for_fence = false;
             holdoff.until = now;
@@ -498,6 +501,7 @@ impl Yielded {
 
     /// Whether this node has not yielded for a long time, or never, or has led undisturbed since.
     pub(super) fn is_stable(&self, now: Instant) -> bool {
+        // An `at` of zero means that this node never yielded, or that `network_changed` has reset it.
         self.has_helped || now.since(self.at) >= self.retention().times(4) || self.at == Instant(0)
     }
 

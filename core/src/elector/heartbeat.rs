@@ -7,6 +7,8 @@
 //! Reports go to the second doorbell, so the leader reads that one before it writes there. While a hardware
 //! *peer signal* shows each board that the other runs, the leader may use a *slow* heartbeat, and skip most
 //! writes. If a follower's signal falls, that is an *alarm*, which shortens its wait.
+//!
+//! A *farewell* is a report that says that the follower leaves. W is the longest time that a write may take.
 
 use core::num::NonZeroU64;
 
@@ -539,6 +541,7 @@ impl Heartbeat {
             if !self.is_second_bell {
                 watch.report_after = watch.report_after.saturating_sub(1);
             } else if watch.report_after == 0 && (is_known || watch.is_slow) && self.would_lead.is_some() {
+                // The factor is 0 until a slow leader is confirmed, so that the next report is due at once.
                 let factor = if watch.is_slow {
                     SLOW_REPORT_FACTOR * u8::from(is_known)
                 } else {

@@ -155,6 +155,7 @@ impl Elector {
             {
                 leading.role = PlatformRole::Leading;
             }
+        // The election no longer has this ballot as leader. Ask the platform to step down, but only once.
         } else if !core::mem::replace(&mut leading.ends, true) {
             let by = now + DEPOSED_TIME + election.config().write_time_max;
             leading.role.request_step_down(by, AfterStepDown::Stop);
@@ -183,6 +184,7 @@ impl Elector {
 
     pub(super) fn leadership_deadline(&self) -> Option<Instant> {
         let settles_at = self.leading.map(|_| self.election.settles_at());
+        // A time that has passed was handled by the last poll, and would make the event loop spin.
         let settles_at = settles_at.filter(|&at| at > self.polled_at);
         earliest(&[settles_at, self.step_down_deadline(), self.gives_up_at()])
     }
@@ -195,6 +197,8 @@ impl Elector {
         if is_over(self.step_down_deadline()) {
             self.end(Unmounted::NotSteppedDown);
         } else if self.is_leaving() && (is_off || is_over(self.gives_up_at())) {
+            // If this elector still has a live ballot, it neither stopped cleanly nor voided it. The
+            // ballot then stays on the disk, and the next leader fences this host.
             let left = self.election.own().map(|_| Unmounted::LeftRecord);
             self.end(left.unwrap_or(Unmounted::Farewell));
         } else if is_off && self.election.is_abandoned() {

@@ -455,6 +455,7 @@ impl Elector {
     fn count_standbys(&mut self, now: Instant) {
         let is_twin = self.follows_namesake();
         let election = &mut self.election;
+        // `None` keeps a follower with disk trouble from reporting, so the leader does not count it.
         self.heartbeat.would_lead = election
             .disk_trouble()
             .is_none()
@@ -482,6 +483,8 @@ impl Elector {
             self.beats_until = None;
             return None;
         };
+        // The deadline moves on while this leader may act. It is also set once at the claim, when the leader
+        // may have no such right yet.
         if self.election.right(now).is_some() || self.beats_until.is_none() {
             self.beats_until = Some(now + self.election.config().write_time_max.times(2));
         }

@@ -160,6 +160,8 @@ impl Elector {
     }
 
     fn dispatch_requests(&mut self, platform: &mut impl ElectorPlatform) {
+        // An earlier candidate's power fence may still act. Wait it out, or the two hosts could power each
+        // other off.
         let may_fence = !platform.has_power_fence() || self.election.await_fence_attempts(platform.now());
         while may_fence && let Some(request) = self.election.poll_fence(platform.now()) {
             if let Some(outcome) = platform.fence(&request) {
@@ -176,6 +178,7 @@ impl Elector {
 
             let buffer = platform.disk_buffer();
             self.lacks_buffer = buffer.is_none();
+            // to make up for that delay.
             self.heartbeat.has_awaited_check |= is_beat_due && self.lacks_buffer;
             let Some(request) = buffer.and_then(|buffer| self.poll_disk(now, buffer)) else {
                 return;

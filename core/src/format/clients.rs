@@ -27,8 +27,8 @@ pub const CLIENTS_PER_BLOCK: usize =
 pub struct ClientRecord {
     /// The client.
     pub rid: Rid,
-    /// The unmount barrier when the client mounted. A higher barrier in the superblock deletes the
-    /// record.
+    /// The superblock's *unmount barrier* when the client mounted. The leader raises that counter to release
+    /// the last nodes together, so a higher barrier in the superblock deletes the record.
     pub barrier: u64,
     /// Takes part in elections.
     pub voter: bool,

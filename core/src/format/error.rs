@@ -108,6 +108,7 @@ macro_rules! fields {
     };
 }
 
+// The number in a name such as `reserved_12` is the byte offset of those reserved bytes.
 fields! {
     AddrFamily "addr.family",
     AddrIp "addr.ip",

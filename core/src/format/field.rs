@@ -186,6 +186,8 @@ impl AddrBytes {
     /// Verifies the address. There may be none.
     pub(crate) fn validate(&self) -> Result<(), BadField> {
         zero(Field::AddrReserved, self.reserved.as_bytes())?;
+        // `used` is the number of bytes of `ip` that the family needs. The rest must be zero, and so must
+        // the scope. IPv6 uses all of both, so it has nothing more to check.
         let used = match self.family {
             FAMILY_NONE => {
                 zero(Field::AddrPort, self.port.as_bytes())?;

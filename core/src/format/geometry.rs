@@ -24,7 +24,8 @@ const _: () = assert!(REGION_FIRST > SUPER_COPIES[1].0 && SUPER_COPIES[1].0 > SU
 pub struct Geometry {
     /// First block of the quorum region ([`crate::bounds::REGION_BLOCKS`] blocks).
     pub region: BlockNo,
-    /// The doorbell block. On a volume for electors, the next block is a second doorbell.
+    /// The block that a voter writes to ask whether the leader is alive. On a volume for *electors* (voters
+    /// without a network), the next block is a second doorbell.
     pub doorbell: BlockNo,
     /// First block of the client table. Logical block `i` has its copies at `clients + i` and
     /// `clients + clients_blocks + i`.
@@ -175,6 +176,8 @@ impl GeometryBytes {
 
         let after_supers = SUPER_COPIES[1].0 + 1;
         let after_region = check_extent(Field::Region, after_supers, self.region, REGION_BLOCKS as u64)?;
+        // No flag marks a volume with seats. Its doorbell is in the block before the region, instead of after
+        // it. A build without the store applies the usual check, and so rejects that volume.
         let before_region = Some(self.region.get() - 1).filter(|&block| block >= after_supers);
         let has_seats =
             cfg!(feature = "store") && clients_max > 0 && before_region == Some(self.doorbell.get());

@@ -197,6 +197,7 @@ pub(super) fn finish_padded(
     header.volume = volume.0;
     header.block = at.0.into();
 
+    // Only the bytes before the trailing zeros are read. `behind` extends their checksum over the zeros.
     let crc = zeros.behind(checksum(&block[CHECKSUM_BYTES..BLOCK_BYTES - zeros.bytes()]));
     block[..CHECKSUM_BYTES].copy_from_slice(&crc.to_le_bytes());
 }

@@ -117,6 +117,7 @@ impl Offer {
         let version = self.newest.min(other.newest);
         let features = self.features & other.features;
         let spoken = version >= self.oldest.max(other.oldest);
+        // Every feature that either side needs must be among those that both have.
         let enough = (self.needed | other.needed) & !features == 0;
         (spoken && enough).then_some(Agreement { version, features })
     }

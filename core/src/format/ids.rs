@@ -97,7 +97,9 @@ impl PartialOrd for Ballot {
     }
 }
 
-/// A high-water mark over ballots, used for `silent_up_to`. It need not be a valid [`Ballot`].
+/// A high-water mark over ballots. It need not be a valid [`Ballot`].
+///
+/// The superblock's `silent_up_to` is such a mark: no ballot that it covers writes any more.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Mark {
     /// Term of the highest ballot covered.
@@ -160,6 +162,7 @@ impl Mark {
     pub const fn below(ballot: Ballot) -> Self {
         Self {
             term: ballot.term,
+            // No rid is 0, so this cannot underflow.
             rid: ballot.rid.value() - 1,
         }
     }

@@ -54,6 +54,7 @@ impl NewVolume {
         let geometry = &self.state.geometry;
         let table = u64::from(geometry.clients_blocks);
 
+        // and the superblocks. Each subtraction makes `step` an index into the next phase.
         let mut step = step;
         if step < SUPERS {
             header::begin(block);
@@ -77,7 +78,7 @@ impl NewVolume {
         step -= geometry.doorbells();
         if step < 2 * table {
             let at = BlockNo(geometry.clients.0 + step);
-            // The copies get different numbers, so that one is always the newer.
+            // The first copies get sequence number 1 and the second copies 2, so that one is always newer.
             encode_table_block(1 + step / table, core::iter::empty(), at, volume, checksum, block);
             return Some(at);
         }

@@ -4,6 +4,9 @@
 //! A leader is *silent* when it issues no more writes, as are all ballots up to the superblock's
 //! `silent_up_to`. A *void* ballot was given up before it served. The *claim* names a leader in the
 //! superblock.
+//!
+//! `own` is always this node's ballot. The `safety` module describes the numbered rules, and W, the longest
+//! time that a write may take. Outside tests, `safety::holds` is always true and `safety::left_out` false.
 
 use crate::bounds::READINGS_TO_VOID;
 use crate::election::rules::log::Log;
@@ -85,7 +88,8 @@ pub fn is_silent(
 /// How long to wait for `quiet_ms` if both clocks may be wrong by `clock_error_ppm`.
 pub const fn quiet_time(quiet_ms: u32, clock_error_ppm: u32) -> Duration {
     let quiet = Duration::from_millis(quiet_ms as u64);
-    // The division rounds down to whole seconds, so the error of one more second is added.
+    // The two clocks may differ by `error` microseconds per second. The divisions turn microseconds into
+    // whole seconds and round down, so the error of one more second is added.
     let error = 2 * clock_error_ppm as u64;
     Duration(quiet.0 + quiet.divided(1_000).divided(1_000).0 * error + error)
 }
@@ -127,6 +131,8 @@ pub enum Stopping {
 /// R9: decides the next step of a leader that stops.
 pub fn stopping(view: &SuperView, own: Ballot) -> Stopping {
     let named = view.names(own);
+    // A ballot that is named and also marked as silent has begun its own clean stop, which counts only once
+    // the update is complete. If it is marked but not named, a successor has silenced it.
     if is_overtaken(view, own) && (!named || view.is_complete()) {
         Stopping::Over { clean: named }
     } else if named {

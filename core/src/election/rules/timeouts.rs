@@ -46,6 +46,7 @@ impl Pace {
     /// Records the time of a cycle, without pauses. The estimate rises at once and falls slowly.
     pub(crate) fn cycle_took(&mut self, span: Duration) {
         let span = span.min(self.write_time_max.times(IOS_PER_CYCLE));
+        // One fast cycle lowers the estimate by at most an eighth.
         self.cycle = span.max(Duration(self.cycle.0 / 8 * 7));
     }
 
@@ -96,13 +97,15 @@ impl Pace {
         base + base.drawn(random)
     }
 
-    /// How long a beaten candidate waits: at least twice the expected time of a seal.
+    /// How long a beaten candidate waits: at least twice the expected time of a *seal*, in which the winner
+    /// writes its ballot to `SEAL_BLOCKS` blocks, one per cycle.
     pub(crate) fn stand_back(&self, slowest: Duration, random: u32) -> Duration {
         let seal = self.slower(slowest).times(SEAL_BLOCKS as u64);
         self.election_timeout(slowest, random) + seal.times(2) + seal.drawn(random)
     }
 
-    /// The interval that a leader publishes with its answers.
+    /// The time within which a leader promises to answer the *doorbell* again. That is the block that a
+    /// voter writes to ask whether the leader is alive.
     pub(crate) fn answer_interval(&self) -> Duration {
         ANSWER_INTERVAL_MIN.max(self.longest_io().times(4))
     }
@@ -123,6 +126,7 @@ impl Pace {
         interval: Option<Duration>,
     ) -> Duration {
         let leaders = self.cycle.max(self.clamp_published(Some(cycle)));
+        // An answer takes I/O on both sides: the leader must write it, and this voter must read it.
         (least + (self.cycle + leaders).times(DEAD_CYCLES))
             .max(self.clamp_published(interval).times(2))
             .max(self.longest_io().times(2))

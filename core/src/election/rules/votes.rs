@@ -21,7 +21,7 @@ pub(crate) struct Peer {
     pub term: Term,
     /// The voter that gets its vote or pre-vote.
     pub vote_for: Option<Rid>,
-    /// All ballots of the voter up to this term are void.
+    /// All ballots of the voter up to this term are *void*: it has given them up, so they need no fence.
     pub void_term: Term,
     /// The term of its live ballot; 0 without one.
     own_term: Term,
@@ -237,6 +237,7 @@ impl Peers {
         if self.peers.len() >= self.limit
             && let Some((last, others)) = self.peers.split_last_mut()
         {
+            // sorts first.
             // `swap_remove` or an assignment would link 1.6 KB of `memmove` on a small target.
             if let Some(dropped) = least(others.iter_mut(), |peer| peer.advanced())
                 && dropped.advanced() <= last.advanced()
@@ -321,6 +322,7 @@ impl Peers {
         let supporters = self.peers.iter().filter(|peer| {
             peer.rid != asker
                 && match peer.kind {
+                    // `Ask` is a voter's own pre-vote, and `Yes` grants that of another voter.
                     VoteKind::Yes => peer.vote_for == Some(asker) && peer.round == round,
                     VoteKind::Ask => peer.takes_part(since),
                     VoteKind::Vote | VoteKind::Leader => false,

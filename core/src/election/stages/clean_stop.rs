@@ -61,7 +61,8 @@ impl Stop {
         (None, next)
     }
 
-    /// Decides on the superblock, read before a collect or `after` it.
+    /// Decides on a read of the superblock. `after` says whether it followed or preceded a *collect*, a read
+    /// of the whole quorum region.
     pub(in crate::election) fn advance(
         &mut self,
         now: Instant,
@@ -119,6 +120,7 @@ impl Stop {
     /// when W has passed and two reads of both copies do not name it (R3).
     fn not_named(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         self.unnamed = succession::unnamed_readings(reading.copies, self.unnamed);
+        // `true` says that the claim was issued, so only the count of reads can allow this.
         if !succession::may_void(true, self.unnamed) {
             return self.wait_or_abandon(now, voter);
         }
@@ -146,6 +148,7 @@ impl Voter {
         self.drop_own_from_log();
         self.emit(Event::StoppedServing { ballot, clean });
 
+        // A *void* ballot is one that its owner has given up. Publishing that saves the owner from a fence.
         // A voter that is no longer wanted still takes part until it has published its void ballots.
         let stage = self.stand_back(now);
         if self.inputs.wanted || self.published.void_due {

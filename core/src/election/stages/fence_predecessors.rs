@@ -3,6 +3,9 @@
 //! Each lower ballot in the log is a *victim*. Unless it is presumed dead, it first gets a grace period
 //! to stop by itself. Then the platform fences it, or this node waits for its lease to expire. If neither
 //! works, the candidate withdraws. W is the longest time that a write may take.
+//!
+//! The *seal* is the step before this one: the winner writes its ballot to so many blocks that every later
+//! candidate sees it. The `safety` module describes the numbered rules and assumptions.
 
 use super::claim::Claim;
 use super::{Next, Transition, VoterStage};
@@ -157,13 +160,15 @@ impl Silence {
     /// cannot be fenced in time, or its fence keeps failing while another voter could try.
     pub(in crate::election) fn advance(&self, now: Instant, voter: &mut Voter) -> Transition {
         let has_active_peer = voter.has_active_peer(now);
-        // Each further candidacy would cost another seal. The first one has reported the timeout.
+        // A board whose fence keeps failing, with no other voter to try instead, stays in this stage past the
+        // deadline. Its first candidacy has reported the timeout, and each further one would cost a seal.
         let is_overdue = self.until < now && !(voter.is_blocked_alone(now) && voter.holdoff.is_retrying());
         let mut refused = None;
         for at in 0..voter.victims.len() {
             let mut victim = voter.victims[at];
             if let Err(why) = voter.advance_victim(now, self.since, &mut victim) {
                 refused = Some(why);
+            // Only a victim without a lease (`quiet_ms` is 0) is a reason to give up. A lease runs out.
             } else if !victim.is_silent()
                 && victim.quiet_ms == 0
                 && (is_overdue || (victim.was_refused() && has_active_peer))
@@ -378,6 +383,8 @@ impl Voter {
             now.since(sealed_at),
             self.settings.clock_error_ppm,
         );
+        // The order of the arms matters. A victim that is ending its ballot by itself keeps its grace period
+        // even when that is overdue.
         let how = match (victim.state, silent) {
             // A requested fence may still act, so only its outcome ends the state `Fencing`.
             (VictimState::Silent | VictimState::Fenced | VictimState::Fencing { .. }, _) => return Ok(()),

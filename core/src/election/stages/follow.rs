@@ -125,6 +125,7 @@ impl Entry {
             return (None, Next::Pause(until.since(now)));
         }
 
+        // `Instant(0)` counts every voter that was seen to write since the peer table was cleared.
         let active = voter.seen.peers.count_active(Instant(0));
         if active >= VOTERS_MAX - 1 {
             voter.emit(Event::Fault(Fault::TooManyVoters {
@@ -174,7 +175,8 @@ impl Voter {
             Eagerness::Unwilling => false,
         };
 
-        // On a slow disk, all timers outlast the reluctance. At half speed, this one still expires last.
+        // On a slow disk every timer is longer than `RELUCTANCE`, so that delay has no effect. The timer of a
+        // voter that cannot serve therefore runs at half speed, and still expires last.
         if self.inputs.cannot_serve {
             timer.since = now.back(Duration(now.since(timer.since).0 / 2));
         }
@@ -262,7 +264,7 @@ impl Voter {
         let candidates = peers
             .active(self.seen.collect_began)
             .filter(|peer| peer.is_candidate() && peer.term == term);
-        // No rid is 0, so that stands for no candidate.
+        // The candidate with the highest rid gets the vote. No rid is 0, so that stands for no candidate.
         published.voted = Rid::new(candidates.map(|peer| peer.rid.value()).fold(0, u64::max));
         published.voted.is_some()
     }

@@ -44,6 +44,7 @@ enum Refresh {
     Publishes,
 }
 
+/// The state of a leader between its claim of the superblock and its stop.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Lead {
     pub(in crate::election) ballot: Ballot,
@@ -176,6 +177,7 @@ impl Lead {
     /// leader would otherwise keep writing to a disk that is always slow.
     fn skip_needless_refresh(&mut self, now: Instant, voter: &Voter) {
         let tolerance = HIGH_LATENCY.min(voter.detection.scale(BELL_INTERVAL));
+        // `refreshed_us` is the maximum unless the last write was a refresh, so the first one always runs.
         let is_current = Duration(self.refreshed_us.into()) <= voter.latency.cycle().times(2) + tolerance;
         if self.refresh_at <= now && is_current && !voter.inputs.is_cut_off {
             self.refresh = Refresh::Waits;
@@ -268,7 +270,8 @@ impl Lead {
             return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
         }
 
-        // This renews nothing, unless a test has disabled the rule. `finish_check` does.
+        // A read of the region alone must not renew the lease, so the argument is false unless a test has
+        // disabled that rule. `finish_check` renews it, after the superblock was read too.
         voter.renew_lease(safety::left_out(Rule::LookEndsWithSuper));
         if voter.settings.lease.is_some() {
             return (None, Next::ReadSuperAgain);
@@ -364,8 +367,8 @@ impl Lead {
 
     /// Writes to the region if that is due, and otherwise polls the doorbell.
     fn write(&mut self, now: Instant, voter: &Voter) -> Next {
-        // Repair the region if more than K blocks are damaged. Collects are so slow then that a
-        // lease may expire.
+        // Repair the region if more blocks are damaged than a leader tolerates. Reads of the region are so
+        // slow then that a lease may expire.
         let damaged = voter.seen.seal.damage().count() > voter.damage_tolerated();
         // The seal is renewed once a collect shows it complete. Until then, `must_write` stays true.
         if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
@@ -419,7 +422,8 @@ impl Lead {
             return Next::AT_ONCE;
         }
 
-        // A lone leader keeps its count while the standby remounts, so each block has an answer.
+        // Without `bell_since`, this leader's blocks hold no answer. A lone leader keeps it for `BACKOFF_MAX`
+        // after the ringing ends, so that each block has an answer while the standby remounts.
         let is_alone = voter.one_voter_fences() && voter.inputs.facts.in_reach <= 1;
         if self.ringing_until + BACKOFF_MAX.times(is_alone.into()) <= now {
             self.bell_since = None;

@@ -3,6 +3,9 @@
 //!
 //! `cycle` calls the current stage after a collect (a read of the whole quorum region) or a superblock
 //! read. The stage returns a `Transition`: its successor, and the next I/O.
+//!
+//! A ballot that its candidate gives up is *void*, and needs no fence. *Seats* are the two leader slots of a
+//! volume without a fence. The `safety` module describes the numbered rules and assumptions.
 
 pub(super) mod candidate;
 pub(super) mod claim;
@@ -183,7 +186,8 @@ impl VoterStage {
             return (Some(voter.stop_leading(now, own, by)), Next::AT_ONCE);
         }
 
-        // A running power fence cannot be recalled, so its ballot stays even if the server is reached again.
+        // The arms are in order of precedence. A running power fence (`is_committed`) cannot be recalled, so
+        // its ballot stays even if the server is reached again.
         let why = if fenced {
             Some(GaveUp::Overtaken)
         } else {
@@ -209,6 +213,7 @@ impl VoterStage {
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
                 (None, Next::ReadSuperAgain)
             }
+            // With seats and no rival, it is enough that one block of the region carries the ballot.
             Self::Seal(_) if voter.skips_seal(own) && voter.seen.seal.carriers().count() > 0 => {
                 (None, Next::ReadSuperAgain)
             }

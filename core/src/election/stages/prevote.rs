@@ -3,6 +3,8 @@
 //!
 //! It *rings* the doorbell by writing that block. A live leader *answers* in the quorum region, with its
 //! voter count. `rules::prevote` makes the decision, and this file handles the timing.
+//!
+//! *Seats* are the two leader slots of a volume without a fence.
 
 use super::candidate::Candidate;
 use super::{Next, Transition, VoterStage};
@@ -104,6 +106,7 @@ impl PreVote {
             |leader: Ballot| voter.suspects(now, leader) && !voter.seen.wrote_since(leader.rid, self.since);
         voter.seen.quorum_count() == 1
             && self.leader.is_some_and(is_silent)
+            // `until_dead` returns the maximum while no timeout is running.
             && self.until_dead(now, voter) != Duration(u64::MAX)
     }
 
@@ -201,6 +204,8 @@ impl PreVote {
             .active(recently.max(self.since))
             .filter(|peer| peer.kind == VoteKind::Ask)
             .any(|peer| {
+                // A reachable voter beats an unreachable one, then a much faster disk wins, and last the
+                // higher rid.
                 if peer.unreachable() != is_unreachable {
                     is_unreachable
                 } else if own_cycle > peer.cycle().times(MUCH_SLOWER) {
@@ -349,6 +354,7 @@ impl Voter {
         let wrote = peer.and_then(Peer::advanced);
         // The leader polls the doorbell according to its own setting, so the longer of the two settings
         // applies.
+        // A leader announces its failure-detection time in the high bits of its write number.
         let announced = Detection::announced_in(peer.map_or(0, |peer| peer.write_nr.0));
         let detection = self.detection.for_leader(announced);
         // Only an interval above the minimum indicates a slow disk.
