@@ -213,6 +213,7 @@ struct QuorumBytes {
 }
 
 const _: () = assert!(size_of::<QuorumBytes>() == BLOCK_BYTES);
+// The offsets are from the start of the block, so those in the head subtract the 64-byte header.
 const _: () = assert!(offset_of!(QuorumBytes, head) == 64);
 const _: () = assert!(offset_of!(HeadBytes, host) == 72 - 64);
 const _: () = assert!(offset_of!(HeadBytes, boot) == 80 - 64);
@@ -259,7 +260,7 @@ impl<'a> RegionBlock<'a> {
         padded: PaddedChecksum,
         before: Option<&RegionEntries<'a>>,
     ) -> Result<Self, BlockError> {
-        // The sum is known if only zeros follow the log.
+        // `sum` is `Some` only if nothing but zeros follows the log. Later steps then skip that check.
         let sum = sum_of_padded(bytes, checksum, padded);
         let block = header::verify_summed(bytes, at, Kind::Quorum, Some(&volume), checksum, sum)?;
         let bytes: &QuorumBytes = transmute_ref!(block);
@@ -276,6 +277,7 @@ impl<'a> RegionBlock<'a> {
         let kind = bytes.head.validate()?;
         let count = bytes.head.log_count.get();
         let log = bytes.log.get(..usize::from(count)).unwrap_or(&[]);
+        // Most blocks hold the same log. One that equals the verified log needs no second check.
         let alike = before.filter(|before| sum.is_some() && before.entries.as_bytes() == log.as_bytes());
         let entries = match alike {
             Some(before) => RegionEntries {

@@ -142,6 +142,8 @@ impl SuperBytes {
         check(barrier <= COUNTER_MAX, Field::UnmountBarrier, barrier)?;
         self.geometry.validate()?;
 
+        // `leader` is the server's log entry, or all zero if there is none. An entry must belong to
+        // the named server, which must be neither stopped nor fenced.
         if all_zero(self.leader.as_bytes()) {
             return Ok(());
         }

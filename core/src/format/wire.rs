@@ -515,6 +515,7 @@ impl Readiness {
         match body {
             [0, ..] => Self::Unfit,
             [1, ..] => Self::Votes,
+            // This arm must precede `[2, ..]`, which is how older releases read the same bytes.
             [2, 1, ..] => Self::Serves,
             [2, ..] => Self::Leads,
             _ => Self::Unknown,

@@ -103,6 +103,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// and stays otherwise. An unreachable voter deposes no live leader. It leads only if no other
     /// voter does.
     pub fn set_reachable(&mut self, now: Instant, reachable: bool) {
+        // Nothing happens unless this node is a voter, and its reachability has changed.
         let fitness = &mut self.fitness;
         if let (true, Some(election)) = (
             reachable != (fitness.cut_off_at == Instant::NEVER),
@@ -163,7 +164,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.has_other_job = has_other_job;
     }
 
-    /// For the kit: whether this voter is connected to a leader with its own fence parameter or slot.
+    /// For the kit: whether this voter is connected to a *twin*, a leader that has the same fence
+    /// parameter or slot as this board.
     #[doc(hidden)]
     pub fn follows_twin(&self) -> bool {
         match (&self.election, self.client.connected_to()) {
@@ -197,6 +199,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(election) = &self.election else {
             return Readiness::Unfit;
         };
+        // Without a result from the check of the disk, only a leader assumes that it is shared.
         let sees_writes = self.shares_disk().unwrap_or(self.served.is_some());
         if !sees_writes || election.disk_trouble().is_some() {
             Readiness::Unfit

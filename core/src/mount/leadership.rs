@@ -251,7 +251,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     ///   evicted it.
     /// - The last write of a fenced predecessor may still land over the platform's data.
     /// - The lease has expired.
-    /// - The volume has seats, so an earlier leader may still run.
+    /// - The volume has *seats* (two leader slots instead of a fence), so an earlier leader may
+    ///   still run.
     pub(super) fn lead_if_serving(&mut self, now: Instant) -> bool {
         let may_lead = self.lifecycle == Lifecycle::Mounted
             && !self.has_seats()

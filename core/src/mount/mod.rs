@@ -234,6 +234,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             entropy,
             M::default(),
             service,
+            // The election is added afterwards, in place, which takes less code.
             |_, _| None,
         ));
         #[cfg(feature = "voter")]
@@ -404,6 +405,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return None;
         }
 
+        // The order is the priority: the election, the server, its backend, and last the client's reads.
         if let Some(request) = self
             .election
             .as_mut()

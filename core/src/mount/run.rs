@@ -162,6 +162,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             platform.entrust(conn, &proof);
         }
 
+        // An earlier candidate's power fence may still act. Wait it out, or the two hosts could power
+        // each other off.
         let may_fence = !platform.has_power_fence() || self.await_fence_attempts(platform.now());
         while may_fence && let Some(request) = &self.poll_fence(platform.now()) {
             if let Some(outcome) = platform.fence(request) {

@@ -123,7 +123,8 @@ impl SharedDiskCheck {
         match &TableBlock::decode(bytes, self.block(state), state.volume, config.checksum) {
             Ok(block) => {
                 if let Some(is_evicted) = block.is_evicted(config.rid) {
-                    // The server may be able to write only one of the copies.
+                    // The server may be able to write only one of the copies, so the next read goes to
+                    // the other copy of this block.
                     self.next ^= 1;
                     self.search_at = again;
                     return if is_evicted {
@@ -149,6 +150,7 @@ impl SharedDiskCheck {
             return None;
         }
 
+        // Without a server that still has this node's record, a missing record proves nothing.
         let server = server?;
         self.is_shared = Some(false);
         Some(Event::Fault(Fault::DiskNotShared { server }))

@@ -87,6 +87,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             // A voter that was denied a voter slot must wait before its first write, like a new one, because
             // only a limited number of voters may take part in an election (A5).
             election.set_admitted(admitted);
+            // Only another node's server has an address, so this matches a healthy remote connection.
             if let (Some((_, Some(_))), None) = (self.client.connected_to(), lost) {
                 election.reached_server();
             }
@@ -126,6 +127,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             } => {
                 let age = now.since(since);
                 let unpublished = view.state.server_addr.is_none() && age >= UNPUBLISHED_TIME;
+                // A connection that merely broke gets one attempt to reconnect, within `RECONNECT_TIME`.
                 let gone =
                     lost.is_some() && (parting != Parting::Broke || failures > 0 || age >= RECONNECT_TIME);
                 let unreachable = gone || failures >= FAILURES_BEFORE_ELECTION;
@@ -154,6 +156,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 if let (Some(writer), Some(voter)) = (self.supers.writer(), &self.client.config().voter) {
                     self.server
                         .start(now, writer.current(), ballot, voter.server_addr);
+                    // With seats no predecessor is fenced, so one of its writes may land for another W.
                     let quiet_at = if writer.current().geometry.has_seats() {
                         now + self.client.config().write_time_max
                     } else {

@@ -110,6 +110,7 @@ impl From<&Config> for BaseConfig {
 impl VoterConfig {
     /// The log entry of this node's ballot.
     pub(crate) fn entry(&self, of: &BaseConfig, ballot: Ballot) -> LogEntry {
+        // The others may treat this leader as silent after this time, without a fence. 0 means no lease.
         let quiet_ms = self.lease.map_or(0, |lease| {
             (lease + self.linger + of.write_time_max).as_millis_ceil()
         });

@@ -25,6 +25,9 @@ use crate::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use crate::format::ids::BlockNo;
 
 /// Rounds of the test. Each side makes each kind of write twice.
+///
+/// Bit 0 of the round selects the side that writes, bit 1 a durable write or a flush, and bit 2 a
+/// whole transfer or one block.
 const ROUNDS: u32 = 16;
 
 /// One of the two handles of the device.
@@ -261,6 +264,7 @@ impl Conformance {
     const fn side(&self) -> Side {
         let here_writes = self.round.is_multiple_of(2);
         let writer = matches!(self.phase, Phase::Write | Phase::Flush | Phase::ReadByWriter);
+        // `writer` says whether this phase belongs to the side that writes in this round.
         if here_writes == writer {
             Side::Here
         } else {

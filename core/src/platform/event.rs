@@ -1,5 +1,7 @@
 //! The events and faults that a `Mount` or an `Elector` reports to its platform. To start and stop a
 //! service, follow [`Leadership`](crate::Leadership) instead.
+//!
+//! The `safety` module defines *ballot*, *seal* and *silence*, and describes the numbered rules.
 
 use core::net::SocketAddr;
 

@@ -84,6 +84,8 @@ impl ContractBreach {
     ) -> Unmounted {
         let by = now;
         let until = now;
+        // The outer `None` means that the platform did not lead. The inner one means that it is still
+        // stopping, and this node cannot wait for it.
         match acts_under.map(|ballot| follow(Leadership::StepDown { ballot, by, until })) {
             None | Some(Some(Remains::Nothing)) => Unmounted::Superseded,
             Some(None | Some(Remains::Something)) => Unmounted::NotSteppedDown,
@@ -137,6 +139,7 @@ impl PlatformRole {
                 then: kept,
             } => (
                 by.min(before),
+                // `Stop` asks for no further step, so it must not cancel a resignation or an unmount.
                 if then == AfterStepDown::Stop { kept } else { then },
             ),
         };

@@ -2,6 +2,9 @@
 //!
 //! The server enforces the election's rules for it: the backend runs only while the leader may act, and
 //! the server does not count as stopped until the backend's writes have completed.
+//!
+//! A *stream* is the sequence of frames between one client and the backend. A `Seat` here is a client's
+//! index in the client table.
 
 use super::connections::{slots, transmit};
 use super::members::index;
@@ -214,6 +217,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             run.blocks = run.blocks.max(backend.grown_blocks());
         }
         assert!(
+            // `Transfer::OWNER` selects the one block that a backend has outside its area.
             (transfer.first, transfer.count) == (Transfer::OWNER, 1)
                 || transfer.first.saturating_add(transfer.count.into()) <= run.blocks,
             "a backend stays within its blocks"

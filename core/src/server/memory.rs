@@ -168,6 +168,8 @@ impl ClientSlot {
     /// Whether the welcome may grant voter status. The voter slot must be durable first, or else the next
     /// leader could give it to another voter after a power failure.
     pub(super) fn may_vote(&self) -> bool {
+        // A pending change of a mounted client's record is the grant of its voter slot. An arriving
+        // client gets no welcome before its record is durable.
         let changing = self.in_this_group || self.in_next_group;
         self.has_voter_slot() && !(changing && self.state == MemberState::Mounted)
     }

@@ -342,6 +342,7 @@ impl<S: Service> Parts<'_, S> {
 
         let layout = self.run.layout;
         index::build(self.clients);
+        // `|` does not short-circuit, so duplicates are deleted even if a repair is already due.
         let repair = repair | self.delete_duplicates();
         self.run.table = Table::Ready(Committer::new(layout, seq, repair));
 
@@ -372,6 +373,7 @@ impl<S: Service> Parts<'_, S> {
             let Some(record) = self.clients[slot as usize].record else {
                 continue;
             };
+            // The index finds one slot per rid. If that is another slot, the rid has two records.
             let Some(other) = index::find(self.clients, record.rid).filter(|&found| found != slot) else {
                 continue;
             };

@@ -85,6 +85,7 @@ impl Requests {
     pub(crate) fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         let is_in_window = self.next.0 < self.released().0 + REQUESTS_IN_FLIGHT_MAX as u64;
         let id = self.next;
+        // The window may have moved past a response that the platform has not been told of yet.
         let free = self.entries[ring_index(id)].state != State::Answered;
         if !is_in_window || !free || body.len() > REQUEST_KEPT_BYTES {
             return None;

@@ -90,6 +90,7 @@ impl Window {
     /// Forgets the requests below `released`. The window never moves back.
     pub(crate) fn release(&mut self, released: RequestId) {
         let advance = released.0.saturating_sub(self.released.0);
+        // The ring has only this many entries, so a longer jump clears each of them once.
         for skip in 0..advance.min(REQUESTS_IN_FLIGHT_MAX as u64) as u32 {
             self.exchanges[ring_index(RequestId(self.released.0 + u64::from(skip)))] = Exchange::EMPTY;
         }

@@ -258,6 +258,8 @@ impl LaneState {
 
         let request = request();
         let offset = self.sent.unwrap_or(0);
+        // Only a request that needs deduplication needs a session. If none is open, `OPEN` is sent in
+        // its place, and the request follows when that is answered.
         let lacks_session = self.sent.is_none() && session == Session::Unopened && self.session == 0;
         self.opens_session |=
             lacks_session && Parsed::read(request).is_some_and(|request| request.needs_dedup());
@@ -265,6 +267,7 @@ impl LaneState {
 
         let rest = request.get(offset..).unwrap_or_default();
         let bytes = &rest[..rest.len().min(PART_BYTES)];
+        // `sent` was `None`, so this is the request's first frame on this connection.
         if self.sent.replace(offset + bytes.len()).is_none() {
             self.is_paused_on_server = false;
             // A request stays in its first session. A later one has no saved result for it, and could apply
@@ -328,6 +331,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
 
             let request = || self.application.request(Lane(lane as u8));
             if let Some(outgoing) = self.lanes[lane as usize].next_frame(self.session, request) {
+                // A lane in a burst keeps its turn. Otherwise the next lane gets it.
                 self.next = lane + u32::from(!self.is_in_burst(Lane(lane as u8)));
                 return Some(outgoing.encode(lane as u8, frame));
             }
@@ -351,6 +355,8 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             ServerFrame::Pieces { ticket, pieces, .. }
                 if open_ticket == Some(ticket) && state.opens_session =>
             {
+                // The response to `OPEN` reuses two pieces: a lease id is the session's number, and an
+                // outcome that has not succeeded says that results are saved under this node's ID.
                 let mut number = None;
                 let mut has_results = false;
                 each_piece(pieces, Encodings::default(), |piece| match piece {

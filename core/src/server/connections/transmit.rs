@@ -162,6 +162,7 @@ impl<S: Service> Parts<'_, S> {
 
         let welcome = Welcome {
             server: self.run.ballot,
+            // The *unmount barrier* is a superblock counter. A rise above this value releases the client.
             barrier: record.map_or(self.run.publisher.barrier, |record| record.barrier),
             voter,
             known: conn.known,

@@ -97,8 +97,9 @@ impl<S: Service> Parts<'_, S> {
             return Ok(());
         }
 
-        // A node that was never welcomed cannot have spoken, so an earlier boot had its rid and key. It would
-        // receive that boot's responses.
+        // This greeting names no server, so its node was never welcomed and has sent no request. If
+        // this rid has sent one, an earlier boot had the same rid and key. The new node is refused,
+        // because it would receive that boot's responses.
         let has_spoken =
             client.is_some_and(|client| self.clients[client as usize].contact == Contact::Spoken);
         if has_spoken && greeting.server.is_none() {
@@ -306,6 +307,7 @@ impl<S: Service> Parts<'_, S> {
                     self.run.farewells.changed = true;
                 } else {
                     // Only a voter that is not leaving can be a standby, whatever its ping says.
+                    // A `farewell` of 0 means that the client has not asked to leave.
                     let stays = client.is_voter() && client.farewell == RequestId(0);
                     conn.readiness = if stays {
                         Readiness::decode(message.body)

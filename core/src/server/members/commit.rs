@@ -236,6 +236,7 @@ impl Committer {
         // The copy of a block that this pass writes, if any: the older one in pass 0, and then the other.
         let mut copy_of = |block: u32| {
             let marks = self.layout.first_slot(clients, block).block;
+            // `second_first` is set if copy 1 is the older one. Pass 1 takes the opposite copy.
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
             (marks.in_this_group && !matches!(marks.after_failure, Some(OtherCopy::Skipped))).then_some(copy)
         };
@@ -350,6 +351,7 @@ impl Committer {
             }
 
             let marks = &mut slots[0].block;
+            // The copy whose write has failed, chosen as in `next_run`.
             let copy = usize::from(marks.second_first) ^ usize::from(pass);
             // The failed copy now counts as the older one. After a failure in pass 0, it already does.
             marks.second_first ^= pass == 1;

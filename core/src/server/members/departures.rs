@@ -103,6 +103,7 @@ impl<S: Service> Parts<'_, S> {
             ..MemberCounts::default()
         };
         for client in self.clients.iter().filter(|client| client.is_mounted()) {
+            // `farewell` is the id of the client's request to leave, or 0 if it has made none.
             let leaving = client.farewell != RequestId(0);
             counts.mounted += 1;
             counts.leaving += u32::from(leaving);

@@ -240,6 +240,8 @@ impl Loader {
         }
 
         // The next commit overwrites the older copy first, so that a torn write spares the newer one.
+        // "First" means copy 0 on the disk. `earlier` and `later` are in order of arrival, and `copy` is
+        // the one that arrived later.
         let first_is_newer = if copy == 1 {
             earlier > later
         } else {

@@ -116,6 +116,7 @@ impl<S: Service> Parts<'_, S> {
         }
 
         // After a shorter local stall, give the peers' messages one more interval to arrive.
+        // `was_late` keeps two scans in a row from being skipped, so dead peers still time out.
         let is_late = now.since(due_at) > self.scan_interval() && !self.run.recovery.was_late;
         self.run.recovery.was_late = is_late;
         if !is_late {

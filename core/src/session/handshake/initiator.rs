@@ -121,6 +121,8 @@ impl Initiator {
                 self.handle_reply(secret, &challenge, &keys, bytes)
             }
             State::Plain => first(None, bytes),
+            // An encrypted frame always has a tag after its header. So a frame that is only as long
+            // as a header can only be the notice that the server's process has died.
             State::Open(channel) if frame_length(bytes) == Ok(Some(FRAME_BYTES)) => channel
                 .verify_proof_of_death(bytes)
                 .map(|()| (Heard::Death, FRAME_BYTES)),

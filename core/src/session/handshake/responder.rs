@@ -159,6 +159,7 @@ impl Responder {
             return Some((REPLY_BYTES, Some(theirs)));
         }
 
+        // The first key is for the frames that the client sends, so the server receives with it.
         let (incoming, outgoing) = split(&handshake);
         *self = Self::Open(Channel::new(outgoing, incoming), fingerprint(&hello.identity));
         Some((REPLY_BYTES, None))

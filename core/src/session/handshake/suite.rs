@@ -101,6 +101,7 @@ impl KeyPair {
 
     /// The fingerprint of the public key.
     pub fn fingerprint(&self) -> Fingerprint {
+        // The second 32 bytes of the pair are the public key.
         fingerprint(&self.0.as_chunks().0[1])
     }
 }
@@ -150,6 +151,8 @@ pub(super) struct Keys<'a> {
 
 /// A handshake before its first message.
 pub(super) fn handshake(initiates: bool, prologue: &[u8], psk: &[u8; 32], keys: &Keys<'_>) -> Handshake {
+    // In Noise's notation, `E` and `S` send the ephemeral and the identity key, and a pair of letters is a
+    // Diffie-Hellman operation. The hello has none, so checking it costs the server only hashing.
     let hello: &[_] = &[Token::PSK, Token::E, Token::S];
     let reply: &[_] = &[Token::E, Token::EE, Token::SE, Token::S, Token::ES];
     let pattern = HandshakePattern::new(&[], &[], &[hello, reply], "IXpsk0");
@@ -201,6 +204,7 @@ pub(super) enum ChaChaPoly {}
 
 pub(super) fn nonce(number: u64) -> [u8; 12] {
     let mut nonce = [0; 12];
+    // Noise specifies four zero bytes, followed by the message number in little-endian order.
     nonce[4..].copy_from_slice(&number.to_le_bytes());
     nonce
 }

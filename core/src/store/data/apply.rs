@@ -90,7 +90,8 @@ impl KeyChange {
 
         let levels = names::levels(key.len());
         self.next = match self.next {
-            // The checkpoint may have captured the key's row, but not yet its branches.
+            // This change has created a long key (`number` is 1), and is being replayed. The checkpoint
+            // may have captured the key's row, but not yet its branches, so they are linked again.
             NextRow::Old if levels > 0 && old.stamp == stamp && old.number == 1 => {
                 self.branches = levels;
                 NextRow::Detach
@@ -425,6 +426,7 @@ impl Applier {
 /// log record as the changes, so no crash can keep the changes and let a retry repeat them (S6).
 fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<'_>) -> Result<(), Stall> {
     let RecordHeader { ticket, outcome, .. } = *header;
+    // A grant saves its lease id in place of the record's index, so that a retry gets the same lease.
     let index = request.granted_ms().map_or(header.index, |_| header.lease.0);
     let saved = SavedResult {
         ticket,

@@ -31,7 +31,8 @@ const MOUNT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(in crate::store) struct ExpiryScan {
-    /// The scan position. Empty between scans.
+    /// The scan position, a row key. It is empty between scans. Otherwise its first byte is the table,
+    /// which says whether leases or mounts are being scanned.
     cursor: RowKey,
     /// A mount may have left since the last mount scan started.
     mounts_changed: bool,
@@ -84,6 +85,7 @@ impl ExpiryScan {
 
     /// Whether a lease may be running.
     pub(in crate::store) fn has_leases(&self) -> bool {
+        // A lease scan resets `first_expiry` when it starts, so `NEVER` proves nothing while one runs.
         self.first_expiry != Instant::NEVER || self.cursor.starts_with(&[Table::Leases as u8])
     }
 
@@ -92,6 +94,8 @@ impl ExpiryScan {
     /// failovers.
     pub(in crate::store) fn next_tick(&self, clock: &LeaseClock, recorded: u64) -> Option<Instant> {
         let last = clock.instant_of(recorded);
+        // The pause is a sixteenth of the time until the first expiry, because a crash extends a lease
+        // by up to one pause. It is also at most half of the time for which this leader's clock has run.
         let pause = (self.first_expiry.if_ever()?.since(last).0 / 16).min(last.since(clock.since).0 / 2);
         Some(last + Duration(pause).clamp(TICK_MIN, TICK_MAX))
     }
@@ -100,6 +104,7 @@ impl ExpiryScan {
     pub(in crate::store) fn start_if_due(&mut self, now: Instant) -> bool {
         if self.next_lease_scan().is_some_and(|at| now >= at) {
             self.cursor = Table::Leases.key(&[]);
+            // The scan computes this anew from the leases that it visits.
             self.first_expiry = Instant::NEVER;
             self.leaves = 0;
         } else if self.cursor.is_empty()
@@ -118,6 +123,7 @@ impl ExpiryScan {
         data: &mut Data<'_, '_>,
         is_mounted: IsMounted<'_>,
     ) -> Result<Option<InternalRequest>, Stall> {
+        // The cursor's first byte is its table: the leases, or the saved results for a mount scan.
         let table = self.cursor[0];
         let ends = data.lease_ends();
         let now = data.lease_clock.now;

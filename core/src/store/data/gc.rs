@@ -90,6 +90,7 @@ impl HistoryGc {
     fn remove_oldest(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
         let change = oldest(data, &mut self.row)?;
         let row = &self.row;
+        // Without any history row, no change lies below the next revision.
         self.oldest = change.map_or(data.counters.revision + 1, |change| change.stamp.revision);
         if !self.has_work_below(below) {
             return Ok(false);
@@ -114,6 +115,8 @@ impl HistoryGc {
         };
         data.with_row(row, |data, full_row| {
             let key = &full_row[change.stamp.history(&[]).len()..];
+            // Each step takes the first branch that still has work: a chunk, the tombstone that a
+            // deletion left in the keys table, a trie level from the deepest up, or the history row.
             if removed < chunks {
                 remove_chunk(data, value, chunks, removed)?;
                 self.removed = (value, removed + 1);

@@ -198,6 +198,7 @@ impl<'a, 'b> Data<'a, 'b> {
             if skips_branches && branch_bytes(row).is_some() {
                 return Some(Flow::Next);
             }
+            // The first byte of a row key is its table. `None` reports the row as invalid.
             let key = row.get(1..).filter(|key| key.len() <= key_bytes)?;
             Some(visit(key, Version::of_key(value)?))
         })

@@ -65,6 +65,7 @@ impl Data<'_, '_> {
 
         // The margin is the smaller of two bounds: every row splits a page on every level, or the tree is
         // repacked while the record is applied, and ends up less dense than now.
+        // The last factor is 1, unless a test has disabled the rule.
         let split_pages = demand.rows * depth * u32::from(self.context.rules.hold(Rule::RecordFits));
         let fits = |pages: u32, divisor: u32| {
             pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
@@ -75,6 +76,7 @@ impl Data<'_, '_> {
         // more drops history and packs the tree as it is applied.
         let new_pages = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
 
+        // A *restorer* is the client that has asked to use the reserve, the space beyond the quota.
         let is_restore = self
             .tree
             .space
@@ -84,6 +86,7 @@ impl Data<'_, '_> {
             .is_some_and(|&rid| client == Some(rid));
 
         if !layout.is_large() {
+            // A request that may exceed the quota gets half of the pages between it and the capacity.
             let reserve = u32::from(demand.uses_reserve) * ((layout.tree_capacity() - layout.used_max()) / 2);
             let pages_max = if is_restore {
                 layout.reserve_pages_max()

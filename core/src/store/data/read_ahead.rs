@@ -171,6 +171,8 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
                 if let Some(change) =
                     Change::decode(row, value).filter(|change| watch.keys.contains(change.key))
                 {
+                    // The watch needs the old value only if it has asked for previous values. A value
+                    // without chunks is already in this row.
                     values =
                         [(watch.previous, change.old), (true, change.new)].map(|(is_wanted, version)| {
                             (is_wanted && version.chunks() > 0).then_some(version.stored_value())

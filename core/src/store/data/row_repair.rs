@@ -290,6 +290,7 @@ impl Mender {
 
         self.cursor = key;
         self.history_bytes += history_bytes;
+        // A results row whose key ends after the client's id is that client's session.
         Ok(match Table::Results.number(&self.cursor) {
             // End the session: without its saved results, a retry could be applied twice (S8).
             Some((client, [])) if rows.may_be_lost(&self.cursor, &SavedResult::key(client, u8::MAX)) => {

@@ -196,6 +196,7 @@ impl Conns {
     /// Whether a remote connection is being closed. The local one has the last slot, which is reserved.
     fn will_free_a_slot(&self, slots: &[ConnSlot]) -> bool {
         // There is only one local connection. So if the queue has a remote one, one of its ends is remote.
+        // `NONE` is above every slot, so an empty queue fails the test below too.
         let lower = self.closing.head.min(self.closing.tail);
         (lower as usize) < slots.len().saturating_sub(1)
     }
@@ -370,6 +371,7 @@ impl Conns {
     /// Appends a connection to the send queue that suits its due messages.
     fn enqueue(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &slots[slot as usize];
+        // The first arm must stay first. A client that still awaits its welcome counts as new.
         let queue = match (conn.role, conn.due) {
             (_, Due { reply: true, .. }) => Queue::KeyExchange,
             (Role::Client, Due { welcome: false, .. }) => Queue::Established,

@@ -223,6 +223,7 @@ impl Decider {
         }
 
         match op {
+            // Revision 0 stands for the newest one, which is always readable.
             Op::Range(range) if range.revision == 0 => {}
             Op::Range(range) => check_revision(data, range.revision)?,
             Op::Put {
@@ -256,6 +257,7 @@ impl Decider {
                 let scanned = data.scan_keys(keys, &mut self.cursor, |key, version| {
                     self.changes |= version.exists();
                     self.changes_long_key |= is_long(key) && version.exists();
+                    // Only the deletions of the first operation that changes a key are counted.
                     self.first_change.deleted_keys +=
                         u32::from(version.exists() && self.first_change.offset == offset);
                     Flow::Next
@@ -307,6 +309,8 @@ impl Decider {
     ) -> Decided {
         match control {
             Control::Grant(time_ms) => {
+                // The new id is above the last applied record's index, the last lease, and any id
+                // that an earlier step has found taken.
                 let id = LeaseId(
                     data.counters
                         .applied

@@ -5,6 +5,10 @@
 //! collision would merge the keys of two nodes. These row keys are part of the on-disk format.
 //!
 //! A *prefix* is what precedes the user key in a row key: the table byte, and any lease or stamp.
+//!
+//! A row key inside a node has these parts, in order: `NODES` (2 bytes), the *origin* (48), the *group* (4),
+//! the inverted level (1), the hash of the branch that leads to the node (32), and one segment of the key.
+//! The origin is the start of the top-level branch's row key, and the group is the start of its hash.
 
 use blake2::{Blake2s256, Digest};
 
@@ -34,6 +38,9 @@ const LEVELS_MAX: usize = (LARGE_KEY_BYTES_MAX - KEY_BYTES_MAX).div_ceil(SEGMENT
 
 const _: () = assert!(COPIES.len() + NODE_BYTES + SEGMENT_BYTES < ROW_KEY_BYTES_MAX);
 const _: () = assert!(
+    // The key buffer holds the bytes that lead to the deepest node, and then a position inside it.
+    // The first are a top-level row key and one segment per further level. The second is a row key
+    // without its node.
     2 * (ROW_KEY_BYTES_MAX + 1) - NODE_BYTES + (LEVELS_MAX - 1) * SEGMENT_BYTES <= KEY_BUFFER_BYTES,
     "any position in the deepest node fits"
 );
@@ -84,7 +91,9 @@ impl<'a> Tail<'a> {
         Some(Self {
             node,
             segment,
+            // The origin begins like a row key of the key's own table, so it yields the prefix.
             prefix: split(&node[NODES.len()..])?.0,
+            // The level is stored inverted, so that deeper nodes sort first.
             level: Some(!node[LEVEL_AT]).filter(|&level| usize::from(level) < LEVELS_MAX)?,
         })
     }
@@ -121,6 +130,8 @@ pub fn branch_bytes(row: &[u8]) -> Option<&[u8]> {
 pub fn node_below(branch: &[u8]) -> RowKey {
     let hash = Blake2s256::digest(branch);
     let mut node = RowKey::new();
+    // A deeper node keeps the origin and the group of the node above. The level byte is inverted, so
+    // `!0` is level 0.
     match Tail::of(branch) {
         Some(above) => set_key(&mut node, &[&branch[..LEVEL_AT], &[!(above.level + 1)], &hash]),
         None => set_key(
@@ -143,6 +154,7 @@ pub(in crate::store::data) fn row_of(prefix: &[u8], key: &[u8]) -> RowKey {
     let mut row = RowKey::new();
     set_key(&mut row, &[prefix, head]);
     for segment in key[head.len()..].chunks(SEGMENT_BYTES) {
+        // `skip_row` appends a zero, which turns a full head or segment into the key of its branch.
         skip_row(&mut row);
         let node = node_below(&row);
         set_key(&mut row, &[&node, segment]);
@@ -160,6 +172,7 @@ pub(super) fn branch_of(prefix: &[u8], key: &[u8], level: u8) -> RowKey {
 /// The row key of a branch's backup copy, for repair. `None` outside the keys table, because repair
 /// rebuilds attachments and discards the history.
 pub fn copy_of(branch: &[u8]) -> Option<RowKey> {
+    // This only tests the table: `?` returns `None` unless the branch belongs to the keys table.
     Table::Keys.within(Tail::of(branch).map_or(branch, |tail| tail.prefix))?;
     let mut copy = RowKey::new();
     set_key(&mut copy, &[&COPIES, branch]);

@@ -84,6 +84,7 @@ impl<'a> Data<'a, '_> {
             return Ok(Scanned::End);
         }
         if scanned == Scanned::Stopped && branch_bytes(cursor).is_some() {
+            // Inside the node, the cursor no longer holds the prefix and the head, so save them.
             self.key_buffer[..cursor.len()].copy_from_slice(cursor);
             *cursor = node_below(cursor);
             return Ok(Scanned::More);
@@ -115,10 +116,12 @@ impl<'a> Data<'a, '_> {
             if !within(key) || branch_bytes(row).is_some() {
                 return Some(Flow::Stop);
             }
+            // `?` reports a row in which no key can end as invalid.
             Tail { segment, ..node }.key_bytes()?;
             visit(key, value)
         })?;
 
+        // `segment` is `None` if the scan has passed the node's last row.
         let segment = if scanned == Scanned::End {
             None
         } else {

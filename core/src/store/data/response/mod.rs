@@ -275,6 +275,7 @@ impl ResponseCursor {
     /// Buffers a lease's key, if it fits. Otherwise sets `items`, to mark the list as truncated.
     pub(super) fn add_key(&mut self, key: &[u8]) -> bool {
         let fits =
+            // Each key is buffered after its length, which takes two bytes.
             self.count < LISTED_KEYS_MAX && self.cursor.len() + 2 + key.len() <= self.cursor.capacity();
         if fits {
             self.cursor
@@ -384,6 +385,7 @@ impl ResponseCursor {
         };
 
         // An operation sees the changes of the earlier ones in its transaction, but not its own.
+        // Revision 0 means that the range names no revision, and reads the current state.
         let before = match (range.revision, changed) {
             (0, true) => Stamp {
                 revision,
@@ -420,6 +422,7 @@ impl ResponseCursor {
         };
 
         // Check at every step: when space runs short, garbage collection overtakes open responses.
+        // `swept` is the newest revision from which it has removed history.
         if data.counters.swept >= query.before.revision {
             let Op::Delete { previous: false, .. } = op else {
                 return Err(Failure::Compacted(data.counters.oldest()).into());
