@@ -5,7 +5,7 @@
 //! [generation](crate::store#generations). Clients reconnect and resend their open requests.
 //!
 //! The checkpoints before and after the commit hold the same data, so a crash at any step loses nothing:
-//! the next leader recovers either layout.
+//! the next leader recovers either layout. The rules are in `docs/internals/growth.md`.
 
 use super::disk::{Context, DiskEvent, GROWTH_TAG, Layout, Opening, Recovery};
 use super::limits::Block;
@@ -146,6 +146,7 @@ impl<M: StoreMemory> Store<M> {
         }
 
         growth.step = Step::Announce(new);
+        // A time in the past asks for a poll at once.
         growth.due_at = Some(Instant(0));
         growth.blocks = growth.blocks.max(new.blocks());
         Ok(())
@@ -193,6 +194,8 @@ impl<M: StoreMemory> Store<M> {
             return self.poll_growth(now);
         }
 
+        // The guards of the `Announce` arms rely on those above them. The last such arm runs first in time:
+        // it writes the announcement, and the one before it closes the store once that has settled.
         growth.step = match growth.step {
             Step::Announce(_) if !engine.is_serving() => Step::Idle,
             // The new generation takes another block set, which brings the reuse of a predecessor's set
@@ -260,6 +263,7 @@ impl<M: StoreMemory> Store<M> {
                         .disk
                         .context
                         .label_transfer(copy, action, growth.site.blocks, &mut out[0]);
+                // There is no transfer past the last copy, which ends the update of the labels.
                 growth.label = growth.issued.and(growth.label);
                 growth.issued.or_else(|| engine.poll_disk(now, out))
             }

@@ -87,7 +87,7 @@ pub const LIST_LENGTH_MAX: usize = 128;
 /// The number of slots for private values, which lie outside the key space. Slots count from 0.
 pub const PRIVATE_SLOTS: u8 = 8;
 
-/// The most requests that one mount can have in flight.
+/// The most requests that one mount can have in flight. Each takes a request slot, called a *lane*.
 pub const LANES_MAX: usize = 64;
 
 /// Pages of the largest store: 32 GiB. Each checkpoint writes one bit for each page.
@@ -100,7 +100,7 @@ pub const CACHE_PAGES_MIN: usize = 40;
 /// The fewest blocks in the log buffer of a server.
 pub const LOG_BLOCKS_MIN: usize = 2;
 
-/// The fewest call slots of a server. The server uses one of them itself.
+/// The fewest *call slots* of a server, each of which holds one open request. The server uses one itself.
 pub const CALLS_MIN: usize = 3;
 
 /// The most page reads that a server can have in flight.
@@ -159,8 +159,11 @@ pub(super) const NONE: u32 = u32::MAX;
 /// One block in memory.
 pub type Block = [u8; BLOCK_BYTES];
 
+// A chunk's index is a `u16`.
 const _: () = assert!(LARGE_REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
+// A transfer's tag is a `u8`, and the tags of page reads must leave room for the others.
 const _: () = assert!(2 * READS_LIMIT <= u8::MAX as usize);
+// A stamp encodes an operation's index in 7 bits, or in 15 in format 4. A set of lanes fits a `u64`.
 const _: () =
     assert!(LIST_LENGTH_MAX <= 1 << 7 && LARGE_LIST_LENGTH_MAX <= 1 << 15 && LANES_MAX <= u64::BITS as usize);
 const _: () = assert!(

@@ -60,6 +60,9 @@
 //! read and write waits for one, so a deposed leader neither serves stale data nor acknowledges a write
 //! that its successor has missed.
 //!
+//! *Seat* has two meanings. In a store without a fence, it is one of the two places that entitle a host to
+//! lead (`OwnSeat`). Towards the server, a `Seat` identifies a client's connection.
+//!
 //! Comments cite the safety rules by number. S1 to S10 are in `docs/internals/store.md`, F1 to F8 in
 //! `docs/internals/store-without-fence.md`, G1 to G5 in `docs/internals/growth.md`, and M1 to M6 in
 //! `docs/internals/maintenance.md`.
@@ -402,6 +405,7 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn recheck_fitness(&mut self) {
+        // Only test whether the memory is available now, which clears `is_unfit`. It is not kept.
         if let (Lifecycle::Off, Some((layout, clients))) = (&self.lifecycle, self.lacks_memory_for)
             && self.acquire_memory(&layout, clients)
         {
@@ -414,6 +418,7 @@ impl<M: StoreMemory> Backend for Store<M> {
             return false;
         };
         run.close();
+        // A growth that has already paused the clients cannot be cancelled, so do not wait for a checkpoint.
         self.growth.get_mut().is_none_or(Growth::cancel)
     }
 

@@ -4,6 +4,9 @@
 //! The public names use older words for the terms of a [generation](crate::store#generations): a *turn* is
 //! a block set, a *marker* is an epoch record, a *look* is a leadership check, and a *root* is a checkpoint
 //! record.
+//!
+//! A store without a fence has two *seats*. Each belongs to one host, which leads only in that seat's
+//! block sets. A term such as `|| !self.hold(rule)` matters only to a test that disables the rule.
 
 /// The number of block sets. Generations rotate through them, so that delayed writes hit nothing live.
 pub const TURNS: u64 = 4;
@@ -413,6 +416,7 @@ impl Rules {
     pub fn marker_number<H>(self, copies: &MarkerCopies<H>) -> Option<u64> {
         let count = if self.hold(Rule::EitherMarkerCopy) { 2 } else { 1 };
         let highest = copies[..count].iter().flatten().map(|copy| copy.number).max();
+        // The fallback to 0 exists only for the test that disables `DoubtMarker`.
         highest.or((!self.hold(Rule::DoubtMarker)).then_some(0))
     }
 
@@ -442,6 +446,7 @@ impl Rules {
     /// [`AfterRoots::OtherTurn`], `before` is the number that it abandons.
     pub fn seat_number<H>(self, seat: u64, records: &Markers<H>, before: Option<u64>) -> Option<u64> {
         let number = |block_set: u64| self.marker_number(&records[block_set as usize]);
+        // One above the highest number in any epoch record.
         let next = (0..TURNS).try_fold(0, |highest, block_set| Some(number(block_set)?.max(highest)))? + 1;
 
         let first = seat * SEAT_TURNS;
@@ -449,6 +454,7 @@ impl Rules {
             next % TURNS
         } else {
             match before {
+                // Switch to the other one of the seat's two block sets.
                 Some(before) => first + (before + 1) % SEAT_TURNS,
                 // The less recently used block set rarely holds the newest checkpoint record.
                 None => first + u64::from(number(first + 1) <= number(first)),
@@ -487,6 +493,8 @@ impl Rules {
         } else if !holds_fallback || !self.hold(Rule::SpareFallback) {
             AfterRoots::CopyLog
         } else if newest / SEAT_TURNS == block_set / SEAT_TURNS {
+            // This set holds the fallback's log, and the seat's other set holds the newest record. So neither
+            // is free until that record has both copies, which makes the fallback unnecessary.
             AfterRoots::CompleteRoot
         } else {
             AfterRoots::OtherTurn

@@ -28,6 +28,7 @@ pub(super) enum Table {
     /// Lease: [`Lease`].
     Leases,
     /// Mount id, request slot: [`SavedResult`]. The mount id alone: the result of opening its session.
+    /// A client has a fixed number of *request slots* (`lane`), each for one request at a time.
     Results,
     /// Stamp, index: a *chunk* of the long value that was put at this stamp. Each put has its own rows, so
     /// the old value stays readable until garbage collection removes it.
@@ -83,12 +84,14 @@ const WIDE_OP: u8 = 0x80;
 fn with_op_bytes<T>(op: u16, visit: impl FnOnce(&[u8]) -> T) -> T {
     let [high, low] = op.to_be_bytes();
     let is_narrow = !SERVES_LARGE || (high == 0 && low < WIDE_OP);
+    // A narrow index is encoded as its low byte alone, so the slice skips the first byte.
     visit(&[high | WIDE_OP, low][usize::from(is_narrow)..])
 }
 
 fn decode_op(input: &mut Input<'_>) -> Option<u16> {
     match input.u8()? {
         high @ WIDE_OP.. if SERVES_LARGE => {
+            // A small index in the wide form is rejected, so that each stamp has only one encoding.
             Some(u16::from_be_bytes([high - WIDE_OP, input.u8()?])).filter(|&op| op >= WIDE_OP.into())
         }
         narrow => Some(narrow.into()),
@@ -265,8 +268,11 @@ impl<'a> Change<'a> {
     }
 
     pub(super) const fn history_bytes_for(&self, key_bytes: usize) -> u64 {
+        // A long key also needs a branch row at each level of its trie.
         let nodes = names::levels(key_bytes) as usize * row_bytes(names::NODE_BYTES + 1, 0);
+        // The 10 bytes before the key are the table byte, the revision and a one-byte operation index.
         let row = row_bytes(10 + key_bytes, 2 * FIELDS_BYTES) + nodes;
+        // The new value's chunks outlive this row, but the old value goes with it, inline or not.
         (row + self.new.inline.len()) as u64 + self.old.value_bytes as u64
     }
 }

@@ -3,7 +3,8 @@
 //! A key's old version is in the history row of its first change after that revision. Walking back
 //! from the newest change finds that row quickly if the key seldom changes. Scanning the history
 //! forward finds it quickly if the key changes often. So each backward hop that falls short pays for
-//! a little forward scanning, and both leave their findings in the cache's hints.
+//! a little forward scanning, and both leave their findings in the cache's *hints*: a lossy table that
+//! maps a hash of the snapshot and a key to the stamp of the history row to read next.
 
 use super::Data;
 use super::rows::{Change, Stamp, StoredValue, Table};
@@ -47,7 +48,8 @@ impl Snapshot<'_> {
         })
     }
 
-    /// The hint key under which the forward scan saves its position.
+    /// The hint key under which the forward scan saves its position. It always hashes two parts, to
+    /// differ from the hint key of a single key, which hashes one.
     fn scan_hint_key(&self) -> u64 {
         match self.keys {
             Keys::One(key) => self.hint_key(&[key, key]),
@@ -120,6 +122,7 @@ impl Data<'_, '_> {
                     return Some(Flow::Next);
                 };
                 position = new.stamp;
+                // This is the key's first change since the snapshot if the version it replaced is older.
                 let is_first = old.stamp < past.before && past.keys.contains(key);
                 let is_full = is_first && finds.push((past.hint_key(&[key]), new.stamp)).is_err();
                 Some(if is_full { Flow::Stop } else { Flow::Next })
@@ -139,7 +142,8 @@ impl Data<'_, '_> {
                 self.tree
                     .read_leaves_ahead(cursor, &|_| true, leaves, READS_PER_HOP);
             }
-            // A stamp cannot name a position inside a large deletion.
+            // All keys of one deletion share a stamp, so a saved position cannot point into their rows.
+            // If the scan did not get past that stamp, skip the revision, or it would repeat for ever.
             Ok(Scanned::More | Scanned::Stopped) if position == from => {
                 position = Stamp::after(from.revision);
             }

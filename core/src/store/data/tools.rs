@@ -1,6 +1,9 @@
 //! Decodes single B+tree rows, and estimates the space that keys need.
 //!
 //! The offline tools and online repair use this to interpret rows outside any request.
+//!
+//! A *long key* does not fit in a row key, so it is stored in a trie. *Branch* rows, which have no value,
+//! lead to its *tail* row, which has the rest of the key and the value.
 
 pub use super::charge::{LEASE_CHARGE, put_charge, row_charge};
 pub use super::long::names::{COPIES, NODES, Tail, attachment_rows, branch_bytes, copy_of, node_below};
@@ -105,7 +108,9 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
 
 /// Converts a range of row keys to the user keys within it, if any. A `below` of `None` is unbounded.
 pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+    // The key rows lie between this table's byte and the next table's. A bound outside them leaves that
     let overlaps =
+        // end of the user keys open.
         from < &[Table::Keys as u8 + 1][..] && below.is_none_or(|below| below > &[Table::Keys as u8][..]);
     overlaps.then(|| {
         (
@@ -140,6 +145,7 @@ impl Packing {
         let stamp_bytes = Stamp::default().chunk(0).len();
         let version_bytes = FIELDS_BYTES + if chunks == 0 { value_bytes as usize } else { 0 };
 
+        // A long key has a branch row at each trie level, and its last row holds only the rest of the key.
         let mut last_row_bytes = 1 + key_bytes;
         for level in 0..levels(key_bytes) {
             self.add_row(
@@ -190,6 +196,7 @@ impl Packing {
     }
 
     fn add_row(&mut self, table: usize, bytes: usize, separator_bytes: usize) {
+        // `table` indexes `free`. A new leaf also adds a row to an inner page: a separator and a link.
         if self.free[table] < bytes {
             self.free[table] = PAGE_CAPACITY;
             self.leaves += 1;

@@ -5,6 +5,8 @@
 //! No block write is assumed to be atomic. A torn or misdirected block fails its header's checks, and
 //! decodes as `None`. A lost write leaves an intact older block, so maps and log blocks also name their
 //! checkpoint or log position, which the caller must compare.
+//!
+//! Labels such as S9 name the rules in `docs/internals/store.md`, and G1 those in `growth.md` beside it.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
@@ -22,10 +24,10 @@ use crate::store::protocol::bytes::{Input, Output};
 use crate::store::rules::{Generation, LogName, RootName};
 use crate::store::tree::{Link, Retired};
 
-/// Bytes of records in a log block.
+/// Bytes of records in a log block. The other fields of [`LogBlock`] take 40 bytes after the header.
 pub(super) const LOG_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 40;
 
-/// Bytes of the map in one block.
+/// Bytes of the map in one block. The name of its checkpoint takes 24 bytes after the header.
 pub(super) const MAP_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 24;
 
 /// Label flag: an offline tool is changing the store, so no leader may open it.
@@ -252,6 +254,7 @@ impl Headers {
                 .u32(checkpoint.damaged);
             out.u64(private_version).u8(is_guarded.into());
 
+            // A build without `store-large` leaves these fields zero, which decodes as absent.
             if SERVES_LARGE {
                 write_layout(out, checkpoint.layout.get());
                 write_layout(out, checkpoint.planned.get());

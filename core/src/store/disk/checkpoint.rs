@@ -10,6 +10,9 @@
 //!
 //! After a crash, recovery uses the previous checkpoint and its log, unless a copy of the new record has
 //! landed intact.
+//!
+//! A *leadership check* reads the block in which a successor would announce itself. The *allocation zone*
+//! lists the free pages that this leader may write. S1 and S4 are rules in `docs/internals/store.md`.
 
 use core::mem::replace;
 
@@ -126,6 +129,7 @@ impl Disk<'_> {
         let log = &self.log.state;
         let layout = &self.context.layout;
 
+        // The log is long enough once it has `blocks_max` blocks between its start and `end`.
         let (end, blocks_max) = if !self.defers_checkpoints() {
             (log.end, layout.tail_blocks())
         } else if is_appending && log.end - log.from == layout.ring() {
@@ -199,6 +203,7 @@ impl Disk<'_> {
         let (usage_pages, charged_bytes) = if layout.is_large() {
             (
                 layout.usage_pages(space, counters),
+                // The record stores the sum plus one, because 0 means that it has not been counted.
                 if space.is_counted {
                     space.charged_bytes + 1
                 } else {
@@ -275,6 +280,7 @@ impl Disk<'_> {
     fn next_batch(&self, log_has_begun: bool) -> WriteBatch {
         let most = self.context.batch;
         let changed = self.tree.cache.state.changed_pages();
+        // Aim to have written a quarter more pages than have been dirtied since the freeze.
         let backlog = (changed + changed / 4).saturating_sub(self.checkpoint.written);
         let blocks = if self.log.writing().is_empty() {
             most.blocks
@@ -292,6 +298,7 @@ impl Disk<'_> {
             return None;
         }
 
+        // The batch also ends when it has no write left.
         let writes = writes.checked_sub(1)?;
         let length = out.len().min(blocks);
         let out = &mut out[..length];

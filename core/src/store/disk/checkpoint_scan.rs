@@ -9,6 +9,9 @@
 //! Each generation writes to one of four *block sets*, which has a log ring, and two *slots* for a checkpoint
 //! record with its allocation map. Its recovery copies the newest checkpoint's log into that ring, and then
 //! writes a first checkpoint. A *successor* here is a generation after that of the newest valid record.
+//!
+//! Slots are numbered across all block sets, so `slot / SLOTS` is the set, and `slot % SLOTS` the slot
+//! within it. An empty `bytes` stands for a block that the device cannot read.
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -224,6 +227,7 @@ impl LossScan {
                 let later = later.filter(|later| later.number > newest.name.generation.number);
                 let known = self.successors[block_set as usize].filter(|&successor| successor != UNKNOWN);
                 let generation = known.or(later).unwrap_or(UNKNOWN);
+                // The first copy starts this flag afresh for each block, and any readable copy clears it.
                 self.is_ring_unreadable = bytes.is_empty() && (self.is_ring_unreadable || copy == 0);
 
                 // Recovery copies only the blocks below `copied`. This one was appended while serving, so
@@ -270,6 +274,7 @@ impl LossScan {
         is_map_unreadable: bool,
     ) -> Option<u64> {
         // The generations between the newest record's and this one, none of which has a valid record.
+        // The block sets rotate, so the first `TURNS` of them already cover every set.
         let mut later = (newest.generation.number + 1..context.generation.number).take(TURNS as usize);
         let is_newer = map.is_some_and(|map| context.rules.is_newer(map, newest));
         let is_successor_slot = later.any(|number| context.rules.turn(number) == slot / SLOTS);

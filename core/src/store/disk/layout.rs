@@ -192,6 +192,7 @@ impl Layout {
 
     /// The layout that fills `blocks`, or `None` if they are too few.
     const fn fit(blocks: u64, request_bytes: u64, scale: Scale, format: Format) -> Option<Self> {
+        // An allocation zone and a log ring each get a 64th of the store, within their limits.
         let share = blocks / 64;
         let mut layout = Self {
             format,
@@ -214,6 +215,8 @@ impl Layout {
             retired: Retired::NONE,
         };
 
+        // The rings' end depends on the size of the maps, and so on `pages`, which is still an upper
+        // bound here. The maps of the final, smaller page count can only be shorter.
         let ring_blocks = clamp(share, 0, scale.ring_blocks as u64);
         layout.ring_blocks = clamp(ring_blocks, layout.ring_blocks_min() as u64, u64::MAX) as u32;
         layout.pages = clamp(blocks.saturating_sub(layout.rings_end()), 0, PAGES_LIMIT as u64) as u32;
@@ -351,6 +354,7 @@ impl Layout {
 
     /// Blocks that the store takes.
     pub const fn blocks(&self) -> u64 {
+        // In a new store the pages come last. A growth moves the maps and rings behind them.
         if self.maps_from < self.pages_from {
             self.page(self.pages)
         } else {
@@ -511,6 +515,7 @@ impl Layout {
         } else {
             block_set * self.ring_blocks as u64 + index * self.log_copies() + copy
         };
+        // The rings begin after the last map, where the map of a fifth block set would be.
         (self.map(TURNS, 0) + offset, self.ring() - index)
     }
 

@@ -27,8 +27,8 @@ pub(in crate::store) struct RecordHeader {
     pub(in crate::store) request_bytes: u32,
     /// Counts the records of the store, from 1.
     pub(in crate::store) index: u64,
-    /// The client's mount id, or 0 for an internal request. With the request slot (`lane`) and its
-    /// sequence number (`ticket`), it identifies retries.
+    /// The client's mount id, or 0 for an internal request. A client sends one request at a time in each
+    /// *request slot* (`lane`), and numbers them (`ticket`), so the three together identify a retry.
     pub(in crate::store) client: u64,
     pub(in crate::store) lane: u8,
     pub(in crate::store) ticket: u64,
@@ -172,6 +172,7 @@ impl Log<'_> {
                 None if self.free_blocks(context) == 0 => return false,
                 None => self.add_block(if *done == 0 { 0 } else { total - *done }),
             };
+            // `done` counts the header's bytes first, and then the request's.
             let rest = done
                 .checked_sub(header.len())
                 .map_or_else(|| &header[*done..], |done| &request[done..]);
@@ -199,6 +200,8 @@ impl Log<'_> {
         } else if state.issued < state.end && state.durable == state.issued {
             // Because the previous batch is durable, a crash leaves at most one batch incomplete. That
             // bounds how far `LogScan` must look past a gap to tell a crash from corruption.
+            // Where the copies of a block are neighbours (format 2), one write carries both, if it may
+            // have two blocks. Otherwise `together` is 1, and the branch above issues the second copy.
             let together = layout.log_stride().min(blocks_max);
             let count = (state.end - from)
                 .min(layout.log(context.block_set(), from, 0).1)
@@ -238,6 +241,7 @@ impl Log<'_> {
             "a write of the log stays in its ring, and spares the blocks that the settled root needs"
         );
 
+        // With `width` copies in this write, each log block appears that many times in a row.
         let width = copies.end - copies.start;
         let count = (numbers.end - numbers.start) * width;
         for (block, offset) in out.iter_mut().zip(0..count) {

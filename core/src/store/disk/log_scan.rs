@@ -119,8 +119,9 @@ impl LogScan {
 
     /// Handles the next block of a read. `bytes` is empty if it is unreadable.
     pub(super) fn handle_block<'a>(&mut self, context: &Context, at: u64, bytes: &'a [u8]) -> LogStep<'a> {
+        // A read may include copies that the scan does not need next. Only the address matters here, so
+        // the capacity is 0.
         if at != self.next_read(context, 0).0 {
-            // Not the copy that the scan needs next.
             return LogStep::Nothing;
         }
 
@@ -141,6 +142,7 @@ impl LogScan {
                     return LogStep::Block(block);
                 }
 
+                // The first copy starts this flag afresh for each block, and any readable copy clears it.
                 self.is_unreadable = bytes.is_empty() && (self.is_unreadable || self.copies_tried == 0);
                 self.skip_copy(context);
                 let has_another_copy = self.number == number;
@@ -192,7 +194,8 @@ impl LogScan {
 
     /// Decides whether the log may end before block `end`, given a `block` at or after that place.
     fn check_end<'a>(&mut self, context: &Context, end: u64, block: Option<&LogBlock>) -> LogStep<'a> {
-        // Any block of this generation is evidence, even one from its next lap of the ring.
+        // Each block records how much of the log was durable when it was written. So any block of this
+        // generation is evidence, even one from its next lap of the ring.
         let later = block.filter(|block| block.name().generation == self.generation);
         let known_durable = later.map_or(0, |block| block.durable.get()).max(self.until);
         if end < known_durable {

@@ -4,6 +4,10 @@
 //! only after the first has completed. All state here belongs to one
 //! [generation](crate::store#generations).
 //!
+//! A generation announces itself in an *epoch record*, which its predecessor's *leadership checks* read.
+//! In a store without a fence, only two hosts may lead, and each holds a *seat*. Labels such as S7 and F3
+//! name the rules in `docs/internals/store.md` and `store-without-fence.md`.
+//!
 //! - `layout`, `blocks`, `retired`, `new_store`: block addresses, encodings and formatting.
 //! - `opening`, `recovery`, `replay`: starting a generation.
 //! - `checkpoint_scan`, `log_scan`: finding the newest checkpoint, and the end of its log.
@@ -334,6 +338,7 @@ impl Disk<'_> {
             let mut follower = self.tree.cache.take_follower(tag);
             if follower.is_none() && self.has_failed_often(tag, outcome) {
                 self.reads.has_failed = true;
+                // Give up on the page: empty bytes report it as unreadable.
                 return self.page_read(tag, &[]);
             }
 
@@ -343,10 +348,12 @@ impl Disk<'_> {
                 self.tree.cache.repeat_read(tag);
                 follower = self.tree.cache.take_follower(tag);
             }
+            // A medium error concerns only a block, so those reads are repeated without a pause.
             self.reads.retry_at = self.reads.retry_at.or((!is_bad).then_some(now + RETRY_PAUSE));
             return;
         };
 
+        // The merged reads form a chain of tags, with one block each, in the order of the blocks.
         let mut blocks = bytes.chunks(BLOCK_BYTES);
         while let Some(follower) = self.tree.cache.take_follower(tag) {
             self.page_read(tag, blocks.next().unwrap_or_default());
@@ -362,6 +369,7 @@ impl Disk<'_> {
             DiskOutcome::Read(_) | DiskOutcome::Failed(DiskError::Medium) => None,
             _ => {
                 self.reads.checks.require();
+                // The cache counts an error only if this number has changed since the last one.
                 Some(self.reads.checks.passed as u8)
             }
         };

@@ -78,6 +78,7 @@ impl NewStore {
             EPOCH_RECORDS..CHECKPOINT_RECORDS,
             checkpoint..checkpoint + 1,
             copy..copy + 1,
+            // Only a store without a fence has these blocks. Otherwise the run is empty.
             SEAT_EPOCH_RECORDS..if layout.has_seats {
                 SEATS_END
             } else {
@@ -87,6 +88,8 @@ impl NewStore {
             leaf..leaf + 1,
         ];
 
+        // `step` indexes the blocks of all runs in order. Each run that it passes reduces it by that run's
+        // length, so what remains after the last run indexes the labels.
         let in_run = runs.iter().find_map(|run| {
             let at = run.start + step;
             step = at.saturating_sub(run.end);
@@ -140,6 +143,7 @@ impl NewStore {
         } else if layout.has_seats && (SEAT_EPOCH_RECORDS..SEATS_END).contains(&at) {
             headers.write_seat_epoch_record(block, at, Marker { number, host: None });
         } else if (map..map + layout.map_blocks()).contains(&at) {
+            // The map marks one page as used, the empty leaf. All its other blocks hold only zeros.
             let (byte, bit) = bit_of(checkpoint.tree.place, layout.zone_pages);
             let mut part = [0; MAP_BYTES];
             part[byte % MAP_BYTES] = if (byte / MAP_BYTES) as u64 == at - map {

@@ -4,6 +4,10 @@
 //!
 //! It needs none of the store's memory. `Store::open` uses the result to size that memory and start
 //! recovery.
+//!
+//! The blocks before `MAPS` are, in order: two label copies, an *epoch record* per block set with the
+//! number of the generation that uses the set, and the checkpoint records, with a further label copy last.
+//! In a store without a fence, only two hosts may lead, and each holds a *seat*.
 
 use super::blocks::{Headers, Root};
 use super::layout::{CHECKPOINT_RECORDS, EPOCH_RECORDS, LAST_LABEL, Layout, MAPS};
@@ -32,8 +36,8 @@ pub(in crate::store) struct Opening {
     next: u64,
     /// One bit for each block that the device cannot read.
     unreadable: u32,
-    /// An offline tool has closed at least one label copy. That promises an empty log, so the store stays
-    /// off.
+    /// An offline tool has marked at least one label copy as closed. The mark promises that the log is
+    /// empty, so no leader may open the store and write to it.
     is_closed: bool,
     pub(in crate::store) layout: Option<Layout>,
     /// The highest generation in a valid epoch record.
@@ -245,6 +249,7 @@ impl Opening {
             self.next = at + 1;
         }
 
+        // Neither of the first two labels is usable, so skip the checkpoint records and try the last copy.
         if self.next == CHECKPOINT_RECORDS && self.layout.is_none() {
             self.next = LAST_LABEL;
         }

@@ -35,7 +35,8 @@ pub(in crate::store) enum Target {
     Map,
     /// The log block of this number.
     Log(u64),
-    /// A B+tree page, with its expected checkpoint tag and level, where known.
+    /// A B+tree page, with its expected level and *checkpoint tag*, where known. The tag identifies the
+    /// checkpoint that wrote the page.
     Page(Option<u32>, Option<u8>),
 }
 
@@ -151,6 +152,8 @@ impl Probe {
                 for (at, bytes) in self.reader.blocks(now, outcome) {
                     let found = self.validate(disk, at, bytes, target);
                     self.rounds = if found.is_some() { 0 } else { self.rounds };
+                    // Staying in `State::Read` reads the block again. It becomes suspect only when
+                    // the reader's retries are used up in the last round.
                     if self.reader.rereads(bytes, found.is_none())
                         || (found.is_none() && self.repeats_round())
                     {
@@ -191,6 +194,8 @@ impl Disk<'_> {
     pub(in crate::store) fn metadata_block(&self, index: u64) -> Option<(u64, Target)> {
         let layout = &self.context.layout;
         let checkpoint = &self.checkpoint.record;
+        // `index` counts the labels, the checkpoint record's copies, the map and then the log. Each step
+        // subtracts the length of one area, and returns if the index lies within it.
         let Some(index) = index.checked_sub(layout.labels().count() as u64) else {
             return Some((layout.labels().nth(index as usize)?, Target::Label));
         };

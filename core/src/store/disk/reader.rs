@@ -41,7 +41,7 @@ const CONTROLS: [u64; 2] = [0, LAST_LABEL];
 pub(super) struct BlockReader {
     /// The first block and length of the read in flight.
     issued: Option<(u64, u64)>,
-    /// This many more blocks are read one by one.
+    /// This many more blocks are read one by one, to find which of them made a longer read fail.
     singles: u64,
     /// No read is issued before this time.
     pub(super) retry_at: Option<Instant>,
@@ -120,6 +120,7 @@ impl BlockReader {
         let (first, count) = self.issued.take().unwrap_or_default();
         let is_control = self.needs_control;
         let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
+        // What the current block will have cost, if this read has failed too.
         let spent = self.tries + retry_cost(outcome);
 
         // From here on, `count` is the number of blocks to yield.
@@ -145,7 +146,7 @@ impl BlockReader {
                     self.retry_at = (!is_bad).then_some(now + RETRY_PAUSE);
                     // Only attempts on a single block count against it, so only they need a control read.
                     self.needs_control = count == 1;
-                    // Swap the controls if this read was one.
+                    // If this read was a control, try the other control next: this one may be a bad block.
                     self.control = self.control != is_control;
                     // A failed control shows an outage, so the earlier attempts no longer count.
                     self.tries = if count == 1 && !is_control { spent } else { 0 };

@@ -15,7 +15,8 @@
 //! leader recovers from that same checkpoint. A corrupt block without an intact copy halts recovery (it is
 //! *stuck*), because continuing could silently drop acknowledged writes.
 //!
-//! Without a fence, leadership checks follow the reads of steps 2 and 4: see `seat_steps`.
+//! In a store without a fence, only two hosts may lead, and each holds a *seat*. Leadership checks then
+//! follow the reads of steps 2 and 4: see `seat_steps`.
 
 use super::blocks::MAP_BYTES;
 use super::checkpoint_scan::{CheckpointScan, LossScan};
@@ -234,6 +235,7 @@ impl Disk<'_> {
 
     /// Advances after a write of the epoch record, or of a checkpoint record's missing copy.
     pub(super) fn record_written(&mut self) {
+        // With a seat, this drops the epoch record copy that was just written. Otherwise the list is empty.
         let copies = &mut self.recovery.seat.pending_copies;
         copies.split_off_first();
         self.recovery.stage = match self.recovery.stage {
@@ -358,7 +360,8 @@ impl Disk<'_> {
             self.recovery.stage = RecoveryStage::OtherLayout;
             return None;
         }
-        // While stuck, this leader may have served reads from a different tree. Drop its cached pages first.
+        // While stuck, this leader may have served reads from a different tree. Drop its cached pages first,
+        // and repeat step 2 if the cache cannot do that yet. A default link means that no tree was loaded.
         if ![checkpoint.tree, Link::default()].contains(self.tree.root) && !self.tree.cache.forget_tree() {
             self.recovery.stage = self.recovery.read_checkpoints();
             return None;
@@ -379,6 +382,7 @@ impl Disk<'_> {
         *counters = checkpoint.counters;
         self.tree.space.state.used = checkpoint.used;
         self.checkpoint.corrupt_page = checkpoint.damaged;
+        // The record stores the sum of the rows' charges plus one, and 0 if it must be recounted.
         let charged_bytes = checkpoint.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
 
@@ -412,6 +416,7 @@ impl Disk<'_> {
         }
 
         self.tree.space.resume_search(self.old_block_set());
+        // Only a test disables this rule, to show that the other block sets' free pages must be kept (S1).
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }
@@ -438,6 +443,7 @@ impl Disk<'_> {
             }
             // A leader that was paused may have copied a ring that a successor has since reused. Its
             // checkpoint would then hide acknowledged writes (F5).
+            // The rule forbids a first checkpoint without a passed check, which `false` stands for.
             LogStep::Ends(_) if context.seat.is_some() && !context.rules.may_begin_first_root(false) => {
                 self.recovery.stage = RecoveryStage::CheckBeforeCheckpoint(self.reads.checks.require());
             }

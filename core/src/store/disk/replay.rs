@@ -34,6 +34,7 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn new(log: &Log<'_>, format: Format) -> Self {
+        // The copy starts at block 0. If it fits in the buffer, none of its blocks has been overwritten.
         let is_in_buffer = log.state.end <= log.buffer.len() as u64;
         Self {
             block: 0,
@@ -85,7 +86,9 @@ impl Replay {
         while self.block < self.loaded {
             let block = log.block(self.block);
             if self.offset == 0 && (self.done == 0 || block.continued == 0) {
-                // Skip the tail of a checkpointed record, or discard a record that a crash cut short.
+                // A block starts with `continued` bytes of an earlier record. If no record is open, they end
+                // one that the checkpoint already has, so skip them. If one is open and the block continues
+                // nothing, a crash cut that record short, so discard it.
                 self.offset = block.continued.get().into();
                 self.done = 0;
             }
@@ -94,6 +97,7 @@ impl Replay {
                 if self.done == 0 {
                     self.begins = self.block;
                 }
+                // `done` counts the header's bytes first, and then the request's.
                 let rest = match self.done.checked_sub(header_bytes) {
                     None => &mut self.header[self.done..header_bytes],
                     Some(done) => request
@@ -145,6 +149,7 @@ impl Disk<'_> {
                 {
                     return Some((header, replay.begins));
                 }
+                // The next block must be read first.
                 Ok(None) if replay.block < self.log.state.end => {}
                 // An incomplete last record is dropped. It was never durable, so never acknowledged (S3).
                 Ok(None) => self.recovery.stage = RecoveryStage::Done,
@@ -198,6 +203,7 @@ impl Disk<'_> {
 /// Whether a record is safe to apply. The applier relies on a well-formed request and on counters that
 /// cannot overflow, and a checksum guarantees neither.
 fn is_valid(header: &RecordHeader, request: &[u8], format: Format) -> bool {
+    // Formats before 4 are all checked against the limits of format 3, the highest among them.
     let format = if SERVES_LARGE {
         format.max(Format::Three)
     } else {

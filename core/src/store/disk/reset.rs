@@ -55,6 +55,7 @@ impl Disk<'_> {
 
     /// Whether this leader has claimed its block set (S1), and no checkpoint is in progress (S4).
     pub(in crate::store) fn may_reset(&self) -> bool {
+        // A stuck recovery may be back at the stage `Checkpoints`, but its epoch record is durable.
         let has_block_set = self.recovery.stuck.is_some()
             || !matches!(
                 self.recovery.stage,
@@ -119,6 +120,7 @@ impl Disk<'_> {
     }
 }
 
+/// The intent that precedes this record of the empty store. Its reserved term marks it as an intent.
 fn intent_of(checkpoint: &Root) -> Root {
     let generation = Generation {
         term: Root::RESET_TERM,
@@ -179,6 +181,8 @@ impl Reset {
     fn fill_run(&self, first: u64, out: &mut [Block]) -> u32 {
         let mut count = 0;
         for (block, at) in out.iter_mut().zip(first..) {
+            // The first block is always written. Stop there while a bad block is being sought, and
+            // otherwise before a label or a checkpoint record, which must not be overwritten blindly.
             if at > first && (first < self.singles_below || self.step_at(at) != Step::Overwrite(at)) {
                 break;
             }
@@ -213,6 +217,8 @@ impl Reset {
 
         let headers = &self.store.headers;
         let end = first + u64::from(count);
+        // The order matters: the errors that a reset survives come first, and the arms after the
+        // general error see only successful transfers.
         self.step = match (self.step, outcome.write_error()) {
             (Step::ReadLabel(at), _) => match outcome {
                 DiskOutcome::Read(bytes) if self.is_label(bytes, at) => self.step_at(end),

@@ -2,6 +2,8 @@
 //! request does. The scheduler polls it while the store serves.
 //!
 //! It goes level by level, leaves first. The checked page bypasses the cache, but its ancestors do not.
+//!
+//! A bad page is reported only after a *leadership check* has shown that no successor has reused its block.
 
 use super::checkpoint::checkpoint_tag;
 use super::leadership_check::RequiredCheck;
@@ -65,6 +67,7 @@ impl Scrub {
 impl Disk<'_> {
     /// Runs one step, if due. Returns the number of a corrupt page, once a leadership check confirms it (S7).
     pub(in crate::store) fn scrub(&mut self, now: Instant) -> Option<u32> {
+        // The page that has just been read, if any, and whether it was bad.
         let read = match self.reads.scrub.stage {
             Stage::Off => {
                 self.reads.scrub.stage = Stage::Pause(now + PAUSE_MAX);
@@ -83,6 +86,7 @@ impl Disk<'_> {
             Stage::Read { link, suspect } => Some((link, suspect.is_some())),
         };
 
+        // Look up the page at the cursor, both before its read and again afterwards.
         let mut next = self.reads.scrub.cursor.clone();
         let (found, scanned) = self.tree.skip_page(self.reads.scrub.level, &mut next);
         let corrupt_page = match (found, read) {
@@ -92,6 +96,7 @@ impl Disk<'_> {
             (Ok(found), Some((link, is_corrupt))) if found == link && self.reads.scrub.failures == 0 => {
                 is_corrupt.then_some(link.place)
             }
+            // The page has not been read yet, has been replaced meanwhile, or needs another attempt.
             (Ok(link), _) if self.is_written(link) => {
                 self.reads.scrub.stage = Stage::Due(link);
                 return None;
@@ -100,6 +105,7 @@ impl Disk<'_> {
             (Ok(_) | Err(Stall::Corrupt(_)), _) => None,
         };
 
+        // The root is the only page of the last level, so it ends the pass, even if it is corrupt.
         let is_root = found.map_or_else(
             |stall| stall == Stall::Corrupt(self.tree.root.place),
             |link| link == *self.tree.root,
@@ -139,6 +145,8 @@ impl Disk<'_> {
     /// Whether a checkpoint has written this page. Until then its block holds older content, which would
     /// look corrupt.
     pub(in crate::store) fn is_written(&self, link: Link) -> bool {
+        // A link's `birth` is the tag of the checkpoint that writes the page. That is the next checkpoint
+        // for a dirty page, and the one in progress for a frozen page.
         let may_be_frozen =
             !self.checkpoint.is_settled() && link.birth == checkpoint_tag(self.checkpoint.record.name);
         link.birth != *self.tree.dirty_tag && !may_be_frozen

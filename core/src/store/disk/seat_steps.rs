@@ -39,7 +39,7 @@ pub(super) struct EpochRecordReader {
 impl EpochRecordReader {
     pub(super) fn poll(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
         let first = SEAT_EPOCH_RECORDS + self.done;
-        // Stop before the next copy that is known to be unreadable.
+        // Bit `n` stands for copy `n`, so this counts the copies before the next known unreadable one.
         let readable = (self.unreadable >> self.done).trailing_zeros();
         let count = blocks_max.min(SEAT_CLAIMS - first).min(readable.into());
         self.reader.read(now, first, count)
@@ -82,6 +82,7 @@ impl EpochRecordReader {
         self.done = 0;
         self.failed = 0;
         self.skip_unreadable();
+        // Report nothing yet if the missing record may be among the skipped copies.
         (!lacks_record || !has_skipped).then_some(records)
     }
 
@@ -151,6 +152,7 @@ impl Disk<'_> {
         let number = self.context.generation.number;
         match self.recovery.seat.pending_copies {
             [copy, ..] => seat_epoch_block(number % TURNS, *copy),
+            // Only a store with seats has pending copies. With a fence, the record is a single block.
             [] => Self::epoch_block(number),
         }
     }
@@ -207,6 +209,7 @@ impl Disk<'_> {
         let state = &mut self.recovery.seat;
         let found = self.recovery.checkpoints.found();
 
+        // `true` says that a leadership check has passed since the records were read.
         self.recovery.stage = match rules.after_roots(own, found, true) {
             AfterRoots::CopyLog => RecoveryStage::LostCheckpoint(LossScan::new(&self.recovery.checkpoints)),
             // The newest record has one copy, and this block set holds its fallback's log. Restore the

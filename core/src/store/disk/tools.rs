@@ -162,6 +162,7 @@ impl Codec {
     ) -> Result<CheckpointScan, E> {
         let context = self.context(0);
         let mut checkpoints = CheckpointScan::NEW;
+        // The scan ends with a read of length 0.
         while let (at, 1..) = checkpoints.next_read(&context) {
             checkpoints.handle_block(&context, at, read(at)?.as_ref());
         }
@@ -414,6 +415,7 @@ impl Codec {
             let header = RecordHeader::decode(&mut input, format)?;
             let request_bytes = header.request_bytes as usize;
             let later_bytes = request_bytes.saturating_sub(input.0.len());
+            // Skip the request, as far as it lies in this block.
             input.bytes(request_bytes - later_bytes);
 
             Some(RecordSummary {
@@ -452,12 +454,15 @@ impl Codec {
 
     /// Whether one page was written before another. Valid if they are under two million checkpoints apart.
     pub const fn is_older(one: Link, other: Link) -> bool {
+        // The low `SEQ_BITS` of a tag count checkpoints, and wrap. Shifting their difference to the top
+        // drops the generation's bits, and turns its highest bit into the sign.
         ((one.birth.wrapping_sub(other.birth) << (u32::BITS - SEQ_BITS)) as i32) < 0
     }
 
     /// The sequence number of the checkpoint that wrote a page: the first from `least` on that matches
     /// its tag.
     pub const fn seq_of(link: Link, least: u64) -> u64 {
+        // The tag holds only the low `SEQ_BITS` of the number, so add the distance to them from `least`.
         least + (link.birth as u64).wrapping_sub(least) % (1 << SEQ_BITS)
     }
 

@@ -107,6 +107,7 @@ impl Commands {
             },
         ) = (kind_of(frame), frame)
         else {
+            // The client has cancelled its request, or reused the slot for an ordinary one.
             if matches!(frame, ClientFrame::Cancel | ClientFrame::Begin { .. }) {
                 self.all
                     .retain(|command| (command.client, command.lane) != (client, lane));
@@ -114,6 +115,7 @@ impl Commands {
             return FrameKind::ForStore;
         };
 
+        // Another ticket in the same slot means that the client has finished with its earlier command.
         self.all
             .retain(|command| (command.client, command.lane) != (client, lane) || command.ticket == ticket);
         match self
@@ -130,6 +132,7 @@ impl Commands {
             // A late acknowledgement for a command that is gone must not start a new one.
             None if is_requested_resend => {}
             None => {
+                // A full queue makes room by forgetting the oldest reset that was kept only for a retry.
                 if let Some(oldest) = self
                     .all
                     .iter()
@@ -237,6 +240,7 @@ impl Commands {
         frame: &mut FrameBuffer,
     ) -> Option<usize> {
         let command = self.all.get_mut(self.chosen.take()?)?;
+        // The pieces are encoded first, behind the space for the header, which is filled in last.
         let mut out = Output::new(&mut frame[PIECES_FROM..]);
         match command.state {
             State::Ended { revision, succeeded } => {
@@ -257,6 +261,7 @@ impl Commands {
         }
 
         let pieces_bytes = out.length;
+        // The final response has cleared `seat` above, and a frame without a resume mark is the last.
         let mark = command.seat.map(|_| ResumeMark::default());
         let header_bytes = ServerFrame::Pieces {
             ticket: command.ticket,

@@ -106,7 +106,8 @@ impl<M: StoreMemory> Maintained<M> {
         };
 
         let resumes = engine.disk.checkpoint.is_under_repair();
-        // An intent means that the old data may be partly erased, so the reset must be finished (M2).
+        // An *intent* is the checkpoint record with which a reset begins. The old data may be partly erased
+        // since, so the reset must be finished (M2).
         if engine.disk.has_reset_intent() || next == Some(Maintenance::FactoryReset) {
             self.task = Task::Drain;
         } else if let Some(kind) = resumes.then_some(Maintenance::Repair).or(next) {
@@ -280,6 +281,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         }
 
         if let Task::None | Task::Reopen(_) = self.task {
+            // A store that stops by itself loses its open calls, so its clients must reconnect and resend.
             let was_running = matches!(self.store.lifecycle, Lifecycle::Running(_));
             let phase = self.store.poll(now, is_mounted);
             self.needs_restart |= was_running && phase == Phase::Off;
@@ -310,6 +312,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     }
 
     fn take_restart(&mut self) -> bool {
+        // `|` evaluates both sides, so that both flags are cleared.
         core::mem::take(&mut self.needs_restart) | self.store.take_restart()
     }
 
@@ -325,6 +328,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
                     is_requested_resend, ..
                 },
             )) if self.site.is_some() => match kind_of(begin) {
+                // A resend that the leader asked for acknowledges a finding, and needs no new queue entry.
                 Some(_) => *is_requested_resend || self.commands.has_capacity(),
                 None => self.is_resetting() || matches!(self.store.lifecycle, Lifecycle::Running(_)),
             },
@@ -352,6 +356,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             _ => {}
         }
 
+        // A time in the past asks for a poll at once.
         self.due_at = Some(Instant(0));
         Ok(())
     }

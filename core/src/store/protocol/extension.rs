@@ -104,6 +104,7 @@ pub struct StoreStatus {
     pub tree_pages: Option<u32>,
 }
 
+/// The encoded size of a status. A build without `store-large` omits the last two fields.
 const STATUS_BYTES: usize = if SERVES_LARGE { 31 } else { 19 };
 
 impl StoreStatus {
@@ -158,6 +159,7 @@ pub(in crate::store) fn split_precondition(bytes: &[u8]) -> (Option<u64>, &[u8])
     }
 }
 
+// The first byte of an encoded request, which selects its kind.
 const GRANT: u8 = 13;
 const KEYS_OF: u8 = 14;
 const ADVANCE: u8 = 15;
@@ -179,6 +181,7 @@ impl<'a> Extension<'a> {
     /// The length that is needed, if `buffer` is shorter.
     pub fn encode(&self, buffer: &mut [u8]) -> Result<usize, usize> {
         let mut out = Output::new(buffer);
+        // Every extension starts with its kind and one number, which is 0 if the request needs none.
         match *self {
             Self::Grant { id, time_ms } => out.u8(GRANT).u64(id.0).u64(time_ms),
             Self::KeysOf { lease, above } => out.u8(KEYS_OF).u64(lease.0).short(above),

@@ -2,6 +2,8 @@
 //!
 //! A *call* is one request with its response. A *lane* is a client's request slot, which holds one call
 //! at a time. A *ticket* is the call's sequence number within its lane.
+//!
+//! A frame starts with its lane and a kind byte. A response is a sequence of *pieces*, several to a frame.
 
 use super::bytes::{Input, Output};
 use super::response::{Failure, ITEM_HEADER_BYTES};
@@ -82,12 +84,14 @@ pub(in crate::store) enum ServerFrame<'a> {
     Failed { ticket: u64, failure: Failure },
 }
 
+/// An encoded resume mark: a flag for its presence, the outcome and the count of pieces.
 const MARK_BYTES: usize = 1 + Outcome::BYTES + 4;
 
-/// The header size of [`ServerFrame::Pieces`].
+/// The header size of [`ServerFrame::Pieces`]: the lane, the kind, the ticket and the mark.
 pub(in crate::store) const PIECES_FROM: usize = 10 + MARK_BYTES;
 
-/// The most request bytes in one frame.
+/// The most request bytes in one frame. The 23 bytes are the lane, the kind and the fixed fields of a
+/// `Begin` frame.
 pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (23 + MARK_BYTES);
 
 const _: () = assert!(
@@ -149,6 +153,7 @@ impl<'a> ClientFrame<'a> {
                 mark,
                 bytes,
             } => {
+                // Kind 1 is a `Begin` without a session, which every server knows. Kind 5 adds the session.
                 match session {
                     0 => out.u8(1),
                     _ => out.u8(5).u64(session),

@@ -87,6 +87,7 @@ impl<'a> Parsed<'a> {
         let mut input = Input(split_precondition(bytes).1);
         let parsed = match input.u8()? {
             TXN => {
+                // The header has the byte lengths of the first two lists. The third takes the rest.
                 let compares = input.u32()?;
                 let then = input.u32()?;
                 return Some(Self::Txn(Txn {
@@ -100,6 +101,8 @@ impl<'a> Parsed<'a> {
                 from: input.u64()?,
                 previous: input.flag()?,
             }),
+            // All other requests start with a kind and one number. The kinds 3 to 8 must match
+            // `Request::encode`, and 9 to 12 `InternalRequest::encode` and `OPEN`.
             kind => match (kind, input.u64()?) {
                 (3, time_ms @ 1..) => Self::Control(Control::Grant(time_ms)),
                 (4, id) => Self::Control(Control::KeepAlive(LeaseId(id))),
@@ -159,6 +162,7 @@ impl<'a> Parsed<'a> {
     /// A transaction's first key, for read-ahead. `bytes` may be truncated.
     pub(in crate::store) fn first_key(bytes: &'a [u8]) -> Option<&'a [u8]> {
         let mut input = Input(split_precondition(bytes).1.strip_prefix(&[TXN])?);
+        // Skip the two list lengths. Every compare and operation then starts with its keys.
         input.u64()?;
         let key_bytes = if SERVES_LARGE {
             LARGE_KEY_BYTES_MAX

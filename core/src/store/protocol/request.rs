@@ -342,6 +342,7 @@ impl<'a> Element<'a> for Op<'a> {
                 detail: *[Detail::Values, Detail::Keys, Detail::Count].get(usize::from(input.u8()?))?,
                 salvage: input.flag()?,
             }),
+            // A put needs a single key, which must not be empty.
             (Keys::One(key @ [_, ..]), 1) => Self::Put {
                 key,
                 lease: LeaseId(input.u64()?),
@@ -379,6 +380,7 @@ impl<'a> Request<'a> {
         buffer: &mut [u8],
     ) -> usize {
         let mut out: Output<'_> = Output::new(buffer);
+        // The lengths of the lists are not known yet, so the header is written again at the end.
         let compares_at = out.u8(TXN).u32(0).u32(0).length;
         for compare in compares {
             compare.encode(&mut out);
@@ -408,6 +410,7 @@ impl<'a> Request<'a> {
                 then,
                 otherwise,
             } => {
+                // The `otherwise` list needs no length, because it takes the rest of the request.
                 out.u8(TXN).u32(length(compares)).u32(length(then));
                 for compare in compares {
                     compare.encode(&mut out);
@@ -442,6 +445,7 @@ impl<'a> Request<'a> {
 }
 
 fn length<'a>(list: &[impl Element<'a>]) -> u32 {
+    // An `Output` counts the bytes that do not fit, so an empty buffer measures the list.
     let mut out = Output::new(&mut []);
     for element in list {
         element.encode(&mut out);

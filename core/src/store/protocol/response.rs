@@ -167,6 +167,7 @@ impl fmt::Display for Failure {
             Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
             Self::Full => f.write_str("the store is full: delete keys and compact, or expand it"),
             Self::Compacted(oldest) => write!(f, "the revision was compacted: the oldest one is {oldest}"),
+            // `STALE` is `Future(0)`, so this arm must precede the next.
             Self::STALE => f.write_str("the store's metadata has changed: read it again"),
             Self::Future(newest) => write!(f, "the revision does not exist yet: the newest one is {newest}"),
             Self::NoSuchLease => f.write_str("no such lease: it has ended or never existed"),
@@ -305,6 +306,7 @@ impl<'a> Item<'a> {
 impl<'a> Piece<'a> {
     pub(in crate::store) fn encode(&self, out: &mut Output<'_>) {
         match *self {
+            // The first byte is the kind. The kinds 9 and 10 are taken by `KeyPart` and by bare items.
             Self::Outcome { revision, succeeded } => out.u8(1).u64(revision).u8(succeeded.into()),
             Self::Item(item) => {
                 out.u8(2).u8(item.role as u8).short(item.key);

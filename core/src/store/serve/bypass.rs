@@ -22,6 +22,7 @@ impl Engine<'_> {
         let now = self.work.times.now;
         self.work.bypass_at.take_if(|at| now >= *at);
 
+        // The head of this queue is the running request, if its execution has begun.
         let first = self.calls.state.first(Queue::Due);
         let running = if self.work.job_since.is_some() {
             first
@@ -45,7 +46,7 @@ impl Engine<'_> {
         while let (Some(failure), Some(call)) =
             (self.stuck_failure(), self.calls.state.first(Queue::NeedsBuffer))
         {
-            // Long requests cannot get a buffer, because the retry needs that memory.
+            // Long requests cannot get a buffer, because the stuck store's retry needs that memory.
             self.conclude(call, Some(failure));
         }
     }
@@ -92,10 +93,11 @@ impl Engine<'_> {
             {
                 self.overtake(call, Some(lease));
             }
+        // `swept` passes the revision only if history was dropped to make room for the running request.
         } else if (is_short || only_reads(&request, |_| true))
             && self.counters.swept <= self.counters.revision
         {
-            // The history hides the running request's changes, unless a full store has dropped it.
+            // The history is intact, so it hides the running request's changes from this read.
             self.overtake(call, None);
         }
     }

@@ -168,7 +168,8 @@ pub struct SeatSlot {
     next_lane: u32,
     /// The head of the list of this client's calls.
     first: u32,
-    /// This and the next two: what the client has announced on its current connection.
+    /// Whether the client has sent a greeting on its current connection. The next two fields are the
+    /// optional response encodings that it has announced there.
     pub(super) has_greeted: bool,
     pub(super) takes_long_keys: bool,
     pub(super) takes_bare_items: bool,
@@ -205,7 +206,7 @@ impl CallsState {
     pub(super) fn new(slots: &mut [CallSlot], clients: &mut [SeatSlot], long_bytes: usize) -> Self {
         clients.fill(SeatSlot {
             first: NONE,
-            ..SeatSlot::EMPTY
+            ..SeatSlot::EMPTY // The other lists are empty too. The internal call starts out idle, which is `Queue::Paused`.
         });
 
         let internal = &mut slots[INTERNAL_CALL as usize];
@@ -332,6 +333,7 @@ impl Calls<'_> {
     /// Sets whether a lane waits for a call slot, and keeps the total in step.
     pub(super) fn set_refused(&mut self, client_no: u32, lane: u8, is_refused: bool) {
         let refused = &mut self.clients[client_no as usize].refused;
+        // Take the lane's old bit out of the total, replace the bit, and count the new one.
         self.state.refused -= usize::from(*refused & 1 << lane != 0);
         *refused = *refused & !(1 << lane) | u64::from(is_refused) << lane;
         self.state.refused += usize::from(is_refused);
@@ -455,6 +457,7 @@ impl Calls<'_> {
     /// Removes a call from its client's list, which frees the lane. The call stays in its queue.
     fn detach(&mut self, call: u32) {
         let slot = &mut self.slots[call as usize];
+        // A call without a client has the number `NONE`, which is no valid index.
         let Some(client) = self
             .clients
             .get_mut(core::mem::replace(&mut slot.client_no, NONE) as usize)

@@ -113,6 +113,7 @@ impl Engine<'_> {
         } else if !slot.resumes {
             return Some(Decider::new(precondition));
         } else {
+            // A watch may wait for a future revision. Any other response cannot be resumed at one.
             (!slot.is_watch && slot.response.outcome().revision > revision)
                 .then_some(Failure::Future(revision))
         };
@@ -126,6 +127,7 @@ impl Engine<'_> {
             return false;
         };
 
+        // Clear the flag for a lack of free pages, so that below it reflects only this attempt.
         self.disk.tree.space.take_exhaustion();
         let slot = &mut self.calls.slots[call as usize];
         let call_id = slot.call_id;
@@ -160,6 +162,7 @@ impl Engine<'_> {
                     && context.rules.hold(Rule::RecordFits);
                 self.work.job = Job::Log(Record { header, begins, fits }, 0);
             }
+            // The request waits for the deletion of a key that still exists.
             Some(Ok(Verdict::Respond))
                 if request.awaited_key().is_some() && !response.outcome().succeeded =>
             {
@@ -176,6 +179,7 @@ impl Engine<'_> {
             }
             Some(Err(StepError::Failure(Failure::Full))) => match self.reclaim_for_put() {
                 Ok(true) => {}
+                // An ordinary wait ends by itself. If no page is free, waiting cannot help.
                 Err(Stall::Wait) if !self.disk.tree.space.take_exhaustion() => return false,
                 Ok(false) | Err(_) => {
                     let space = &mut *self.disk.tree.space.state;
@@ -211,6 +215,7 @@ impl Engine<'_> {
 
     /// Applies a few steps of the record, reclaiming space as needed. `call` is `None` during replay.
     fn apply(&mut self, call: Option<u32>) -> bool {
+        // Clear the flag for a lack of free pages, so that `stall` sees only this attempt's.
         self.disk.tree.space.take_exhaustion();
         for _ in 0..STEPS_IN_A_ROW {
             match self.reclaim_if_overfull() {
@@ -321,7 +326,8 @@ impl Engine<'_> {
         };
         self.work.gc.pin(slot.response.oldest_needed());
         if slot.client_no == NONE && call != INTERNAL_CALL {
-            // The client may have left, and the last mount scan may have missed this saved result.
+            // The client may have left the cluster, and the last scan for departed clients may have run
+            // before this request saved its result. Another scan removes that result.
             self.work.expiry.request_mount_scan();
         }
 

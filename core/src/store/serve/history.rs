@@ -111,6 +111,8 @@ impl Engine<'_> {
             return false;
         }
 
+        // Open responses seem to *pin* all that is left. `needed_from` is not raised when they advance
+        // or end, so recompute it, at a limited rate.
         if !gc.collector.has_work_below(gc.needed_from) {
             let recount_at = gc.recount_after;
             if times.now < recount_at {
@@ -143,6 +145,7 @@ impl Engine<'_> {
         } else {
             layout.history_bytes
         };
+        // Each later remedy is tried only if the one before has nothing left to gain.
         match self.trim_history(kept_bytes) {
             Ok(false) | Err(Stall::Corrupt(_)) => match self
                 .work
@@ -193,6 +196,7 @@ impl Engine<'_> {
         let packs = if context.rules.hold(Rule::RecordFits) {
             !is_within_key || self.disk.tree.space.state.used > context.layout.admitted_pages_max()
         } else {
+            // Only a test disables `RecordFits`.
             !is_within_key && context.layout.is_large()
         };
         Ok(packs && self.pack_if_overfull()?)

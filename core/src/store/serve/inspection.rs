@@ -183,6 +183,7 @@ impl Inspection {
     /// Whether the newest checkpoint record shows an unfinished reset, or a repair other than this one.
     pub(in crate::store) fn is_outdated(&self, engine: &Engine<'_>) -> bool {
         let has_pruned = self.has_orphans || self.lost != LostTables::NONE;
+        // This inspection sets the mark only by pruning. Otherwise recovery has found an earlier one's.
         engine.disk.has_reset_intent() || (engine.disk.checkpoint.is_under_repair() && !has_pruned)
     }
 
@@ -198,6 +199,7 @@ impl Inspection {
 
     pub(in crate::store) const fn drop_finding(&mut self) {
         self.report = None;
+        // placeholder
     }
 
     /// Whether the inspection has succeeded, once it has ended.
@@ -411,6 +413,7 @@ impl Inspection {
                     disk.tree.cache.forget_corrupt();
                     return Ok(then(Visit::Find));
                 } else {
+                    // `level` is `None` at the root, which may be the tree's only leaf.
                     let may_be_leaf = self.traversal.is_at_leaf(&disk.tree) || self.traversal.level.is_none();
                     self.report =
                         (may_be_leaf && !self.reported.contains(&link.place)).then_some(Report::Keys);
@@ -424,6 +427,7 @@ impl Inspection {
                 let page_no = self.traversal.link(&mut disk.tree)?.place;
                 match purpose {
                     Purpose::Reach(first) if (first..first + WINDOW_PAGES).contains(&page_no) => {
+                        // `first` is a multiple of 8, so the page number gives the bit within the byte.
                         self.reached[(page_no - first) as usize / 8] |= 1 << (page_no % 8);
                     }
                     Purpose::Reach(_) => {}

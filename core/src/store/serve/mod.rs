@@ -255,6 +255,7 @@ impl RunState {
 
     pub(super) fn phase(&self) -> Phase {
         let is_closed = match self.work.closing {
+            // Only a serving store writes a final checkpoint. Any other has nothing to wait for.
             Closing::No => false,
             Closing::Draining => self.work.mode != Mode::Serving,
             Closing::Checkpoint => self.checkpoint.is_settled(),
@@ -409,7 +410,7 @@ impl Engine<'_> {
             self.bypass();
         }
 
-        // Requests may have created background work after its flag was cleared.
+        // Requests may have created background work after its flag was cleared. `|` runs both tasks.
         self.work.is_busy |=
             self.gc_step() | is_mounted.is_some_and(|is_mounted| self.scan_expiry(is_mounted));
         self.scrub();
@@ -532,11 +533,13 @@ impl Engine<'_> {
 
     /// One step of the expiry scan, if the internal call slot is free. Returns whether it made progress.
     fn scan_expiry(&mut self, is_mounted: IsMounted<'_>) -> bool {
+        // Each expiry is executed as an internal request. Their one slot is `Paused` while it is idle.
         let is_free =
             self.work.mode == Mode::Serving && self.calls.slot(INTERNAL_CALL).queue() == Queue::Paused;
         self.work.may_scan = is_free;
         self.work.tick_at = None;
         if !is_free || !self.work.expiry.start_if_due(self.work.times.now) {
+            // No scan runs now, so the slot may be used to log the lease clock instead.
             return is_free && self.has_clock() && self.tick();
         }
 

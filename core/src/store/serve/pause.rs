@@ -28,6 +28,7 @@ impl Engine<'_> {
             self.work.bypass_at = None;
         }
 
+        // If the stuck store has a retry pending, make it due at once.
         if let Some(stuck) = &mut self.work.stuck {
             stuck.retry_at = stuck.retry_at.map(|_| now);
         }
@@ -101,6 +102,8 @@ impl LostTables {
     pub(super) const ALL: Self = Self(u8::MAX);
 
     fn bit_of(row: &[u8]) -> u8 {
+        // A row key's first byte is its table. The empty key is below all tables, and 7 stands for any
+        // higher byte.
         1 << row.first().map_or(0, |&table| table.min(7))
     }
 
@@ -108,6 +111,7 @@ impl LostTables {
     pub(super) fn add(&mut self, from: &[u8], below: Option<&[u8]>) {
         let first = Self::bit_of(from);
         let last = Self::bit_of(below.unwrap_or(&[u8::MAX]));
+        // Subtracting one bit from a higher one sets all bits from the lower up to, but not, the higher.
         self.0 |= last | last.wrapping_sub(first);
     }
 }

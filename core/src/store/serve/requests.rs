@@ -134,6 +134,7 @@ impl Calls<'_> {
                     return self.receive(call, 0, bytes, layout);
                 }
             }
+            // These two announcements are `More` frames with reserved offsets, so they must come first.
             (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.clients[client_no as usize].takes_long_keys = true,
             (TAKES_BARE_ITEMS, _) => self.clients[client_no as usize].takes_bare_items = true,
             (ClientFrame::More { offset, bytes }, Some(call)) => {
@@ -250,6 +251,7 @@ impl Calls<'_> {
     /// Validates and queues a complete request. Watches never end, so they may use only three quarters of
     /// the slots.
     fn admit(&mut self, call: u32, layout: &Layout) {
+        // One slot belongs to the leader's internal requests.
         let watches_max = (self.slots.len() - 1) * 3 / 4;
         let slot = &mut self.slots[call as usize];
         let resumes = slot.resumes;
@@ -270,7 +272,8 @@ impl Calls<'_> {
         let filter_bit = watched.map_or(FilterBit::ANY, FilterBit::of);
         let is_long_list = matches!(request, Some(Parsed::Extension(extension)) if extension.is_long_list());
 
-        // A lease's key list can break off only within its single long key. Restart it after the outcome.
+        // A response with a lease's keys spans frames only if it holds a single long key. If the client
+        // resumes one, execute the request again, and skip the one piece that it has: the outcome.
         let restarts = layout.is_large()
             && resumes
             && matches!(request, Some(Parsed::Extension(Extension::KeysOf { .. })));

@@ -66,11 +66,13 @@ impl Engine<'_> {
             has_advanced |= slot.depends_on.revision > self.work.confirmed;
             self.work.confirmed = self.work.confirmed.max(slot.depends_on.revision);
             match slot.client_no {
+                // No client waits: the request was internal, or its client has cancelled it or gone.
                 NONE => self.calls.close(call),
                 _ => self.calls.move_to(call, Queue::Ready),
             }
         }
 
+        // A compaction wakes the watches too, because their history may be gone.
         let oldest = self.counters.oldest();
         has_advanced |= core::mem::replace(&mut self.work.oldest_seen, oldest) != oldest;
         self.work.watches_are_due |= has_advanced;
@@ -97,6 +99,7 @@ impl Engine<'_> {
         );
 
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        // A single watch is simply woken. Without a filter, every watch counts as matching.
         let filter = if self.calls.state.watches > 1 {
             ChangeFilter::of(&mut data, above, confirmed)
         } else {
@@ -153,6 +156,7 @@ impl Engine<'_> {
             return Some(ServerFrame::Failed { ticket, failure }.encode(lane, frame));
         }
 
+        // The pieces are encoded first, behind the space for the header, which is filled in last.
         let mut out = Output::new(&mut frame[PIECES_FROM..]);
         let read = self.fill_frame(call, &mut out);
         let length = out.length;

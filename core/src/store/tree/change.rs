@@ -2,7 +2,8 @@
 //!
 //! Only *dirty* pages change in place: those that got their page number since the last checkpoint began,
 //! and so belong to no checkpoint. Any other page first moves to a new number, or a crash during the next
-//! checkpoint could leave the previous one with a mix of old and new pages.
+//! checkpoint could leave the previous one with a mix of old and new pages. New numbers come from the
+//! *allocation zone*, a list of free pages that each checkpoint refills.
 //!
 //! A change first checks that its pages are cached, and that enough cache frames and free page numbers are
 //! available. So it either returns a [`Stall`] without changing a row, or completes.
@@ -20,6 +21,7 @@ const MERGED_BYTES_MAX: usize = PAGE_CAPACITY * 7 / 8;
 pub(super) fn separator(last: &[u8], first: &[u8]) -> RowKey {
     let common = last.iter().zip(first).take_while(|(one, other)| one == other);
     let mut separator = RowKey::new();
+    // The common prefix and one more byte of `first` sort above `last`, and not above `first`.
     set_key(&mut separator, &[&first[..=common.count()]]);
     separator
 }
@@ -72,6 +74,7 @@ impl Tree<'_> {
             return Ok(false);
         }
 
+        // A leaf that loses its last row is not merged: `drop_empty` removes it.
         let merges = leaf.count() > 1 && leaf.used() - leaf.bytes_of(index) < LEAF_BYTES_MIN;
         // Wait for the neighbour now, because a stall must leave the row in place. A corrupt neighbour only
         // prevents the merge.
@@ -225,6 +228,7 @@ impl Tree<'_> {
             set_key(&mut separator, &[self.cache.page(right).key(0)]);
         }
 
+        // The root has split too, so add a level. The first key of an inner page is ignored, and left empty.
         let old_root = self.root.to_bytes();
         let right = self.cache.link(right).to_bytes();
         let frame = self.new_page(path.len() as u8, end);

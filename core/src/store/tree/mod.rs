@@ -136,6 +136,7 @@ impl Tree<'_> {
             let page = self.cache.page(frame);
             path.push(hop).map_err(|_| Stall::Corrupt(self.root.place))?;
 
+            // Level 0 is a leaf, which ends the descent.
             let Some(level) = page.level.checked_sub(1) else {
                 return Ok(hop);
             };
@@ -155,6 +156,8 @@ impl Tree<'_> {
     /// Prefetches the path to a key. Returns whether the prefetch has got as far as it can.
     pub(super) fn read_ahead(&mut self, key: &[u8]) -> bool {
         let mut path = Path::new();
+        // If the descent waits below a page of level 1, only the leaf is missing, and nothing more can
+        // be prefetched. If it waits higher up, a later call must continue it.
         self.cache.state.reads_left() > 0
             && (self.descend(key, &mut path) != Err(Stall::Wait)
                 || path
@@ -177,6 +180,7 @@ impl Tree<'_> {
             if flow != Some(Flow::Next) {
                 set_key(cursor, &[leaf.key(index)]);
                 let corrupt = Stall::Corrupt(self.cache.link(frame).place);
+                // `None` from the visitor means an invalid row, which makes the whole leaf corrupt.
                 return flow.map(|_| Scanned::Stopped).ok_or(corrupt);
             }
         }

@@ -47,6 +47,7 @@ impl Packer {
         capacity: u32,
         rules: Rules,
     ) -> Result<bool, Stall> {
+        // A growing excess means that the record being applied has taken further pages.
         let excess = tree.space.state.used.saturating_sub(capacity);
         if excess > core::mem::replace(&mut self.excess, excess) && rules.hold(Rule::RecordFits) {
             // A logged record cannot be refused, so the search for gaps covers the whole tree (S10).
@@ -190,6 +191,7 @@ impl Tree<'_> {
         if parent.index + 1 == page.count() || gap < GAP_BYTES_MIN {
             return Ok(None);
         }
+        // Only an inner page keeps this reserve.
         gap -= usize::from(level > 0) * GAP_BYTES_MIN;
 
         let next = match self.fetch(page.link(parent.index + 1), Some(level)) {
@@ -208,6 +210,7 @@ impl Tree<'_> {
         // Valid checksums do not prove that the two pages' keys are in order.
         // The first key of an inner page means nothing, so it is not compared.
         let ignored = usize::from(level > 0);
+        // The parent's `bound` must lie above this page's last key, and not above the sibling's first.
         let is_in_order = (own.count() == ignored || own.key(own.count() - 1) < bound)
             && (other.count() == ignored || moved_key(other, 0, bound) >= bound)
             && (level == 0 || other.count() == 1 || bound < other.key(1));

@@ -5,6 +5,8 @@
 //! contiguous. A row of an inner page has a [`Link`] as its value, and the lowest key that this child may
 //! hold as its key. The first row's key is ignored.
 //!
+//! A row is the length of its key and that of its value, as two bytes each, then the key and the value.
+//!
 //! The methods trust a page's offsets and lengths. A page from the device must pass [`Page::is_valid`]
 //! first, or wrong bytes could cause a panic.
 
@@ -15,7 +17,7 @@ use crate::bounds::BLOCK_BYTES;
 use crate::format::header::HEADER_BYTES;
 use crate::store::limits::{Block, DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
 
-/// Bytes for slots and rows.
+/// Bytes for slots and rows. The page's own fields take 16 bytes after the block header.
 pub(in crate::store) const PAGE_CAPACITY: usize = BLOCK_BYTES - HEADER_BYTES - 16;
 
 /// The most that a row may take, with its slot. So both halves of a split always fit.
@@ -144,6 +146,7 @@ impl Page {
     /// In a leaf, the index of the first row that is not below this key. In an inner page, the index
     /// of the child that the key belongs to. The search is shortest if `guess` is right.
     pub(super) fn search(&self, key: &[u8], guess: usize) -> usize {
+        // An inner page's first key is ignored, so its search starts at row 1.
         let inner = usize::from(self.level > 0);
         let mut low = inner;
         let mut high = self.count();
@@ -250,6 +253,7 @@ impl Page {
         let mut sum = 0;
         let kept = all.take_while(|bytes| {
             sum += bytes;
+            // A row stays if its midpoint lies in the first half of all the bytes.
             sum - bytes / 2 <= half
         });
         // Both pages get at least one row, because the parent's separator is taken from their keys.
@@ -280,6 +284,7 @@ impl Page {
     /// Whether the rows fill their area exactly, and each has exactly one slot. Otherwise `remove` could
     /// move bytes that another slot refers to.
     fn has_a_slot_for_each_row(&self) -> bool {
+        // One bit for each offset at which a row starts.
         let mut starts = [0_u8; PAGE_CAPACITY / 8];
         let mut offset = usize::from(self.rows_from.get());
         let mut rows = 0;
@@ -295,6 +300,7 @@ impl Page {
             rows += 1;
         }
 
+        // Each slot must find its offset's bit set, and clears it, so that no two slots share a row.
         let mut claim = |offset: usize| {
             let byte = starts.get_mut(offset / 8);
             let bit = 1 << (offset % 8);

@@ -39,12 +39,15 @@ impl Traversal {
     }
 
     pub(in crate::store) fn is_at_leaf(&self, tree: &Tree<'_>) -> bool {
+        // The root's level is not known here, but a tree of one page is a leaf.
         self.level == Some(0) || tree.space.state.used == 1
     }
 
     /// Moves to the next page. Returns `false` at the end, and resets to the root.
     pub(in crate::store) fn advance(&mut self, tree: &mut Tree<'_>) -> Result<bool, Stall> {
         if self.next.is_empty() {
+            // This level is finished, so go one down. The tree may have lost levels meanwhile, hence
+            // the `min`. Below a corrupt root or the leaves nothing follows, and `level` becomes `None`.
             let top = match tree.depth() {
                 Err(Stall::Corrupt(_)) => 0,
                 depth => depth? as u8 - 1,
@@ -68,6 +71,7 @@ impl Tree<'_> {
             Some(level) => self.link_at(level, &traversal.from, path)?,
             None => *self.root,
         };
+        // Without ancestors the page is the root, whose level cannot be predicted.
         let level = if path.is_empty() { None } else { traversal.level };
         match self.fetch(link, level) {
             Ok(frame) => Ok((link, self.cache.page(frame).has_only(is_valid).then_some(frame))),

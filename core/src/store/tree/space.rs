@@ -25,6 +25,7 @@ pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
 /// empty, and the added pages are free.
 pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: usize) -> u8 {
     let [old_zone, new_zone] = [old, new].map(|entries| entries as usize * ENTRY_BYTES);
+    // `map_bytes(0, ..)` is the size of the zones alone, and so the offset of the bitmap.
     let source = match index.checked_sub(map_bytes(0, new)) {
         Some(in_bits) => Some(map_bytes(0, old) + in_bits),
         None => (index % new_zone < old_zone).then(|| index / new_zone * old_zone + index % new_zone),
@@ -167,6 +168,7 @@ impl Space<'_> {
     /// Continues the free page search where this block set's leader left off. That area was searched
     /// longest ago, so it has the most free pages.
     pub(in crate::store) fn resume_search(&mut self, block_set: u64) {
+        // A refill appends the pages in the order found, so a zone's last entry is where it stopped.
         let last = (block_set as usize + 1) * self.state.zone_pages as usize - 1;
         self.state.cursor = u32::from_le_bytes(self.split().0[last]) % self.state.pages;
     }
@@ -199,7 +201,9 @@ impl Space<'_> {
         while filled < size && unseen > 0 {
             let byte = &mut bits[cursor as usize / 8];
             let bit = 1 << (cursor % 8);
+            // Skip the rest of a byte whose pages are all taken.
             let step = if *byte == u8::MAX { 8 - cursor % 8 } else { 1 };
+            // Retired pages held the maps and log rings before an online growth, and are never reused.
             if *byte & bit == 0 && cursor >= valid.start && !retired.contains(cursor) {
                 *byte |= bit;
                 zone[filled] = cursor.to_le_bytes();

@@ -13,8 +13,10 @@ const FORMAT: Format = if SERVES_LARGE { Format::Four } else { Format::Three };
 /// keys, and earlier releases let firmware lead such a store by default.
 const FIRMWARE_REQUEST_BYTES_MAX: u32 = 32 << 10;
 
-/// The default request limit. The log rings take eight times that, so it falls from a 32nd to a 64th of
-/// the store once etcd's default fits. A full store of format 3 then still restores to the same size.
+/// The default request limit: a 32nd of the store up to `REQUEST_BYTES_LIMIT`, or a 64th if that is more.
+///
+/// The log rings take eight times the limit, because each of the four holds two copies of the longest
+/// record. With the smaller share, a full store of format 3 still restores into one of the same size.
 const fn default_request_bytes(blocks: u64) -> u64 {
     let small: u64 = clamp(blocks / 32, 0, (REQUEST_BYTES_LIMIT / BLOCK_BYTES) as u64);
     clamp(
@@ -121,6 +123,8 @@ impl Layout {
 
     /// The highest request limit that needs no larger rings.
     pub const fn request_bytes_in_place(&self) -> usize {
+        // These invert two bounds of `has_valid_sizes`. Each block of the longest record needs two ring
+        // blocks, and four pages beyond the eight allocation zones.
         let by_ring = self.record_blocks() + (self.ring_blocks - self.ring_blocks_min()) / 2;
         let by_pages = (self.pages - 8 * self.zone_pages) / 4;
         let blocks: u64 = clamp(by_ring as u64, 0, by_pages as u64);

@@ -1,5 +1,8 @@
 //! The B+tree's page cache, hashed by page number (`place`), with CLOCK eviction. A miss queues a read
 //! for `disk` to issue. Dirty pages stay pinned until a checkpoint has *frozen* and written them.
+//!
+//! A *frame* describes one cached page. Frame `n` also holds the head of hash bucket `n`, which is unrelated
+//! to its own page. Lists link frames by index, and end with `NONE`, for which `get` finds no frame.
 
 mod frame;
 
@@ -88,6 +91,7 @@ impl CacheState {
             frame.bucket = NONE;
             frame.next = index + 1;
         }
+        // The last pages of a large cache hold hints, so the list of empty frames ends before them.
         let last = frames.get_mut(tree_pages(frames.len()).wrapping_sub(1));
         if let Some(last) = last {
             last.next = NONE;
@@ -342,6 +346,7 @@ impl<'a> Cache<'a> {
         self.state.loading -= 1;
         if let Some(block) = block {
             self.pages[frame as usize] = *block;
+            // A page of level `n` proves `n + 1` levels. One level too many is tolerated, so test for `n`.
             self.state.is_too_small |= !self.holds_levels(usize::from(Page::of(block).level).max(1));
         }
         self.frames[frame as usize].state = block.map_or(State::Corrupt, |_| State::Clean);
@@ -578,6 +583,7 @@ impl<'a> Cache<'a> {
             let frame = &mut self.frames[index];
             // A dirty or frozen frame is its page's only copy. One spare frame exists, so this loop ends.
             if matches!(frame.state, State::Clean | State::Corrupt) {
+                // Each pass of the hand uses up one of a page's `passes`. A page without any is evicted.
                 let Some(passes) = frame.passes.checked_sub(1) else {
                     self.unhash(index as u32);
                     return index as u32;
