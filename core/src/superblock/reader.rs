@@ -78,6 +78,8 @@ pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView
             // No leader writes two states with the same number, so neither copy is accepted.
             Equal => return None,
         },
+        // A copy may be invalid only because it is being written. The other one may then be
+        // outdated by now, so it counts only once a second pass has found the same.
         _ if !repeats && safety::holds(Rule::TwoPasses) => return None,
         [Some(a), None] => (a, Copies::Only(0)),
         [None, b] => (b?, Copies::Only(1)),
@@ -219,12 +221,14 @@ impl SuperReader {
         self.passes += 1;
         if self.passes < PASSES_MAX {
             self.reads = [Read::Due, Read::Due];
+            // The flag starts out true for the next pass, and any copy that differs clears it.
             self.repeats = true;
             return None;
         }
 
         self.fail(match (a, b) {
             (&Some(Err(a)), &Some(Err(b))) => SuperError::Invalid([a, b]),
+            // No copy is valid, and by the arm above at least one had a medium error.
             _ if valid(a).or(valid(b)).is_none() => SuperError::Medium,
             _ => SuperError::Unsettled,
         })

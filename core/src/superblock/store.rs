@@ -41,8 +41,10 @@ impl SuperStore {
         }
     }
 
-    /// The newest read, claim or clean stop. It never goes back to an older server, although a
-    /// late write can make the device do so. With seats it does, because the next ballot may be lower.
+    /// The newest read, claim or clean stop. It never goes back to an older server, although a delayed
+    /// write can make the device do so.
+    ///
+    /// A volume with *seats*, which has no fence, is the exception: its next leader may have a lower ballot.
     pub(crate) const fn view(&self) -> Option<&SuperView> {
         self.view.as_ref()
     }
@@ -140,7 +142,7 @@ impl SuperStore {
         }
         let view = writer.view();
         *writer = SuperWriter::new(&view);
-        // A read for the client may have seen the state before the update.
+        // A read that the client has in progress may have seen the state before the update, so drop it.
         self.reader.stop();
         self.cache_view(&view);
         Some(Ok(view))

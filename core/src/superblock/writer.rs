@@ -26,7 +26,8 @@ enum Step {
 pub struct SuperWriter {
     /// The state that was read, or that of the latest update from the moment it starts.
     state: SuperBlock,
-    /// The copy that is written first. It is skipped while the flag `alone` is set.
+    /// The index of the copy that is written first. While `state.alone` is set, this copy has failed, and
+    /// only the other one is written.
     first: usize,
     /// A write to the first copy failed. Updates go only to the other copy, and set
     /// [`SuperBlock::alone`].
@@ -75,6 +76,7 @@ impl SuperWriter {
     /// Leaves out a copy to which a write failed, until the next leader tries both again.
     pub(crate) fn leave_out(&mut self, copy: usize) {
         self.first = copy;
+        // This is always true, except in a test that disables the rule.
         self.first_failed = safety::holds(Rule::OneCopyIsEnough);
     }
 
@@ -91,8 +93,10 @@ impl SuperWriter {
 
     /// Compares the newest state on the device with the last update.
     pub(super) fn compare(&mut self, read: &SuperView) {
+        // A read that overlapped an update may be older for that reason alone, and proves nothing.
         self.undone = self.idle_since_read && compare(&read.state, &self.state).is_lt();
         if self.undone && !self.state.alone {
+            // Delayed writes have changed which copy is the older one, and that must be written first.
             self.first = read.first_to_write();
         }
     }
