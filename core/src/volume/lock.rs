@@ -160,13 +160,17 @@ impl Lock {
         } else {
             Duration::ZERO
         };
-        // A renewal waits for one request, and then takes a read and a write.
+        // The longest time for which a live board leaves its block unchanged, with a margin. A renewal
+        // waits for one request in flight, and then takes a read and a write: three requests in all.
         let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
+        // Count this read. The stored count is reset, unless the `Confirm` arm below keeps it.
         let clear_readings = core::mem::take(&mut self.clear_readings) + 1;
 
         if self.is_stale {
             return LockAction::Want(true);
         }
+        // The order matters. A live contender comes first. The later arms see a block that is free,
+        // invalid or a fenced board's, and this board must have set its own flag before it acquires.
         match other {
             LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => {
                 if self.slot == Slot::Second && self.is_wanted {

@@ -244,6 +244,7 @@ impl Opener {
     /// `None` if only the stage has changed.
     fn next_step(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Step> {
         self.purpose = Purpose::Stage;
+        // I/O on this board's lock block comes first. A *renewal* reads it back, and then rewrites it.
         let renews_at = match (self.stage, self.renewal, &mut self.lock) {
             (Stage::Done(result), Renewal::None, _) => return Some(Step::Done(result.map(|()| self.opened))),
             (_, Renewal::At(at), _) if now < at => Some(at),
@@ -366,6 +367,7 @@ impl Opener {
         }
 
         self.purpose = Purpose::Control;
+        // A control read has the length of the read that it replaces, and ends with the lock block.
         let first = BlockNo(lock.slot.block().0 + 1 - count);
         Some(self.read(first, count))
     }
@@ -410,6 +412,7 @@ impl Opener {
     }
 
     fn open(&mut self, state: SuperBlock) {
+        // Until now, `opened` has held the random id that this opener would give a new volume.
         let was_formatted = self.lock.is_some() && state.volume == self.opened.state.volume;
         self.opened = Opened { state, was_formatted };
         self.renewal = Renewal::None;
@@ -426,6 +429,7 @@ impl Opener {
     /// the other board from formatting.
     fn fail(&mut self, error: OpenError) {
         self.abandon(error);
+        // A `seq` of 0 means that this board has never written its block, so there is nothing to release.
         if let Some(lock) = self.lock.as_mut().filter(|lock| lock.seq > 0) {
             lock.is_wanted = false;
             self.renewal = Renewal::Write;

@@ -2,6 +2,7 @@
 //!
 //! The parent module lists the steps. A *control read* reads this board's own lock block, whose content is
 //! known, to prove that reads work. A *renewal* is a control read, and then a rewrite of that block.
+//! The *survey* is the scan that finds out whether a disk without a valid superblock is blank.
 
 use super::{Opener, Purpose, Renewal, Stage};
 use crate::bounds::BLOCK_BYTES;
@@ -22,6 +23,7 @@ impl Opener {
         // the wrong block. Such a read must not permit a format, so it counts as failed (V5).
         let outcome: DiskOutcome<'_> = match (request, outcome) {
             (DiskRequest::Read { first, .. }, DiskOutcome::Read(bytes))
+                // The buffer was filled with a mark before the read, which real data overwrites.
                 if self.mark().remains_in(bytes)
                     || self
                         .lock
@@ -128,6 +130,8 @@ impl Opener {
                     }
                 }
                 // Another board writes this block too, so both were given the same slot.
+                // A reboot changes a board's ballot but not its fence parameter. So another ballot
+                // alone counts only at the second mismatch.
                 (LockBlock::Wanted { by, .. }, _)
                     if (self.has_lost_lock && by.ballot != lock.own.ballot)
                         || by.fence_param != lock.own.fence_param =>
