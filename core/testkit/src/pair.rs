@@ -157,6 +157,7 @@ impl Pair {
             return false;
         }
 
+        // A board that is due and not running has reached the end of its boot time.
         let must_boot = world.board(slot).power != Power::Running;
         drop(world);
         if must_boot {
@@ -188,6 +189,7 @@ impl Pair {
     fn drop_ended_boots(&mut self) {
         for slot in SLOTS {
             let power = self.world.borrow_mut().board(slot).power;
+            // A hung board keeps its coroutine and its RAM, until a reset or a power cut.
             if !matches!(power, Power::Running | Power::Hung) {
                 self.boots[index(slot)] = None;
             }
@@ -216,6 +218,7 @@ impl Pair {
     fn fail(&mut self, message: &str) -> ! {
         self.has_reported = true;
         if IS_QUIET.get() {
+            // Unlike `panic!`, this unwinds without printing a message.
             std::panic::resume_unwind(Box::new(()));
         }
         panic!("{message}\n\n{}", self.report());

@@ -57,6 +57,7 @@ impl Display for Cut {
 /// If the scenario panics, does not use its cut, writes nothing, or is not deterministic.
 #[track_caller]
 pub fn for_each_power_cut(scenario: impl Fn(PowerCut) + Sync) -> usize {
+    // One entry per write: whether the other board had power, and so could be cut too.
     let peers = run(&scenario, None).had_peer;
     assert!(
         !peers.is_empty(),
@@ -122,6 +123,7 @@ fn run(scenario: &impl Fn(PowerCut), cut: Option<Cut>) -> CutWindow {
 
 fn find_first_failure(scenario: &(impl Fn(PowerCut) + Sync), cuts: &[Cut]) -> Option<Cut> {
     let next = AtomicUsize::new(0);
+    // The number of cuts is no valid position, and stands for no failure.
     let first_failure = AtomicUsize::new(cuts.len());
 
     thread::scope(|scope| {

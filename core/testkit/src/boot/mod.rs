@@ -26,6 +26,7 @@ const STACK_BYTES: usize = 32 << 20;
 
 /// After this many polls without a wait, the firmware counts as busy-polling, and its polls take time.
 const FREE_POLLS: u32 = 2_000;
+/// From then on, every this many polls advance the virtual time by `POLLING_STEP`.
 const POLLS_PER_STEP: u32 = 16;
 const POLLING_STEP: Duration = Duration::from_millis(1);
 
@@ -177,6 +178,7 @@ pub(crate) fn sleep(time_max: Duration) {
 pub(crate) fn count_poll() {
     let (polls, now) = with_world(|world, slot| {
         let polls = &mut world.board(slot).session.polls;
+        // On overflow, restart at the threshold, so that the firmware still counts as busy-polling.
         *polls = polls.checked_add(1).unwrap_or(FREE_POLLS);
         (*polls, world.now)
     });

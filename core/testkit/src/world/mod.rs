@@ -141,7 +141,8 @@ impl World {
         if holds {
             self.note(slot, "resets its peer");
         }
-        // The peer stops at the first edge, and its boot time counts from the second.
+        // Both edges reset the peer. Driving the line stops it, and `begin_boot` then holds it in reset.
+        // Releasing the line starts its boot time.
         self.reset(peer(slot));
     }
 

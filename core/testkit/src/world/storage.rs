@@ -58,6 +58,7 @@ impl Storage {
             bus_free_at: Instant(0),
             in_flight: Vec::new(),
         };
+        // This sizes the write counters for the storage.
         storage.take_traffic();
         storage
     }
@@ -162,6 +163,7 @@ impl World {
         let ends_at = start + time;
         if ends_at.since(now) > limit {
             return Request {
+                // Even a timeout takes time, so that a firmware that retries cannot stop the clock.
                 ends_at: now + limit.max(Duration(1)),
                 outcome: Err(DiskError::TimedOut),
             };
@@ -207,6 +209,7 @@ impl World {
                 Device::Fram => (bytes.len().max(1), "FRAM"),
             };
             for (number, part) in bytes.chunks(unit).enumerate() {
+                // Each part is lost or stored whole in a quarter of the cases, and otherwise cut short.
                 let stored = match self.random.next_u32() % 4 {
                     0 => 0,
                     1 => part.len(),
