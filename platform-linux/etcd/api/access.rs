@@ -71,7 +71,9 @@ impl AuthContext {
     }
 }
 
-/// While authentication is off, every call needs an admitted connection. Without a `registry`, that may be so.
+/// Requires an admitted connection while authentication is off.
+///
+/// Without a `registry`, it is unknown whether authentication is on, so any other connection is refused.
 pub(super) fn demand_admitted(caller: &Caller, registry: Option<&Registry>) -> Result<()> {
     match registry {
         _ if caller.admission.is_granted() => Ok(()),
@@ -117,7 +119,8 @@ where
             },
         };
 
-        // The refusal is final if the cache was current. Unreadable users would also refuse every retry.
+        // The refusal is final if the cache was current: the refresh then returns the same `Arc`. A stale
+        // stamp is always retried. Unreadable users would refuse every retry, so they end the loop too.
         let fresh = cache.fresh().await?;
         if (Arc::ptr_eq(&fresh, &registry) && !matches!(refusal, Error::Outdated))
             || (fresh.is_enabled && fresh.users().is_err())

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use crate::error::{Error, Result};
 use crate::log::RateLimitedLog;
 
-/// Whether a connection is served while authentication is off.
+/// Whether a connection is served while authentication is off. It holds the refusal, or `None` if it is.
 #[derive(Clone)]
 pub(crate) struct Admission(Option<Arc<Refusal>>);
 

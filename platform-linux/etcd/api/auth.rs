@@ -126,6 +126,7 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
         if registry.is_enabled {
             return Ok(());
         } else if !registry.stamp.has_values() {
+            // The store's format is too old for *private values*, which hold the gateway's metadata.
             return Err(Error::OldFormat);
         }
         demand_root_user(&registry.users()?.directory)?;
@@ -140,6 +141,7 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
             return Err(Error::Outdated);
         }
 
+        // The store's *guard* flag is what switches authentication on, for all gateways.
         store.set_guard(requester, true).await?;
         log("authentication is enabled");
         Ok(())
@@ -220,6 +222,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
             .set_private(stamped.requester(), Slot::Tokens, &tokens)
             .await
         {
+            // After a conflict, another gateway may have stored a key. Either way, read it and try again.
             Ok(()) | Err(Error::Outdated) => registry = caller.gateway.registry.fresh().await?,
             Err(error) => return Err(error),
         }

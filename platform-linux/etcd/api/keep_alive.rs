@@ -63,6 +63,7 @@ pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -
         has_responded = true;
 
         if is_last {
+            // A client that has closed its side gets a clean end. Any other is told of the shutdown.
             return match requests.next::<LeaseName>(1).now_or_never() {
                 Some(Ok(None)) => Ok(()),
                 _ => Err(Error::Stopped),
@@ -83,6 +84,8 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
         let part = &rest[..rest.len().min(RESPONSES_AT_ONCE)];
         let began = Instant::now();
         let due = take_due(part, &mut renewals);
+        // Renew only if the first keep-alive needs it. Otherwise earlier renewals are answered first, so
+        // that a refusal cannot overtake them.
         // Complete these renewals first, so that a slow reader holds no request slot.
         if due.first() == Some(&first.id) {
             let renewed = renew_prefix(caller, &due).await?;
@@ -197,6 +200,7 @@ impl Renewal {
         LeaseResponse {
             header: caller.header(revision),
             id: self.id,
+            // A live lease never reports 0, which would mean expired. A missing one has a `ttl` of 0.
             ttl: self.seconds_left().max(self.ttl.min(TTL_MIN_SECONDS)),
         }
     }

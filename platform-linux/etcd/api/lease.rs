@@ -72,6 +72,7 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
                 ttl,
             });
         } else if request.id != 0 {
+            // Only an id that the client has chosen is an error. The loop retries with the next own one.
             return Err(Error::LeaseExists);
         }
     }
@@ -124,6 +125,7 @@ pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> 
 
 /// The store's revision, and the lease if it exists.
 async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
+    // The store has no lookup of one lease, so list those above the previous id.
     let from_there = Control::Leases(LeaseId(id.0.saturating_sub(1)));
     let reply = caller
         .store()
@@ -152,6 +154,7 @@ async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<T
     let ended = TimeToLiveResponse {
         header: caller.header(revision),
         id: request.id,
+        // etcd reports a missing lease with this TTL, and not with an error.
         ttl: -1,
         ..TimeToLiveResponse::default()
     };

@@ -27,6 +27,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn with_this_gateway(caller: &Caller, records: &Records) -> Records {
+    // Only a default name may get a suffix to make it unique, not one that the operator has chosen.
     records.with(&caller.gateway.member, caller.gateway.settings.name.is_none())
 }
 
@@ -41,6 +42,7 @@ pub(crate) async fn keep_registered(caller: &Caller) {
             Err(Error::Outdated) => continue,
             Err(error) => {
                 let why = error.status().message().to_owned();
+                // Warn only when the reason changes. `replace` stores the new one, and returns the old.
                 if std::mem::replace(&mut last_warning, why) != last_warning {
                     warn(format_args!(
                         "cannot add this gateway to the member list: {last_warning}"
@@ -108,6 +110,7 @@ pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Re
 
         let mut records = context.registry.members.clone();
         records.all.retain(|record| record.id != id);
+        // A store whose format has no member list is not reported as lacking this member.
         if context.registry.stamp.has_values() && records == context.registry.members {
             return Err(Error::MemberNotFound);
         }
@@ -162,6 +165,8 @@ pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> 
             .lock_owned()
             .await;
         let device = caller.store().link.device.clone();
+        // The task owns the lock, so that it is held until the handover ends, even if this call is
+        // cancelled. The tuple drops it only after `hand_over` has returned.
         let moved = tokio::task::spawn_blocking(move || (front::hand_over(&device, addr), guard).0);
         moved.await.or(Err(Error::Stopped))?.map_err(Error::Unavailable)?;
 

@@ -105,6 +105,8 @@ impl Record {
 
     /// Replaces a wildcard address in `url`. `None` if the client cannot reach this member by that URL.
     fn url_for(&self, mut url: Url, serving: &Self, origin: Origin) -> Option<String> {
+        // `reached` is the address at which the client has reached the serving gateway, and
+        // `is_client_here` says whether the client runs on that gateway's host.
         let (reached, is_client_here) = match origin {
             Origin::Unix => (Ipv4Addr::LOCALHOST.into(), true),
             Origin::Tcp { peer, reached } => (
@@ -125,6 +127,8 @@ impl Record {
             };
         }
 
+        // A Unix socket is offered only to a client that uses one. A local URL is offered only if the
+        // member, the serving gateway and the client all share a host.
         let is_usable = url.path().is_none() || matches!(origin, Origin::Unix);
         (is_usable && (!url.is_local() || (is_same_host && is_client_here))).then(|| url.to_string())
     }

@@ -60,6 +60,7 @@ impl Condition {
             }),
             // The operand is negative, so every stored value is greater, and the result is constant.
             None if relation.holds(Ordering::Greater) => None,
+            // The compare is always false. No version is below 0, so this condition never holds.
             None => Some(Self {
                 span,
                 relation: Relation::Less,
@@ -120,6 +121,7 @@ impl Condition {
             return (!holds(None)).then(|| vec![Self::is_empty(self.span.clone())]);
         }
 
+        // One key that fails the condition refutes it. The guard asserts how that key compares now.
         let counterexample = entries.iter().find(|&entry| !holds(Some(entry)))?;
         let relation = match (self.relation, self.order(Some(counterexample))?) {
             (Relation::Equal, _) => Relation::NotEqual,

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::proto::{DeleteResponse, Header, PutResponse, ResponseOp, TxnResponse};
 use crate::store::{OpResult, encoded_bytes, key_value};
 
-/// The encoded length of a `MetadataStamp`.
+/// The encoded length of a `MetadataStamp`: the prefix that ties a request to one version of the users.
 const STAMP_BYTES: usize = 9;
 
 /// An operation with its value, lease or branch resolved.
@@ -170,12 +170,14 @@ pub(super) async fn run(
         actions: plans[chosen].0.iter(),
         results: reply.results.into_iter(),
         counting,
+        // A transaction that changes anything creates exactly one revision.
         revision: reply.revision - u64::from(has_changed),
         last_revision: reply.revision,
     };
     Ok(TxnResponse {
         header: caller.header(reply.revision),
         succeeded: reply.succeeded,
+        // The outermost level takes all actions that remain.
         responses: responder.responses(usize::MAX).ok_or(kv::Error::BadAnswer)?,
     })
 }

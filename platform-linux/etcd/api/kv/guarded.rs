@@ -25,6 +25,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     collect_dependencies(txn, &mut needed);
 
     loop {
+        // `_memory` keeps the entries counted against the gateway's memory limit until this attempt ends.
         let (seen, _memory) = read(caller, &needed).await?;
         let nothing: Plan<'_> = Plan::default();
         let layout = caller.store().link.layout();
@@ -150,6 +151,7 @@ impl<'a> Path<'a> {
             vec![Condition {
                 span: span.clone(),
                 relation: Relation::Equal,
+                // Any write changes a key's modification revision, and a missing key compares as 0.
                 operand: Operand::Modified(self.entries(span).first().map_or(0, |entry| entry.modified)),
             }]
         } else {
@@ -204,6 +206,7 @@ impl<'a> Path<'a> {
             relation: Relation::Equal,
             operand,
         };
+        // A `None` for the value or the lease keeps the key's current one, so the key must exist.
         let (value, lease) = match (&put.value, put.lease, self.entries(&span).first()) {
             (Some(value), Some(lease), _) => (value.clone(), lease),
             (_, _, None) => {
@@ -218,6 +221,7 @@ impl<'a> Path<'a> {
                 (value.clone(), old.lease)
             }
             (None, lease, Some(old)) => {
+                // The value is copied, so the guard asserts that the key has not been written since.
                 self.guard(&span, [equals(Operand::Modified(old.modified))]);
                 (Bytes::copy_from_slice(&old.value), lease.unwrap_or(old.lease))
             }

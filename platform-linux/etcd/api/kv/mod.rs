@@ -133,7 +133,8 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
     access::permitted(caller, move |context| async move {
         needs.demand(&context).await?;
         let response = run(&context.caller, txn).await?;
-        // This saves the watches of these changes a request.
+        // The stamped request has proved the cached users current at this revision. So the watches that
+        // report its changes need no request of their own to check that.
         context
             .registry
             .note_current_at(revision_of(response.header.as_ref()));
@@ -165,7 +166,8 @@ async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
         return Box::pin(guarded::run(caller, txn)).await;
     };
 
-    // Resolving the compares here leaves out their values, and the branch that is not executed.
+    // The transaction is too large for one store request. The guarded path evaluates the compares in the
+    // gateway, and so sends neither their values nor the branch that is not executed.
     if !txn.conditions.is_empty()
         && !flat::fits(
             &caller.store().link.layout(),
@@ -198,6 +200,8 @@ pub(crate) async fn compact(caller: &Caller, request: AtRevision) -> Result<Done
         .control(caller.requester(), Lanes::Ordinary, compact)
         .await?;
 
+    // etcd refuses to compact at a revision twice. The store begins at revision 1, and cannot tell
+    // a first compaction at 0 or 1 from a repeated one, so this gateway remembers those itself.
     let is_new = match revision {
         0 | 1 => {
             caller

@@ -60,6 +60,7 @@ impl Read {
 
     /// How many keys must be read to produce the response. `None` means all.
     fn candidates(&self) -> Option<u64> {
+        // A count or a revision filter must see every key, and a single key needs no limit.
         let is_whole =
             self.span.is_one() || self.detail == Detail::Count || self.created != ANY || self.modified != ANY;
         if is_whole {
@@ -79,6 +80,7 @@ impl Read {
             ..Range::of(self.span.keys())
         };
         let detail = match (self.detail, self.target) {
+            // Sorting by value needs the values. `response` removes them afterwards.
             (Detail::Keys, SortTarget::Value) => Detail::Values,
             (detail, _) => detail,
         };
@@ -87,6 +89,7 @@ impl Read {
         } else {
             None
         };
+        // A limited read counts only the keys that it returns, so a second operation counts them all.
         let count = limit.map(|_| Range {
             detail: Detail::Count,
             ..all

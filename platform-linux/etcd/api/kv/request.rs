@@ -76,6 +76,7 @@ impl Txn {
     pub(super) fn check(request: TxnRequest, length_max: usize, layout: &Layout) -> Result<Self> {
         let mut parts = 0;
         let txn = Self::check_level(request, length_max, layout, &mut parts)?;
+        // etcd rejects a branch that writes the same key twice.
         overlap::check(&txn.success).and_then(|()| overlap::check(&txn.failure))?;
         Ok(txn)
     }
@@ -133,6 +134,7 @@ impl TxnOp {
             (None, Some(put), None, None) => Put::check(*put, layout).map(Self::Put),
             (None, None, Some(delete), None) => Delete::check(*delete, layout.key_bytes()).map(Self::Delete),
             (None, None, None, Some(txn)) => Txn::check_level(*txn, length_max, layout, parts).map(Self::Txn),
+            // This is the error that etcd returns for an empty operation.
             (None, None, None, None) => Err(Error::KeyNotFound),
             _ => Err(Error::Invalid(
                 "found several requests in one operation, expected one".to_owned(),

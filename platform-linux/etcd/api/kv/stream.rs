@@ -58,6 +58,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
             range_response: Some(response),
         })
     };
+    // A count or a single key needs no chunks.
     if request.count_only || request.range_end.is_empty() {
         return send(super::range(caller, request).await?).await;
     }
@@ -84,6 +85,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         request.key = taken.map_or(request.key, |last| Bytes::from([&last.key, &[0][..]].concat()));
         let is_at_limit = request.limit > 0 && request.limit == kvs;
         count += kvs;
+        // A limit of 0 means none. If a real one reaches 0 here, `is_at_limit` ends the loop.
         request.limit = (request.limit.max(0) - kvs).max(0);
 
         if chunk.is_truncated && !is_at_limit {
@@ -151,6 +153,7 @@ async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
     let mut chunk = Chunk {
         kvs: Vec::new(),
         newest: 0,
+        // This stays true if the size limit ends the loop before the response is complete.
         is_truncated: true,
     };
     let mut bytes = 0;
