@@ -50,6 +50,7 @@ pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
     converted.await.expect("it does not panic").map_err(failed)?;
     drop(etcd);
 
+    // Wait for the end of stdin, by which the parent reports that its import is complete.
     io::copy(&mut io::stdin(), &mut io::sink()).map_err(failed)?;
     let mut etcd = Etcd::connect(source, url).await?;
     let revision = etcd.revision().await.map_err(unreadable)?;
@@ -116,6 +117,7 @@ fn remedy(status: &Status, source: &Source) -> &'static str {
         {
             ". Use a client certificate with CN=root, or import a file from `etcdctl --user root snapshot save`"
         }
+        // `transport_error` gives every failure of the connection or the protocol the code `Aborted`.
         Code::Aborted if source.cacert.is_none() => ". Is this the client port of etcd? Does it need https?",
         Code::Aborted if source.cert.is_none() => ". Does this etcd need --cert and --key?",
         _ => "",
@@ -138,6 +140,7 @@ fn store_lease_id(id: i64) -> u64 {
 
 /// Warns at its first call.
 fn replacement_lease_id(id: i64) -> u64 {
+    // Ids from 2^61 to below 2^62 are positive, and below the range that `lease_id` reserves.
     const NEW_IDS: u64 = 1 << 61;
     static WARNING: Once = Once::new();
     WARNING.call_once(|| {
@@ -193,6 +196,7 @@ impl Etcd {
 
         let response = in_time(self.calls.send_request(request)).await?;
         let response = response.map_err(|error| transport_error(&error))?;
+        // A call that fails before its first response has its gRPC status in the headers, not the trailers.
         if let Some(status) = Status::from_header_map(response.headers()) {
             return Err(status);
         }

@@ -19,8 +19,9 @@ pub(crate) const CONNECTIONS_MAX: usize = 10_000;
 /// the temporary files of snapshots.
 pub(crate) const RESERVED_FILES: usize = 256;
 
-/// The store request slots (*lanes*) for ordinary requests. One connection may queue for at most this
-/// many, so that its backlog does not delay other clients.
+/// The number of ordinary requests that can be in flight to the store. Each occupies a slot, called a *lane*.
+///
+/// One connection may queue for at most this many, so that its backlog does not delay other clients.
 pub(crate) const ORDINARY_LANES: usize = 48;
 
 const MIB: usize = 1 << 20;
@@ -178,13 +179,15 @@ impl Account {
         self.ledger.shortage.notified().await;
     }
 
-    /// Whether enough memory to keep others waiting depends on this client's progress in `direction`.
+    /// Whether this connection holds much memory that is freed only if the client sends or reads more.
+    ///
     /// Responses that the gateway is still collecting do not count.
     pub(crate) fn holds_much(&self, direction: Direction) -> bool {
         let exceeds_reserve =
             |resource: Resource| -> bool { self.used(resource) > resource.limit().guaranteed };
         match (direction, self.unsent_bytes.load(Ordering::Relaxed)) {
             (Direction::FromClient, _) => self.used(Resource::RequestBytes) >= MIB,
+            // Nothing is ready for the client to read, so it is the client that waits for the gateway.
             (Direction::ToClient, 0) => false,
             (Direction::ToClient, unsent) => {
                 unsent >= MIB
@@ -224,6 +227,7 @@ impl Claim {
             return Err(Error::TooManyRequests);
         } else if own > limit.guaranteed && ledger.used(self.resource) + more > limit.total {
             if self.is_memory() {
+                // This starts the check that disconnects stalled clients, in `http/stall.rs`.
                 ledger.shortage.notify_waiters();
             }
             return Err(Error::TooManyRequests);

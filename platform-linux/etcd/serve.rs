@@ -40,6 +40,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
     log_startup(&gateway.settings, &target);
 
     let itself = Caller::internal(Arc::clone(&gateway));
+    // The background tasks run within this `select!`, so the shutdown trigger cancels them all.
     tokio::select! {
         () = cluster::keep_registered(&itself) => {}
         () = auth::publish_token_uses(&itself) => {}
@@ -56,6 +57,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
 
 /// Replaces each port 0 in `settings` by the one that the kernel has chosen.
 async fn open_ports(settings: &mut Settings, tls: Option<&Arc<Acceptor>>) -> Result<Vec<Port>, String> {
+    // As in etcd, separate HTTP listeners leave only gRPC on the main client ports.
     let main_apis = if settings.listen_client_http_urls.is_empty() {
         ServedApis::All
     } else {
@@ -123,6 +125,7 @@ fn log_startup(settings: &Settings, target: &Target) {
 
     let allowed = target.layout.request_bytes();
     let needed = Limit::Request.needed_for(REQUEST_BYTES_MAX, &target.layout);
+    // Warn only about the default limit, with which clients expect what etcd allows.
     if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < needed {
         log(format_args!(
             "this store limits requests to {allowed} bytes, while etcd allows 1.5 MiB. {}",
@@ -172,6 +175,7 @@ impl ShutdownSignal {
                     continue;
                 };
                 ready?;
+                // The socket can be reported readable when it is not. Any other result ends the wait.
                 match self.parent.try_read(&mut [0]) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     ended => return ended,

@@ -38,6 +38,7 @@ impl StoreProblem {
 
 async fn alarms_now(caller: &Caller) -> Result<Vec<AlarmType>> {
     match caller.store().probe(&caller.account).await {
+        // A probe that finds corruption has still reached the leader, so report the alarms, not an error.
         Ok(()) | Err(Error::Corrupt) => Ok(caller.store().link.alarms.raised()),
         Err(error) => Err(error),
     }
@@ -56,6 +57,7 @@ pub(crate) async fn store_problems(caller: &Caller) -> Vec<StoreProblem> {
 }
 
 pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> {
+    // The registry is the metadata that all gateways share: the users and the member list.
     let (problems, registry) = tokio::join!(store_problems(caller), access::fresh_or_cached(caller));
     access::demand_name_if_known(caller, registry.clone())?;
 
@@ -126,6 +128,7 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
         }
     };
 
+    // A request for the type `None` selects every alarm.
     let is_asked = |&alarm: &AlarmType| [AlarmType::None.into(), i32::from(alarm)].contains(&request.alarm);
     let alarms = found.into_iter().filter(is_asked).map(|alarm| Alarm {
         member_id: caller.gateway.member.id,
@@ -180,6 +183,7 @@ pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashRes
         }
     }
 
+    // A store that was never compacted starts at revision 1. etcd reports that state as -1.
     let compact_revision = if usage.oldest > 1 { usage.oldest as i64 } else { -1 };
     Ok(HashResponse {
         header: caller.header(newest),

@@ -49,12 +49,14 @@ pub(crate) struct Gateway {
     pub(crate) settings: Settings,
     pub(crate) store: Arc<Store>,
     pub(crate) ledger: Arc<Ledger>,
+    /// The stream of the store's changes, which all watches of this gateway share.
     feed: Arc<Feed>,
     cluster_id: u64,
     pub(crate) member: cluster::Record,
     /// Whether the store could already have held a member list when this gateway started.
     may_have_members: bool,
     capacity_bytes: u64,
+    /// The cached users, member list and token state, which the gateways share through the store.
     registry: RegistryCache,
     token_uses: TokenUses,
     /// Serializes changes to users and roles.
@@ -62,8 +64,8 @@ pub(crate) struct Gateway {
     /// Serializes leadership transfers, each of which needs a thread and its own cluster connection.
     move_leader_lock: Arc<tokio::sync::Mutex<()>>,
     next_lease: AtomicU64,
-    /// Emulates a new etcd, which accepts one compaction each at 0 and 1. A new store is already
-    /// compacted at 1.
+    /// Compactions below this revision are rejected as repeats. A new etcd accepts one compaction each at
+    /// 0 and 1, but a new store is already compacted at 1, so the gateway tracks these two itself.
     compacted_below: AtomicU64,
     waiters: waiter::Waiters,
     is_stopping: tokio::sync::watch::Sender<bool>,
@@ -73,9 +75,11 @@ pub(crate) struct Gateway {
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) gateway: Arc<Gateway>,
+    /// The connection's quotas. The gateway's `ledger` holds the totals of all connections.
     pub(crate) account: Arc<Account>,
     pub(crate) credentials: Credentials,
     pub(crate) origin: Origin,
+    /// Whether this connection is served while authentication is off.
     admission: Admission,
     /// If set, store requests fail unless this version of the users and other metadata is still current.
     stamp: Option<MetadataStamp>,

@@ -84,6 +84,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         id => id,
     };
 
+    // etcd's client writes a negative id with a minus sign, where `{:x}` would give its two's complement.
     let sign = if lease < 0 { "-" } else { "" };
     let key = [
         &queue.prefix,
@@ -94,6 +95,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         key: key.into(),
         value: request.value,
         lease,
+        // If the key exists, `Waiter::enqueue` needs its creation revision, which is its place in the queue.
         prev_kv: true,
         ..PutRequest::default()
     };
@@ -118,6 +120,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
                 created: waiter.created,
                 revision,
             };
+            // No older key is left. But our own may be gone too, for example because its lease has expired.
             return Ok(found.kvs.iter().any(|kv| kv.key == waiter.key).then_some(head));
         };
 
@@ -133,6 +136,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
             waited = access::keeping_token(caller, leaves) => waited,
         };
         match waited {
+            // After a compaction, the deletion may have been missed, so read the queue again then too.
             Ok(()) | Err(Error::Compacted(_)) => {}
             Err(error) => return Err(error),
         }

@@ -119,8 +119,10 @@ impl RegistryCache {
         self.last.subscribe()
     }
 
-    /// A version with every change that was made before `revision` was written. That takes a request, unless
-    /// a response has already shown it. `reached` tells the newest revision that the store is known to have.
+    /// Returns metadata that includes every change made before `revision` was written.
+    ///
+    /// This costs a store request, unless a response has already shown that the cached version was current at
+    /// that revision. `reached` returns the newest revision that the store is known to have.
     pub(super) async fn current_through(
         &self,
         revision: u64,
@@ -139,6 +141,7 @@ impl RegistryCache {
             return Ok(registry);
         }
 
+        // Take the revision before the read, so that the result includes every change made up to it.
         let reached = reached();
         let registry = self.fresh().await?;
         registry.note_current_at(reached);
@@ -188,6 +191,7 @@ impl RegistryCache {
 
         let registry = Arc::new(Registry::decode(values?));
         self.last.send_replace(Some(Arc::clone(&registry)));
+        // Notify the receivers only if the flag changes.
         self.is_auth_off
             .send_if_modified(|is_off| std::mem::replace(is_off, !is_guarded) != *is_off);
         Ok(registry)

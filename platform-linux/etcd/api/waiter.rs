@@ -33,11 +33,12 @@ struct KnownKey {
     version: i64,
     /// The puts by these calls. Any other put may belong to a call that has acquired the lock.
     own_puts: i64,
-    /// The number of other puts when the key was last seen waiting. Those had not acquired the lock.
+    /// The number of other puts when the key was last seen behind another one. The calls that made them had
+    /// not acquired the lock by then, so these puts do not prevent a deletion.
     harmless_puts: i64,
     /// A call saw the key at the head of the queue, so its client may hold the lock.
     was_first: bool,
-    /// The newest revision for which a deletion was sent.
+    /// The value of `modified` when a deletion was last sent. Each version of the key gets only one attempt.
     abandoned: i64,
 }
 
@@ -47,6 +48,7 @@ impl KnownKey {
     }
 
     const fn should_delete(&self) -> bool {
+        // Every put raises the key's version, so `other_puts` reveals retries through other gateways.
         !self.was_first && self.other_puts() <= self.harmless_puts && self.abandoned < self.modified
     }
 }
@@ -138,8 +140,10 @@ impl Waiter {
         };
         let leave = only_if(is_unchanged, deletion(self.key.clone()).into());
 
+        // The deletion counts as a request, so that a shutdown waits for it. It may exceed the quota.
         let mut claim = self.caller.account.open(Resource::Requests);
         claim.overdraw(1);
+        // This waiter inherits the count in `calls`. Dropping it repeats the check, for puts made meanwhile.
         let cleanup = Self {
             caller: self.caller.clone(),
             key: self.key.clone(),

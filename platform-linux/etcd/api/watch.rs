@@ -255,7 +255,8 @@ impl Stream<'_> {
         let baseline = match &self.baseline {
             Some(shared) => shared,
             None => {
-                // Watches that resume together share a history scan, so let the next one wait for this watch.
+                // Watches that resume together can share one scan of the history, if it waits for them.
+                // The announcement tells the change feed that a watch with a past start revision is coming.
                 let _announcement: Option<Announcement> = if request.start_revision > 0 {
                     Some(self.subscription.announce())
                 } else {
@@ -519,9 +520,11 @@ impl Stream<'_> {
         self.pacer.count(1 + batch.events.len()).await;
 
         batch.events.retain(|event| watch.selection.includes(event));
+        // The backlog ends with the batch that reaches the revision at which the watch was created.
         watch
             .backlog_through
             .take_if(|&mut revision| revision <= batch.through);
+        // The values from before the compaction revision are compacted, so a client must not see them.
         for event in batch
             .events
             .iter_mut()
@@ -537,11 +540,14 @@ impl Stream<'_> {
         while let rest @ [_, ..] = events.as_slice() {
             // `None` is below every revision, so this count is 0 without a backlog.
             let backlog = rest.partition_point(|event| Some(event.revision()) <= backlog_through);
+            // Choose the next response's events, and the revision in its header. If only backlog is left,
+            // the header can report the end of the whole batch.
             let (count, revision) = if backlog == rest.len() {
                 (backlog, batch.through)
             } else if backlog > 0 {
                 (backlog, rest[backlog - 1].revision())
             } else {
+                // With a limit of 0 bytes, this takes exactly one revision.
                 let count = whole_revisions(rest, if merges { MERGED_BYTES_MAX } else { 0 });
                 (count, rest[count - 1].revision())
             };

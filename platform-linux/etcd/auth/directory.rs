@@ -82,6 +82,7 @@ impl Directory {
         Ok(&mut self.roles[index].permissions)
     }
 
+    /// The number that each change of users or roles increments. It is 1 for a directory that never changed.
     pub(crate) fn auth_revision(&self) -> u64 {
         self.revision.max(1)
     }
@@ -98,6 +99,7 @@ impl Directory {
     pub(crate) fn with_change(&self, change: &Change, is_enabled: bool) -> Result<Option<Self>, AuthError> {
         let mut next = self.with_next_revision();
         match change {
+            // The arms with a guard reject special cases, so each must precede the general arm of its change.
             Change::DeleteUser(name) | Change::DeleteRole(name) if is_enabled && name == ROOT => {
                 return Err(InvalidChange);
             }
@@ -105,6 +107,7 @@ impl Directory {
                 return Err(InvalidChange);
             }
             Change::AddUser(user) if user.name.is_empty() => return Err(UserEmpty),
+            // For a new name, the binary search returns the position to insert at as its `Err`.
             Change::AddUser(user) => next
                 .users
                 .insert(self.user_index(&user.name).err().ok_or(UserExists)?, user.clone()),
@@ -160,6 +163,7 @@ impl Directory {
     /// Replaces any permission for the same key range. etcd checks only the first of several ranges with
     /// the same start key, and otherwise leaves the old permission in force.
     fn permit(&mut self, role: &[u8], new: &Permission) -> Result<(), AuthError> {
+        // An empty `range_end` means a single key, and `NO_END` means every key from `key` on.
         if new.key.is_empty()
             || (!new.range_end.is_empty() && new.range_end != NO_END && new.range_end <= new.key)
         {

@@ -37,6 +37,7 @@ impl Right {
 
 /// The exclusive end of an interval.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+// The derived order depends on the order of the variants: `Open` is above every key.
 enum End {
     At(Bytes),
     Open,
@@ -44,6 +45,7 @@ enum End {
 
 fn end_of(key: &Bytes, range_end: &Bytes) -> End {
     match &range_end[..] {
+        // An empty `range_end` means a single key. The next possible key is that key plus a zero byte.
         [] => End::At([key, &[0][..]].concat().into()),
         NO_END => End::Open,
         _ => End::At(range_end.clone()),
@@ -72,6 +74,7 @@ impl KeySet {
 
     /// The end of the interval that contains this key.
     fn end_around(&self, key: &Bytes) -> Option<&End> {
+        // The intervals are sorted and disjoint, so only the last that starts at or before `key` can match.
         let (_, end) = self.0[..self.0.partition_point(|(start, _)| start <= key)].last()?;
         (End::At(key.clone()) < *end).then_some(end)
     }

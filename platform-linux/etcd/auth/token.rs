@@ -117,6 +117,7 @@ impl TokenUses {
         now_ms: u64,
     ) -> Option<&'a User> {
         let Login { user, id, issued_ms } = shared.verify(token, directory)?;
+        // The login counts as the first use. Later ones are known from the store, or only to this gateway.
         let shared_ms = shared
             .uses
             .get(&id)
@@ -145,10 +146,12 @@ impl TokenUses {
         let mut by_id = self.by_id();
         by_id.retain(|_, own| is_valid(own.last_ms));
 
+        // The lag is how far this gateway's last use of a token is ahead of what the other gateways know.
         let lag_ms = |id, own: &Use| {
             own.last_ms
                 .saturating_sub(own.shared_ms.max(*shared.uses.get(id).unwrap_or(&0)))
         };
+        // A new version makes every gateway reload the metadata, so small lags are not worth a write.
         if by_id.iter().all(|(id, own)| lag_ms(id, own) < self.ttl_ms / 4) {
             return None;
         }

@@ -78,11 +78,13 @@ impl Schedule {
 
         self.next_turn = now.time + self.interval();
         let previous = std::mem::replace(&mut self.last_target, target.max(now.oldest));
+        // A compaction beyond our previous target shows that someone else compacts, so skip this turn.
         (now.oldest <= previous && now.oldest < target).then_some(target)
     }
 
     /// The newest revision that the retention allows. Drops the samples that are no longer needed.
     fn target(&mut self, now: Sample) -> Option<u64> {
+        // Both kinds of retention mean: take the newest sample that is `time` old, and go back `revisions`.
         let (time, revisions) = match self.retention {
             Retention::Time(time) => (time, 0),
             Retention::Revisions(count) => (Duration::ZERO, count),
@@ -92,6 +94,7 @@ impl Schedule {
         let expired = self
             .samples
             .partition_point(|sample| now.time - sample.time >= time);
+        // Keep the newest expired sample, which gives the target. If none has expired, there is no target.
         self.samples.drain(..expired.checked_sub(1)?);
         Some(self.samples.front()?.revision.saturating_sub(revisions))
     }

@@ -57,15 +57,16 @@ pub(crate) enum Error {
     NotAdmitted(Arc<str>),
     /// The options allow the request, but the store does not. Made by [`Error::logged_over_limit`].
     OverLimit(Limit),
-    /// The leader accepts requests of at most this many bytes.
+    /// The request is too long for the leader, which accepts at most this many bytes.
     TooLongForStore(usize),
     /// The write was applied, but its response is too large or was compacted.
     ResponseLost,
-    /// The request was conditional on stale metadata, and had no effect. The gateway retries it.
+    /// The users or members have changed since the gateway authorized the request, so the store did not
+    /// execute it. The gateway retries it.
     Outdated,
     /// The store's format predates metadata for users and members.
     OldFormat,
-    /// With what to use instead.
+    /// The gateway does not support the call. The text tells the client what to use instead.
     Unimplemented(&'static str),
     Invalid(String),
     /// The bytes are not gRPC, or not protobuf.
@@ -181,6 +182,7 @@ impl Error {
 
     /// Clients match on etcd's exact error text, so the limit and its remedy go to the log.
     pub(crate) fn logged_over_limit(limit: Limit, why: impl Display) -> Self {
+        // Each limit has its own rate limit, so that one kind of violation cannot hide the others.
         static LONG_KEY: RateLimitedLog = RateLimitedLog::new();
         static LONG_REQUEST: RateLimitedLog = RateLimitedLog::new();
         static LONG_LIST: RateLimitedLog = RateLimitedLog::new();

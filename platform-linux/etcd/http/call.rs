@@ -93,6 +93,7 @@ impl Call {
         })
     }
 
+    /// Reserves one request or stream in the connection's quota, until the returned claim is dropped.
     fn admit(&self, resource: Resource) -> Result<Claim> {
         if self.timeout.needs_leader && self.caller.store().link.is_leaderless() {
             return Err(Error::NoLeader);
@@ -119,6 +120,8 @@ impl Call {
                 error = self.timed_out() => return Err(error),
             };
 
+            // The response already exists, so it is charged even beyond the quota. The returned bytes own
+            // both claims, so the call counts against the quota until its response is sent.
             let mut memory = self.caller.account.open(Resource::ResponseBytes);
             memory.overdraw(bytes.len());
             self.recorder.traffic().sent_bytes.add(bytes.len());
@@ -148,7 +151,8 @@ impl Call {
 
     /// Runs the handler in its own task, so that it frees its request slot even if the client stops reading.
     pub(super) fn stream(mut self, handler: Streaming, requests: Inbound) -> Result<Responses> {
-        // JSON streams always end without a leader, because Patroni trusts its cache while its watch is open.
+        // End a JSON stream when no leader is reachable, even if its client has not asked for that. Patroni
+        // trusts its cache for as long as its watch is open.
         self.timeout.needs_leader |= self.wire == Wire::Json;
 
         let claim = self

@@ -141,6 +141,8 @@ pub(super) async fn serve(server: Arc<Server>, client: Accepted, config: PortCon
         ended = run(&server, &cork, caller, &config) => ended,
     };
 
+    // An arm that returns closes the socket at once. The others go on to `linger`, which discards further
+    // input for a while, because a reset would destroy the responses that the client has not read yet.
     match ended {
         Ok(Ending::Unused) => return,
         Ok(Ending::Served) => {}
@@ -192,6 +194,7 @@ async fn run(
     tokio::select! {
         biased;
         ended = cork.drive(connection) => ended?,
+        // This resolves only if the gateway is short of memory, and this client's unread responses hold much.
         () = stalled(&caller.account, Direction::ToClient) => return Err(Failure::DoesNotRead),
     }
     Ok(Ending::Served)
@@ -206,9 +209,11 @@ async fn serve_http1(
 ) -> hyper::Result<()> {
     let input = stream.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
-        // As in etcd, a probe that half-closes gets its response, while a watch or lock ends with its client.
         let input = input.clone();
+        // As in etcd, a probe that half-closes gets its response, while a watch or lock ends with its client.
+        // So hide the end of the input only during a read-only request without a body, such as a GET.
         input.defer_eof(request.method().is_safe() && request.body().is_end_stream());
+        // The body sets this flag once the handler has read it to its end.
         let is_read = Arc::new(AtomicBool::new(request.body().is_end_stream()));
         let request = request.map(|body| RequestBody::Http1(body, Arc::clone(&is_read)));
 

@@ -1,7 +1,7 @@
 //! A client's socket, with write coalescing like `TCP_CORK`: it buffers what is written during one poll of
 //! the connection, and sends it in one system call. h2 would make one per response.
 //!
-//! It also counts the bytes in both directions, for `stall`.
+//! It also counts the bytes in both directions, so that the `stall` module can detect a client that is stuck.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -30,7 +30,7 @@ struct Inner {
     claim: Option<Claim>,
     /// The inner stream may have buffered bytes of its own, as TLS does.
     needs_flush: bool,
-    /// The end of the input is not reported yet.
+    /// While this is set, a read at the end of the input stays pending. See `Corked::defer_eof`.
     defers_eof: bool,
 }
 
@@ -75,8 +75,9 @@ impl Corked {
 
     /// Polls the future that writes to this stream, and flushes after each poll.
     ///
-    /// There is no final wait for the client. On success the writer has already shut the stream down, and
-    /// on failure it may still hold a store request slot.
+    /// This returns as soon as the writer ends, even if bytes are unsent. A writer that succeeds has already
+    /// shut the stream down, which sends everything. One that fails may still hold one of the slots for store
+    /// requests, which all clients share, so it must not be kept waiting for a slow client.
     pub(super) async fn drive<E: From<io::Error>>(
         &self,
         writer: impl Future<Output = Result<(), E>>,
@@ -112,6 +113,7 @@ impl Inner {
             let claim = self
                 .claim
                 .get_or_insert_with(|| self.account.open(Resource::ResponseBytes));
+            // The claim covers the buffer's whole allocation, so add only what that has grown by.
             claim.overdraw(self.unsent.capacity() - claim.amount());
             return Poll::Pending;
         }
@@ -138,6 +140,8 @@ impl AsyncRead for Corked {
         let before = buffer.remaining();
         if inner.peeked.is_empty() {
             ready!(Pin::new(&mut inner.stream).poll_read(context, buffer))?;
+            // A read of no bytes is the end of the input. No waker is registered for this `Pending`, which
+            // is why the reader must poll again by itself after `defer_eof(false)`.
             if inner.defers_eof && buffer.remaining() == before {
                 return Poll::Pending;
             }

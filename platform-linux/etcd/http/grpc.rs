@@ -70,13 +70,15 @@ fn finish(result: Result<Response>) -> Response {
 
 /// Remaps tonic's code for an oversized message, which etcd clients would take for a compaction.
 fn unreadable(status: Status, bytes_max: usize) -> Error {
+    // The body's own quota error passes through tonic, and has the same code as an oversized message.
     if status.message() == Error::TooManyRequests.status().message() {
         return Error::TooManyRequests;
     }
 
     match status.code() {
         Code::OutOfRange | Code::ResourceExhausted => {
-            // Only tonic's text has the length. It stops decompressing at the first byte beyond the limit.
+            // Only tonic's message tells the length. A compressed message has none, because tonic stops
+            // decompressing at the limit, so one byte more is reported as a lower bound.
             let mut numbers = status
                 .message()
                 .split(' ')
@@ -137,6 +139,7 @@ pub(super) fn handle(call: Result<Call>, request: Request) -> BoxFuture<'static,
 
 /// The length of a body with one message, according to the prefix in its first bytes.
 fn announced_bytes(start: &[u8], bytes_max: usize) -> Result<usize> {
+    // The prefix is a compression flag of one byte, and then the length in four big-endian bytes.
     let length = |&[_, ref length @ ..]: &[u8; GRPC_PREFIX_BYTES]| u32::from_be_bytes(*length) as usize;
     match start.first_chunk().map_or(0, length) {
         found if found > bytes_max => Err(Error::MessageTooLarge {
@@ -167,6 +170,7 @@ async fn only_message(
         _ => bytes = Box::pin(unpack(bytes, compression, bytes_max)).await?,
     }
 
+    // The claim covers the bytes that were received, but a decompressed message can be larger.
     claim.grow(bytes.len().saturating_sub(claim.amount()))?;
     Ok((Incoming::Protobuf(bytes), claim))
 }
@@ -197,7 +201,7 @@ fn begin_stream(
     });
 
     let responses = call.stream(handler, requests.boxed())?;
-    // The stream ends at its first trailers.
+    // An error becomes trailers, which end the stream. The OK trailers after them are then never sent.
     let frames =
         responses.map(|response| response.map_or_else(|error| trailers(&error.status()), Frame::data));
     Ok(body::streamed(

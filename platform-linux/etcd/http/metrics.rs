@@ -61,6 +61,7 @@ impl Page {
                 &format!("{labels}{comma}le=\"{end}\""),
                 count,
             );
+            // The buckets are cumulative, so the last one has the total.
             all = count;
         }
 
@@ -161,6 +162,7 @@ fn leader_metrics(page: &mut Page, store: &Store) {
         "Round-trip time to the leader, including its leadership check on disk",
         &meters.round_trips,
     );
+    // etcd times its log and its backend separately. Here, both names report the latency of a whole write.
     for name in [
         "etcd_disk_wal_fsync_duration_seconds",
         "etcd_disk_backend_commit_duration_seconds",
@@ -272,6 +274,7 @@ fn quota_metrics(page: &mut Page, ledger: &Ledger) {
 }
 
 fn labels(route: &Route) -> String {
+    // A gRPC path has the form `/package.Service/Method`.
     let (service, method) = route.grpc[1..].split_once('/').unwrap_or_default();
     format!(
         r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{}""#,
@@ -307,6 +310,7 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
     for (labels, calls) in each() {
         for (&code, count) in &calls.ended {
             let code = match Code::from(code) {
+                // The labels use Go's names for the codes, of which these two differ from tonic's.
                 Code::Ok => "OK".to_owned(),
                 Code::Cancelled => "Canceled".to_owned(),
                 code => format!("{code:?}"),

@@ -151,6 +151,7 @@ impl Server {
         request: Request,
     ) -> Response {
         let settings = &self.gateway.settings;
+        // The Host check stops DNS rebinding, by which a web page could reach a port without TLS.
         if apis != ServedApis::Probes
             && !has_tls
             && !browsers::has_allowed_host(&request, &settings.host_whitelist)
@@ -162,6 +163,7 @@ impl Server {
         }
 
         let origin = browsers::allowed_origin(&request, &settings.cors);
+        // An OPTIONS request from an allowed origin is a CORS preflight, which needs only the headers below.
         let mut response = if request.method() == Method::OPTIONS && origin.is_some() {
             body::full(StatusCode::OK, TEXT, "")
         } else {
@@ -183,6 +185,7 @@ impl Server {
         request: Request,
     ) -> Result<Response> {
         let path = request.uri().path();
+        // `lacking` is the reason why this port does not serve the JSON API, or `None` if it does.
         let lacking = match apis {
             ServedApis::Grpc => Some("this port serves only gRPC. Use one of --listen-client-http-urls"),
             ServedApis::Probes => {
@@ -199,6 +202,7 @@ impl Server {
                 json::handle(call, request).await
             }
             Err(Unrouted::Unsupported(remedy)) if lacking.is_none() => Err(Error::Unimplemented(remedy)),
+            // This is a gRPC path, but the request would not be here if it had gRPC's content type.
             _ if routes::find(Wire::Grpc, path).is_ok() => Ok(plain(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 "expected the content-type application/grpc",

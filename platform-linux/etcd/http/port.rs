@@ -34,6 +34,7 @@ static CANNOT_ACCEPT: RateLimitedLog = RateLimitedLog::new();
 
 pub(crate) struct Port {
     listener: Listener,
+    /// Who may use this port while authentication is off.
     audience: Audience,
     config: PortConfig,
 }
@@ -142,7 +143,8 @@ impl Port {
 
     /// Accepts connections until the server stops.
     pub(crate) async fn serve(self, server: Arc<Server>) {
-        // Closing the listener would reset the connections in its queue, so those are still accepted.
+        // Closing the listener would reset the connections in its queue, so a shutdown still accepts those.
+        // The count ends the loop after one full queue, even if new clients keep arriving.
         let mut late_accepts: u32 = 0;
         while late_accepts < BACKLOG {
             let accepted = tokio::select! {

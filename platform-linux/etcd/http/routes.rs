@@ -98,6 +98,7 @@ macro_rules! streaming {
     };
 }
 
+// Each row has the gRPC path, any number of JSON paths, and the handler.
 macro_rules! routes {
     ($($grpc:literal $($json:literal)* => $handler:expr,)*) => {
         &[$(Route { grpc: $grpc, json: &[$($json),*], handler: $handler },)*]
@@ -179,6 +180,7 @@ pub(super) fn find(wire: Wire, path: &str) -> Result<&'static Route, Unrouted> {
     let path = match wire {
         Wire::Grpc => path,
         Wire::Json => {
+            // "/v3" must come last, because it is a prefix of the other two.
             let suffix = ["/v3beta", "/v3alpha", "/v3"]
                 .into_iter()
                 .find_map(|version| path.strip_prefix(version));

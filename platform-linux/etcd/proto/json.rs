@@ -76,6 +76,7 @@ fn unexpected(found: &Value, expected: &str) -> String {
 
 impl<M: Message> Field for M {
     fn is_default(&self) -> bool {
+        // Protobuf distinguishes an empty message from an absent one, so even an empty one is written.
         false
     }
 
@@ -91,6 +92,7 @@ impl<M: Message> Field for M {
         };
 
         let mut message = Self::default();
+        // In protobuf's JSON, null stands for the field's default value.
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
             message
                 .read_field(&name, value)
@@ -207,6 +209,7 @@ impl Field for i32 {
     }
 
     fn write(&self, out: &mut String, names: Names) {
+        // A value is an index into the names. One without a name is written as a number.
         match names.get(*self as usize) {
             Some(name) => out.extend(["\"", name, "\""]),
             None => out.push_str(&self.to_string()),

@@ -53,6 +53,7 @@ messages! {
         #[prost(int64, tag = "4")] count: i64,
     }
 
+    /// One response of the streaming call `RangeStream`.
     struct RangeChunk {
         #[prost(message, optional, tag = "1")] range_response: Option<RangeResponse>,
     }
@@ -96,7 +97,9 @@ messages! {
         #[prost(bytes = "bytes", tag = "64")] range_end: Bytes,
     }
 
-    /// The boxes keep a long list of empty operations small.
+    /// One operation of a transaction. etcd defines it as a `oneof`, so a client sets only one field.
+    ///
+    /// The fields are boxed, so that a request with a long list of empty operations needs little memory.
     struct RequestOp {
         #[prost(message, optional, boxed, tag = "1")] request_range: Option<Box<RangeRequest>>,
         #[prost(message, optional, boxed, tag = "2")] request_put: Option<Box<PutRequest>>,

@@ -92,6 +92,7 @@ fn spool(mut input: impl Read) -> io::Result<File> {
         .meta
         .file_bytes()
         .saturating_sub(2 * page_bytes);
+    // The extra sector takes in the hash, and lets `check_length` notice any data after it.
     append(&file, input.by_ref().take(rest.saturating_add(SECTOR_BYTES)))?;
     Ok(file)
 }
@@ -167,8 +168,9 @@ fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
         let Named { name: key } = decode(item.value)?;
         revision = change.revision;
         let location = [item.offset, item.value.len() as u64].map(u64::to_be_bytes);
+        // The sorter keeps only the last entry for each key, which is the newest version.
         match (key.is_empty(), change.is_tombstone) {
-            // Such an entry only raises the revision.
+            // No client can use the empty key. Our own snapshots have such an entry, to raise the revision.
             (true, _) => Ok(()),
             (false, true) => locations.insert(&key, &[]),
             (false, false) => locations.insert(&key, location.as_flattened()),
@@ -186,6 +188,7 @@ fn keys(
 ) -> io::Result<()> {
     let mut window: Window<'_> = Window::new(file)?;
     for entry in locations.iter() {
+        // The location of a deleted key is empty, and so does not match this pattern.
         if let &[offset, length] = entry.map_err(temp_file_error)?.1.as_chunks().0 {
             take(decode(window.read(
                 u64::from_be_bytes(offset),

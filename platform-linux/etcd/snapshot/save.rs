@@ -74,12 +74,14 @@ impl Capture {
                 Part::Entry(_, entry) => {
                     if entry.lease != LeaseId::NONE {
                         // Without its lease, etcd would keep the key forever.
+                        // `each_lease` below overwrites this placeholder TTL, unless the lease has ended.
                         add_lease(&mut leases, entry.lease, ENDED_LEASE_MS)?;
                     }
 
                     let modified = entry.modified;
                     record.clear();
                     key_value(entry).encode(&mut record).expect("a vector grows");
+                    // Big-endian numbers sort like their bytes, so the sorter orders the records by revision.
                     let location = [modified, offset, record.len() as u64].map(u64::to_be_bytes);
                     order.insert(location.as_flattened(), &[])?;
                     records.write_all(&record)?;
@@ -159,10 +161,12 @@ impl Capture {
             let record = if reads {
                 records.read(offset, length as usize)?
             } else {
+                // The dry run needs only the record's length.
                 blank.resize(length as usize, 0);
                 &blank
             };
 
+            // Each entry needs a unique key, so the changes of one revision are numbered by a sub-revision.
             last = if revision == last.revision {
                 RevisionKey {
                     sub_revision: last.sub_revision + 1,

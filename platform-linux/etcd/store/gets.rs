@@ -34,7 +34,9 @@ type Followers = Vec<oneshot::Sender<Shared>>;
 #[derive(Debug, Default)]
 pub(super) struct Gets(Mutex<HashMap<GetKey, Followers>>);
 
-/// A request that others can join. If it is dropped, they send their own. Closing it takes the key.
+/// A request that other gets can still join. If it is dropped, they send their own.
+///
+/// The second field is its key in the map, and is `None` once the request is closed to followers.
 struct Unsent<'a>(&'a Gets, Option<GetKey>);
 
 enum Role<'a> {
@@ -59,6 +61,7 @@ impl Gets {
                 // Prune cancelled followers, which could pile up while the first get waits.
                 if followers.len() == followers.capacity() {
                     followers.retain(|follower| !follower.is_closed());
+                    // Leave room for as many again, so that the cost of pruning stays constant per follower.
                     followers.reserve(followers.len());
                 }
                 followers.push(sender);
@@ -130,6 +133,7 @@ impl Store {
             },
         };
 
+        // A request needs two permits: its connection's, and one of the request slots that all clients share.
         let lanes = [own_lane, self.ordinary.acquire().await.ok()];
         // Admit no followers from here on: the leader must read the key after each of them began.
         let followers = unsent.as_mut().map(Unsent::close).unwrap_or_default();

@@ -111,6 +111,7 @@ impl Link {
     /// A gateway without a voter can outlive an upgrade, which always ends with a new leader.
     fn may_be_upgraded(&self) -> bool {
         let SeenLayout { layout, term } = self.seen();
+        // So a layout that was read in the current leader's term is still valid.
         !layout.has_newest_format() && self.leader().is_none_or(|leader| leader.term.0 > term)
     }
 
@@ -138,6 +139,7 @@ impl Link {
                 Some(layout) => {
                     *seen.lock().unwrap_or_else(PoisonError::into_inner) = SeenLayout { layout, term }
                 }
+                // Sleeping here keeps the `Arc`, which delays the next attempt.
                 None => std::thread::sleep(REMOUNT_PAUSE),
             }
         });
@@ -172,6 +174,7 @@ impl Link {
 
     /// The `--server-addr` of the leader. This reads the device once for each leader, and so may hang.
     pub(crate) async fn leader_addr(&self) -> Option<SocketAddr> {
+        // The blocking read below takes this lock with it, so a hung device ties up only one thread.
         let mut located = Arc::clone(&self.cached_addr).lock_owned().await;
         let leader = self.leader()?;
         let device = self.device.clone();
@@ -256,6 +259,7 @@ impl Link {
                 Ok(()) => format!("the gateway has rejoined the cluster: {ended}"),
                 Err(error) => format!("the gateway cannot rejoin the cluster, and keeps retrying: {error}"),
             };
+            // Do not repeat the same message at each retry, but do if the previous attempt was long ago.
             if message != last_message || remount_at.elapsed() > no_leader_time {
                 warn(&message);
             }

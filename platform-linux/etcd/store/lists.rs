@@ -1,7 +1,10 @@
 //! Lists the keys attached to a lease, for `LeaseTimeToLive` and permission checks, and the leases.
 //!
-//! Each page is a long list if the leader can send one, and a short one otherwise. A permission check skips
-//! whole permitted intervals, so it asks for short lists for as long as it finds something to skip.
+//! The leader can send a page in two forms. A *long list* packs many items into a single value, and a *short*
+//! one has fewer items. If the leader rejects the request for a long list as invalid, a short one is used.
+//!
+//! A permission check skips whole intervals of permitted keys, so it asks for short lists for as long as it
+//! finds something to skip.
 
 use bytes::Bytes;
 use ostrakon_core::store::LongList;
@@ -92,6 +95,7 @@ impl LeaseKeys<'_> {
     /// Skips ahead to `end`. A few keys just below it may still be returned.
     pub(crate) fn skip_to(&mut self, end: &[u8]) {
         if let Some(position) = &mut self.position {
+            // A page starts above the position, so a position of `end` would skip that key too.
             let target = just_below(end, position.len().max(PADDED_BYTES));
             if target > *position {
                 *position = target;
@@ -125,6 +129,7 @@ impl LeaseKeys<'_> {
 /// The highest key of at most `length` bytes that is below `end`. Empty if there is none.
 fn just_below(end: &[u8], length: usize) -> Vec<u8> {
     let mut key = end.to_vec();
+    // Decrement the last byte, and pad with 0xff. If the last byte is 0, removing it gives the previous key.
     if let Some(last @ 1..) = key.pop() {
         key.push(last - 1);
         key.resize(length, u8::MAX);

@@ -64,7 +64,7 @@ pub(crate) enum Lanes {
 pub(crate) struct Store {
     pub(crate) link: Link,
     pub(crate) meters: Meters,
-    /// With the next two: the free lanes of each pool.
+    /// This and the next two semaphores count the free lanes of each pool.
     ordinary: Semaphore,
     urgent: Semaphore,
     catch_up: Semaphore,
@@ -121,6 +121,7 @@ pub(crate) fn key_value(entry: Entry) -> KeyValue {
 
 /// The length of a request in the store's encoding.
 pub(crate) fn encoded_bytes(request: &Request<'_>) -> usize {
+    // Encoding into an empty buffer fails, but its error is the length that is needed.
     let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
     bytes
 }
@@ -295,8 +296,8 @@ impl Store {
         let bytes = encoded_bytes(&request);
         let account = requester.account;
 
-        // Only a few large reads run at once. Any other is cancelled when it becomes large, and repeated in
-        // its turn.
+        // Only a few large reads may run at once, but a read's size is not known in advance. So a read that
+        // becomes too large is cancelled, waits for its turn, and is sent again.
         let mut turn: ReadTurn<'_> = self.bulk.read_turn();
         let reply = loop {
             let copy_permit: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;

@@ -23,6 +23,7 @@ const VALUE_BYTES_PER_COST: u64 = 64;
 
 fn is_worth_updating(mark: &Bookmark, revision: u64) -> bool {
     let revisions = revision.checked_sub(mark.revision);
+    // This compares the update's cost, fixed plus per revision, with that of counting all keys again.
     revisions.is_some_and(|revisions| revisions < mark.count.saturating_sub(UPDATE_COST) / REVISION_COST)
 }
 
@@ -92,6 +93,7 @@ impl Store {
         marks
             .before(epoch, start, end)
             .filter(|mark| mark.revision == revision || is_worth_updating(mark, expected))
+            // Prefer a bookmark that needs no update, then the one with the closest key, then the newest.
             .max_by_key(|&mark| (mark.revision == revision, &mark.key, mark.revision))
             .cloned()
     }
@@ -181,6 +183,7 @@ impl Store {
 
         let mut count = mark.count;
         let mut cost = 0;
+        // Give up once the replay has cost as much as counting the keys again.
         while cost < mark.count {
             match changes.next().await.ok_or(kv::Error::BadAnswer)?? {
                 Part::Through(through) => return Ok((through >= revision).then_some(count)),

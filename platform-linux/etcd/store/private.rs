@@ -53,6 +53,7 @@ impl Store {
     /// The current stamp, and whether authentication is enabled.
     pub(crate) async fn stamp(&self, account: &Arc<Account>) -> Result<(MetadataStamp, bool)> {
         let mount = self.link.connection().await.own_lease();
+        // This stamp has no version. It only ensures that the status comes from the connection `mount`.
         let requester = Requester {
             account,
             stamp: Some(MetadataStamp { mount, version: None }),
@@ -97,6 +98,7 @@ impl Store {
                 self.require_finished_import(Requester { account, stamp }).await
             };
             match checked.await {
+                // The values or the connection have changed between the two requests, so try again.
                 Err(Error::Outdated) => {}
                 checked => return checked,
             }
@@ -111,6 +113,7 @@ impl Store {
     }
 
     async fn value(&self, requester: Requester<'_>, slot: Slot) -> Result<Option<Bytes>> {
+        // An old format has no private values. They count as empty, because `None` would mean corrupt.
         if !requester.stamp.is_some_and(MetadataStamp::has_values) {
             return Ok(Some(Bytes::new()));
         }

@@ -122,6 +122,7 @@ impl Store {
             match taken {
                 // The write was applied, but clients take these errors to mean that it was not.
                 Err(Error::TooManyRequests | Error::Compacted(_) | Error::Outdated)
+                    // A revision above 0 means that the outcome has already arrived.
                     if reply.revision > 0 && writes(reply.succeeded) =>
                 {
                     return Err(Error::ResponseLost);

@@ -34,7 +34,9 @@ static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::for_connections();
 
 /// Whether `name` is Go's name for the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
+    // rustls uses the standard names, except that it starts those of TLS 1.3 with "TLS13_".
     let own = format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
+    // Go also accepts the ChaCha20-Poly1305 suites without their "_SHA256" suffix.
     own == name || (name.ends_with("POLY1305") && own.strip_suffix("_SHA256") == Some(name))
 }
 
@@ -48,6 +50,8 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
         .clone()
         .filter(|name| !all.iter().any(|suite| is_named(suite, name)))
         .collect();
+    // A name of the form TLS_..._WITH_... may be a suite that only Go has, so it gets just a warning.
+    // Any other unknown name is a mistake.
     if let Some(name) = lacking
         .iter()
         .find(|name| !name.starts_with("TLS_") || !name.contains("_WITH_"))

@@ -239,6 +239,7 @@ impl Verifier {
 
         let trusted = self.trusted.iter().filter_map(|authority| parse(authority).ok());
         let signers = trusted.filter(|authority| has_signed(authority, &certificate));
+        // Several trusted certificates may match, such as a CA and its renewal. One usable one is enough.
         let best = signers
             .map(|authority| check_usable(&authority, now))
             .min_by_key(Result::is_err)?;
@@ -288,6 +289,7 @@ impl ClientCertVerifier for Verifier {
             .webpki
             .as_ref()
             .map(|verifier| verifier.verify_client_cert(presented, chain, now));
+        // If rustls refuses, apply etcd's wider rules. If those do not apply, report the best known cause.
         if let Err(error) = chained.unwrap_or(Err(CertificateError::UnknownIssuer.into())) {
             self.verify_without_chain(presented, now)
                 .unwrap_or_else(|| Err(self.diagnose(presented, chain).unwrap_or(error)))?;
@@ -320,6 +322,7 @@ impl ClientCertVerifier for Verifier {
             return verify_tls12_signature(message, presented, signed, &self.algorithms);
         }
 
+        // rustls has a raw-key function only for TLS 1.3, so try each algorithm of the signature scheme.
         let key = &certificate.public_key().subject_public_key.data;
         let of_scheme = self
             .algorithms

@@ -88,6 +88,7 @@ impl TlsFile<'_> {
 
     pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, Problem> {
         let text = self.pem()?;
+        // The first marker is that of PKCS #8. The second is in the `Proc-Type` header of older formats.
         if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
             return Err(self.error(Problem::new(
                 "the key is encrypted, which is not supported",
@@ -154,6 +155,7 @@ fn misplaced_marker_line(text: &str) -> Option<usize> {
             .iter()
             .any(|marker| line.rfind(marker).is_some_and(|at| at > 0))
     };
+    // A lone carriage return also counts as a line break.
     let index = text.lines().position(|line| line.split('\r').any(is_misplaced))?;
     Some(index + 1)
 }

@@ -14,8 +14,8 @@ use ostrakon_linux::cli::front::Problem;
 const DAY_SECONDS: i64 = 86_400;
 const WARNING_SECONDS: i64 = 30 * DAY_SECONDS;
 
-/// The verdict is degraded this long before the expiry, but for at most a fifth of the lifetime, because
-/// automatic renewal usually leaves a third.
+/// A certificate is reported as a risk from this long before its expiry, but only within the last fifth of
+/// its lifetime, because automatic renewal usually happens when a third is left.
 const RISK_SECONDS: i64 = 14 * DAY_SECONDS;
 
 const CHAIN_LENGTH_MAX: usize = 4;
@@ -85,7 +85,7 @@ fn check_period(
     let end = format_date(period.end);
     found.expires = found.expires.min(period.end);
 
-    // Choose the severity. Each keeps only its first problem.
+    // Choose the severity: a fault, a risk or a warning. Each keeps only the first problem found.
     let finding = if !period.contains(&now) && is_required {
         &mut found.fault
     } else {
@@ -156,6 +156,7 @@ impl TlsContent {
             let anchor: Option<&X509Certificate<'_>> =
                 best(trusted.iter().filter(|issuer| has_issued(issuer, current)), now);
             found.trusts_issuer |= anchor.is_some();
+            // A self-signed certificate is a root, and ends the chain.
             if has_issued(current, current) {
                 break;
             }
@@ -164,6 +165,7 @@ impl TlsContent {
             let sent: Option<&X509Certificate<'_>> =
                 best(chain.iter().filter(|issuer| has_issued(issuer, current)), now);
             if let Some(ca) = best(sent.into_iter().chain(anchor), now) {
+                // Clients may have their own, valid copy of a root or of a higher issuer.
                 let is_required = depth == 0 && !has_issued(ca, ca);
                 check_period(
                     &mut found,

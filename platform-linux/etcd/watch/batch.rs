@@ -104,6 +104,7 @@ impl Batch {
             "only an empty batch is charged to a backlog"
         );
         self.share = Some(Share {
+            // The batch is empty, so `left` is still its full size, which selects one of the two totals.
             total: Arc::clone(&backlog.bytes[usize::from(self.left.bytes > BatchSize::DEFAULT.bytes)]),
             total_max: self.left.bytes,
             bytes: 0,
@@ -119,6 +120,7 @@ impl Batch {
     pub(super) fn drop_from(&mut self, revision: u64) {
         let whole = self.events.partition_point(|event| event.revision() < revision);
         let bytes: usize = self.events.drain(whole..).map(|event| event.bytes()).sum();
+        // Only the last revision can be incomplete, so at most one is given back.
         self.left.revisions += usize::from(bytes > 0);
         self.left.bytes += bytes;
         self.bytes -= bytes;

@@ -157,6 +157,7 @@ impl Feed {
         }
     }
 
+    /// Appends an event. Returns the number of index nodes visited, by which `fill` decides when to yield.
     fn push(&self, event: Event) -> usize {
         let mut state = self.state();
         let steps = state.push(event);
@@ -199,6 +200,7 @@ impl Feed {
 impl FeedState {
     fn add(&mut self, span: &Span, interest: Interest) -> Registration {
         let selection = interest.selection;
+        // Part of revision `newest` may have arrived already, so the watch joins only at the next one.
         let joined = self.newest + 1;
         self.set_position(&interest, joined, interest.from);
         self.watches += 1;
@@ -246,6 +248,7 @@ impl FeedState {
                 return;
             }
             interest.matches.add(position);
+            // A watch that is already due keeps its earlier revision.
             interest.inbox.due().entry(interest.id).or_insert(revision);
             add_waiter(&mut self.waiting, &interest.inbox);
             wanted = wanted.max(if interest.selection.previous {

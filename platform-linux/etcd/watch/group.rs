@@ -120,6 +120,7 @@ impl Group {
         let mut groups: Vec<Self> = Vec::new();
         while let Some(first) = members.first() {
             let lag = first.batch.through.saturating_sub(first.from);
+            // The group takes the members in the first three quarters of the lag. The rest form later groups.
             let reach = first.from + (lag - lag / 4).max(NEAR_REVISIONS);
             let later = members.split_off(members.partition_point(|member| member.from <= reach));
             groups.extend(Self::of(std::mem::replace(&mut members, later)));
@@ -223,6 +224,7 @@ impl Group {
 
     /// A split adds one scan of the remaining revisions.
     const fn is_wasteful(&self) -> bool {
+        // Split only if the waste, less the savings and the allowance, exceeds the cost of that scan.
         let split_bytes = (self.last - self.revision).saturating_mul(SKIP_BYTES as u64);
         self.wasted_bytes
             .saturating_sub(self.saved_bytes)
@@ -254,6 +256,7 @@ impl Group {
     /// Finishes all members, after all events up to `through` have been received.
     pub(super) fn complete(&mut self, through: u64) -> Resume {
         for mut member in self.members.drain(..).flatten() {
+            // A member that starts after `through` has read nothing, and must not be moved backwards.
             member.batch.through = member.batch.through.min(through.max(member.from - 1));
             member.finish(Ok(()));
         }

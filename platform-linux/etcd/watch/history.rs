@@ -86,6 +86,7 @@ impl History {
         let (done, filled) = oneshot::channel();
         let span = watch.span.clone();
         let previous = watch.interest.selection.previous;
+        // A watch that is past its start revision is in the middle of catching up.
         self.is_urgent
             .fetch_or(from > watch.interest.from, Ordering::Relaxed);
         self.enqueue(Member {
@@ -119,6 +120,7 @@ impl History {
             let more_arrive = quiet_intervals < before.min(QUIET_INTERVALS_MAX);
             let running = self.running.load(Ordering::Relaxed).min(BUSY_SCANS);
             let hurries = running < BUSY_SCANS && self.is_urgent.load(Ordering::Relaxed);
+            // The limit is 0 if no scan runs and no more watches are expected, so the scan then starts.
             if hurries || began.elapsed() >= GATHER_TIME * (running + u32::from(more_arrive)) {
                 break;
             }

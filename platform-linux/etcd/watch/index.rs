@@ -24,6 +24,7 @@ enum End {
 impl End {
     fn of(span: &Span) -> Self {
         match span {
+            // The next possible key after a single key is that key plus a zero byte.
             Span::One(key) => Self::Before([key, &[0][..]].concat().into()),
             Span::Between(_, end) => Self::Before(end.clone()),
             Span::From(_) => Self::Unbounded,
@@ -111,11 +112,13 @@ fn without<T>(tree: Tree<T>, position: Position<'_>) -> Tree<T> {
 
 /// Returns the number of nodes visited.
 fn search<T>(tree: &Tree<T>, key: &[u8], found: &mut impl FnMut(&T)) -> usize {
+    // Skip a subtree in which every range ends at or before the key.
     let Some(node) = tree.as_ref().filter(|node| node.end_max.is_above(key)) else {
         return 0;
     };
 
     let visited = 1 + search(&node.lower, key, found);
+    // If this range starts after the key, so do all ranges in the upper subtree.
     if node.position().0 > key {
         return visited;
     } else if node.end.is_above(key) {

@@ -103,6 +103,7 @@ impl Ring {
         }
 
         if self.is_holding() {
+            // A hold may drop this event or its previous value, so later watches cannot rely on its revision.
             self.first_unfiltered = revision + 1;
             match wanted {
                 Wanted::Nothing => return,
@@ -121,6 +122,7 @@ impl Ring {
     /// `unread` is the first revision that is incomplete, or that a watch has not read.
     pub(super) fn shrink(&mut self, unread: u64) {
         self.hold_checks_left = self.hold_checks_left.saturating_sub(1);
+        // During a hold, unread events stay. Once it has timed out, they are evicted too.
         self.drop_oldest(RING_BYTES_MAX, if self.is_holding() { unread } else { u64::MAX });
 
         // End the hold early if the ring has its normal size, and no large revision can still be unread.
@@ -187,6 +189,7 @@ impl Ring {
         if revision >= joined && self.covers(revision, joined) {
             self.at(next?).map(Event::revision)
         } else {
+            // The matches may be incomplete here, so assume that the watch has an event at once.
             Some(revision)
         }
     }

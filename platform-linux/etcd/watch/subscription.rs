@@ -30,6 +30,7 @@ struct Watched {
 pub(crate) struct Subscription {
     feed: Arc<Feed>,
     account: Arc<Account>,
+    /// Where the feed marks watches as *due*, which means that they may have unread events.
     inbox: Arc<Inbox>,
     backlog: Backlog,
     watches: HashMap<WatchId, Watched>,
@@ -157,7 +158,7 @@ impl Subscription {
             .get_mut(&id)
             .expect("only a watch that exists is behind");
         if watch.pending.as_ref().is_some_and(oneshot::Receiver::is_empty) {
-            // The background read makes it due again.
+            // Its background read is still running, and will mark the watch as due when it ends.
             self.inbox.due().remove(&id);
             return Ok(None);
         }
@@ -179,6 +180,7 @@ impl Subscription {
             return Ok(Some(batch));
         }
 
+        // The events are not in the ring buffer, or memory is short, so read them in the background.
         let (mut done, pending) = oneshot::channel();
         watch.pending = Some(pending);
         self.inbox.due().remove(&id);

@@ -177,6 +177,7 @@ impl Filter {
 
 fn write_block(first: FrameHead, mut fields: &[u8], output: &mut Vec<u8>) {
     let mut kind = HEADERS;
+    // Padding and priority were dropped, and `END_HEADERS` is set below, so only this flag carries over.
     let mut flags = first.flags & END_STREAM;
     loop {
         let (fragment, rest) = fields.split_at(fields.len().min(PAYLOAD_BYTES_MAX));
@@ -228,6 +229,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let start = buffer.filled().len();
+        // An empty read would mean the end of the input, so read until the filter releases some bytes.
         while this.filtered.is_empty() {
             ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
             let input = &buffer.filled()[start..];
@@ -236,6 +238,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
             }
             this.filtered.reserve(input.len());
             this.filter.pass(input, &mut this.filtered)?;
+            // The caller's buffer was only scratch space for the unfiltered input.
             buffer.set_filled(start);
         }
 

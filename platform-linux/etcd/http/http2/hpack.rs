@@ -15,7 +15,8 @@ const AUTHORITY_HUFFMAN: &[u8] = b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f";
 /// The Huffman flag in a string's first byte, and the continuation flag in an integer's later bytes.
 const HIGH_BIT: u8 = 0x80;
 
-/// The dynamic table size that the server announces. An entry takes at least 32 bytes (section 4.1).
+/// The dynamic table size that the server announces. An entry takes at least 32 bytes (section 4.1), so the
+/// table never has more entries than `removed_entries` has bits.
 pub(super) const TABLE_BYTES: u32 = 32 * u128::BITS;
 
 /// The representations of section 6.
@@ -73,6 +74,7 @@ impl<'a> StringLiteral<'a> {
 /// Reads an integer (section 5.1). It may be padded with zero groups, which h2 would limit.
 fn read_integer(input: &mut &[u8], mask: u8) -> Option<u32> {
     let mut number: u32 = (input.split_off_first()? & mask).into();
+    // A first byte with all bits of the mask set is followed by groups of seven bits, the lowest first.
     let mut has_more = number == u32::from(mask);
     let mut weight: u64 = 1;
     while has_more {
@@ -153,6 +155,8 @@ impl AuthorityRemover {
     }
 
     fn server_index(&self, index: u32) -> u32 {
+        // An entry's index drops by one for each newer entry that was removed. For an index into the static
+        // table, the mask is empty.
         let newer_entries: u128 = (1 << index.saturating_sub(DYNAMIC_INDEX_MIN)) - 1;
         index - (self.removed_entries & newer_entries).count_ones()
     }

@@ -49,6 +49,7 @@ impl<'a> Reader<'a> {
             file.read_exact_at(&mut page, offset)?;
             Meta::decode(&page)
         };
+        // The file starts with two meta pages. The one with the higher transaction number is current.
         let first = meta_at(0)?;
         let second = meta_at(first.page_bytes.into())?;
         let meta = std::cmp::max_by_key(first, second, |meta| meta.transaction);
@@ -64,6 +65,7 @@ impl<'a> Reader<'a> {
                     Some(parts) if item.is_bucket => parts,
                     _ => return Err(corrupt("a bucket has no root")),
                 };
+                // A bucket's value starts with the number of its root page. 0 means that the leaf is inline.
                 found = Some(match u64_at(header, 0) {
                     0 => Root::Inline(item.offset + UNIT_BYTES as u64, leaf.to_vec()),
                     page => Root::Page(page),
@@ -93,6 +95,7 @@ impl<'a> Reader<'a> {
 
     fn visit_page(&self, traversal: &mut Traversal<'_>, page: u64, depth: usize) -> io::Result<()> {
         let wrong = || corrupt(format_args!("page {page} does not belong to its tree"));
+        // Pages 0 and 1 are the meta pages.
         if !(2..self.meta.pages).contains(&page) || depth > DEPTH_MAX {
             return Err(wrong());
         }
@@ -101,6 +104,8 @@ impl<'a> Reader<'a> {
         let offset = page.checked_mul(page_bytes).ok_or_else(wrong)?;
         let mut header = [0; UNIT_BYTES];
         self.file.read_exact_at(&mut header, offset)?;
+        // A page header has the page's own number at byte 0, its kind at 8, its number of elements at 10,
+        // and at 12 the number of further pages that the node occupies.
         let pages = 1 + u64::from(u32_at(&header, 12));
         let bytes_max = match u32_at(&header, 8) as u16 {
             LEAF => LEAF_BYTES_MAX,
@@ -130,6 +135,7 @@ impl<'a> Reader<'a> {
             return Err(wrong());
         }
 
+        // The header and each element take one unit. A branch element has its child's page at byte 8.
         for at in (1..=count).map(|index| index * UNIT_BYTES as u64) {
             let element = part(at..at + UNIT_BYTES as u64).ok_or_else(wrong)?;
             if kind == BRANCH {
@@ -137,6 +143,8 @@ impl<'a> Reader<'a> {
                 continue;
             }
 
+            // A leaf element has four 32-bit fields: the flags, the key's offset from the element, and the
+            // lengths of the key and of the value, which follows the key.
             let [position, key_bytes, value_bytes] =
                 [4, 8, 12].map(|field| u64::from(u32_at(element, field)));
             let key_at = at + position;

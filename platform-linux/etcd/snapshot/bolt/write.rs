@@ -34,6 +34,7 @@ struct Node {
 impl Node {
     fn fits(&self, key: &[u8], value: &[u8]) -> bool {
         let used = self.lengths.len() * UNIT_BYTES + self.bytes.len();
+        // One of the two extra units is the page header, and the other is the new entry's element.
         2 * UNIT_BYTES + used + key.len() + value.len() <= PAGE_BYTES
     }
 
@@ -129,6 +130,7 @@ impl<W: Write> Writer<W> {
         self.buckets.sort_unstable();
         let mut names = Node::default();
         for &(name, root) in &self.buckets {
+            // A bucket's value is its root page, and a sequence number that stays 0.
             names.push(name, [root, 0].map(u64::to_le_bytes).as_flattened());
         }
 
@@ -168,6 +170,7 @@ impl<W: Write> Writer<W> {
     fn close(&mut self, level: usize) -> io::Result<()> {
         let mut node = std::mem::take(&mut self.levels[level]);
         let page = self.write_node(&node, level)?;
+        // The parent's entry is this node's first key, with the number of its page.
         self.add(level + 1, &node.bytes[..node.lengths[0].0], &page.to_le_bytes())?;
 
         // Its buffers serve the next node.
@@ -187,6 +190,7 @@ impl<W: Write> Writer<W> {
         let first = self.pages;
         let pages = (UNIT_BYTES + body.len()).div_ceil(PAGE_BYTES);
         let mut bytes = Vec::with_capacity(pages * PAGE_BYTES);
+        // The header has the page's number, its kind, and the counts of elements and of further pages.
         bytes.extend(first.to_le_bytes());
         bytes.extend([kind, count as u16].map(u16::to_le_bytes).as_flattened());
         bytes.extend((pages as u32 - 1).to_le_bytes());
