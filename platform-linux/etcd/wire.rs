@@ -109,7 +109,7 @@ impl GrpcWriter {
     pub(crate) fn append(&mut self, part: &impl Message) {
         let end = self.0.len() + part.encoded_len();
         let must_move = match &self.0 {
-            // A longer one is on the heap because its mapping has failed.
+            // Move only when crossing the limit. A longer heap buffer means that mapping has failed.
             Encoded::Heap(bytes) => bytes.len() < HUGE_BYTES_MIN && end >= HUGE_BYTES_MIN,
             Encoded::HugePages(bytes, _) => end > bytes.len(),
         };
@@ -235,6 +235,7 @@ impl Outbox {
 
     /// Like `send`. Returns how long it has waited.
     pub(crate) async fn send_timed(&self, response: impl Message) -> Result<Duration> {
+        // Without `unconstrained`, tokio's forced yields would be mistaken for a slow client.
         let mut send = pin!(unconstrained(self.send(response)));
         let mut blocked_at = None::<Instant>;
         poll_fn(|context| {
@@ -272,6 +273,7 @@ impl Outbox {
     }
 
     async fn acquire_window(&self, cost: usize) -> Option<OwnedSemaphorePermit> {
+        // A message larger than the window takes all of it, because it could never get more.
         let permits = cost.min(UNSENT_BYTES_MAX) as u32;
         Arc::clone(&self.window).acquire_many_owned(permits).await.ok()
     }
@@ -279,6 +281,7 @@ impl Outbox {
     fn enqueue(&self, response: impl Message, mut claim: Claim, permit: impl Send + 'static) -> Result<()> {
         let bytes = match self.wire {
             Wire::Grpc => self.wire.encode(&response),
+            // As in etcd, each message of a JSON stream is wrapped in a "result" object, on its own line.
             Wire::Json => {
                 Encoded::Heap([&b"{\"result\":"[..], &self.wire.encode(&response), b"}\n"].concat())
             }
