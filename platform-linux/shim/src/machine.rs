@@ -66,6 +66,7 @@ pub fn host_id_from(path: &Path) -> HostId {
     let is_valid = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     // In an OS image that has never booted, the file is empty or contains "uninitialized".
     HostId(if is_valid {
+        // The suffix makes this hash differ from those that other programs derive from the same id.
         fnv1a(format!("{id}ostrakon host").as_bytes())
     } else {
         0

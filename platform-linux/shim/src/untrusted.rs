@@ -55,6 +55,7 @@ pub fn shorten(text: &str, chars_max: usize) -> String {
     }
 
     let kept = chars_max - OMISSION.len();
+    // The start gets two fifths of the remaining characters, and the end gets the rest.
     let head = text.chars().take(kept * 2 / 5);
     let tail = text.chars().skip(count - (kept - kept * 2 / 5));
     head.chain(OMISSION.chars()).chain(tail).collect()
@@ -101,6 +102,7 @@ pub fn printable_json(json: &str) -> String {
             text.push(letter);
             continue;
         }
+        // JSON escapes are UTF-16 units, so a character above U+FFFF takes two.
         for unit in letter.encode_utf16(&mut [0; 2]) {
             write!(text, "\\u{unit:04x}").expect("a String takes everything");
         }

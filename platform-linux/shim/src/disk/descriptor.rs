@@ -1,7 +1,8 @@
 //! The file descriptor of a `DeviceFile`, and its system calls, any of which can hang.
 //!
 //! On NFS and FUSE, `close` can block until the file server responds, so it may run in the background.
-//! A request to a block device keeps the process from exiting, unless it is *abandonable*.
+//! A request to a block device keeps the process from exiting, unless it is *abandonable*: issued through
+//! io_uring, so that the process can exit while the request still hangs.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -75,7 +76,7 @@ impl Descriptor {
         self.closes_in_background.store(true, Ordering::Relaxed);
     }
 
-    /// A file is left as it is, because a wait for NFS ends with the process.
+    /// This affects only block devices, because a process can exit while it waits for a file on NFS.
     pub(super) fn abandon_reads_at_exit(&self) {
         self.abandons_reads.store(self.is_block_device, Ordering::Relaxed);
     }
@@ -115,6 +116,7 @@ impl Descriptor {
         self.blocking(|| rustix::io::retry_on_intr(|| rustix::fs::fdatasync(self)))
     }
 
+    /// Runs an ordinary system call, and counts it for `devices_blocking_exit` while it lasts.
     fn blocking<T>(&self, call: impl FnOnce() -> T) -> T {
         self.blocking_calls.fetch_add(1, Ordering::Relaxed);
         let result = call();

@@ -250,6 +250,7 @@ impl DeviceFile {
         };
         let fd = rustix::fs::open(source, flags | cached, Mode::empty())?;
         let file = Descriptor::new(fd, (kind == DeviceKind::Block).then_some(path));
+        // A read changes nothing, so a read-only device need not delay the exit while one hangs.
         if !flags.contains(OFlags::RDWR) {
             file.abandon_reads_at_exit();
         }
@@ -428,7 +429,8 @@ impl DeviceFile {
     #[doc(hidden)]
     pub fn lock(&self, hold: Hold) -> Result<bool, IoError> {
         let operation = match hold {
-            // A voter has its replica locked exclusively, and a witness may be recreated at any time.
+            // A shared lock would conflict with the exclusive one that a voter holds on its replica.
+            // A witness needs none, because it may be recreated at any time.
             Hold::Shared if self.mirrored.is_some() => return Ok(true),
             Hold::Shared => FlockOperation::NonBlockingLockShared,
             Hold::Alone => FlockOperation::NonBlockingLockExclusive,
@@ -612,6 +614,7 @@ fn read_and_classify(
         return done;
     }
 
+    // Block 0 only tests whether the disk still responds at all.
     read(BlockNo(0), AlignedBuffer::blocks(1).bytes_mut()).map_err(|_| AMBIGUOUS)?;
     match read(first, bytes) {
         Err(AMBIGUOUS) => Err(IoError::Medium),

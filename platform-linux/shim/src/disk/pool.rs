@@ -322,6 +322,7 @@ impl Pool {
 
     /// Queues a store request for io_uring. Returns the job if a thread must execute it instead.
     fn offer_to_ring(&mut self, job: Job) -> Option<Job> {
+        // The backend is the store. Election I/O always goes to the threads.
         if !job.request.id().is_of_backend() {
             return Some(job);
         }
@@ -349,6 +350,7 @@ impl Pool {
         if self.wants_ring && !std::mem::replace(&mut self.has_tried_ring, true) {
             match Ring::new(Arc::clone(&self.device), registry, token) {
                 Ok(ring) => self.ring = Some(ring),
+                // Report the error only for a device that could have used io_uring at all.
                 Err(error) => self.ring_error = self.device.plain().map(|_| error),
             }
         }
@@ -432,6 +434,7 @@ impl Pool {
 
     /// Matches a result to its request. `None` if that was already reported as timed out.
     fn complete(&mut self, now: Instant, finished: Finished) -> Option<Completed> {
+        // A request that is no longer pending has timed out, so this is a stuck one that has returned.
         let Some(pending) = self.pending.remove(&finished.serial) else {
             self.stuck_returned();
             self.hung_writes.returned(now, &finished);
@@ -444,6 +447,7 @@ impl Pool {
         let outcome = match finished.result {
             Some(Ok(())) => Outcome::Done,
             Some(Err(error)) => Outcome::Failed(error),
+            // A thread took the job after its deadline, and did not issue it.
             None => Outcome::TimedOut { begun: false },
         };
         Some(Completed {

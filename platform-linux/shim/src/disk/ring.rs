@@ -32,7 +32,9 @@ use super::{BlockIo, IoError, Plain};
 /// Maximum number of requests in the ring, including hung ones.
 const REQUESTS_MAX: usize = 128;
 
-/// Best-effort class, highest level. Inheriting the event loop's real-time class would starve the
+/// The best-effort class (2, above the 13 bits of the level), at its highest level (0).
+///
+/// Inheriting the event loop's real-time class would starve the
 /// kernel's own requests that complete a durable write. Election I/O still has precedence.
 const IO_PRIORITY: u16 = 2 << 13;
 
@@ -126,6 +128,7 @@ impl Ring {
             self.refusal = Some(submitted.err().unwrap_or_else(|| Errno::AGAIN.into()));
         }
 
+        // The kernel consumes entries in order, so the refused ones are those that were pushed last.
         let refused = serials.iter().rev().take(refused);
         unsubmitted.extend(refused.filter_map(|serial| kernel.in_flight.remove(serial)));
         unsubmitted
@@ -149,6 +152,7 @@ impl KernelRing {
     fn reap(&mut self) -> Option<(Job, Result<(), IoError>)> {
         let completion = self.uring.completion().next()?;
         let job = self.in_flight.remove(&completion.user_data())?;
+        // A completion holds the number of bytes transferred, or a negated error number.
         let result = match usize::try_from(completion.result()) {
             Ok(found) => check_length(found, job.bytes()),
             Err(_) => Err(Errno::from_raw_os_error(-completion.result()).into()),

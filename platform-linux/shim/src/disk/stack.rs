@@ -167,6 +167,7 @@ impl Disk {
             return (Vec::new(), limit);
         }
 
+        // Each timeout setting gets one share of the limit, on each path that a write may try.
         let count = self
             .timeouts
             .iter()
@@ -174,6 +175,7 @@ impl Disk {
             .sum::<u64>()
             .max(1)
             * self.paths;
+        // Round the share down to whole seconds, which is the unit of most settings.
         let share = (limit.0 / count / SECOND.0).max(1) * SECOND.0;
 
         let fits = |wait: &&KernelTimeout| {
@@ -183,6 +185,7 @@ impl Disk {
         let long = self.timeouts.iter().filter(|wait| !fits(wait));
         let lines = long.flat_map(|wait| &wait.settings).map(|setting| match setting {
             Setting::Time(file, unit) => format!("echo {} >{}", share / unit.0, file.display()),
+            // Without retries, each timeout is spent only once, and so fits its share.
             Setting::Retries(file) => format!("echo 0 >{}", file.display()),
             Setting::Command(command) => format!("{command} {}", share / SECOND.0),
             Setting::Instructions(instructions) => instructions.clone(),

@@ -67,6 +67,7 @@ fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> 
 
 fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options
+        // Do not follow a symbolic link, and do not block if the path is a FIFO.
         .custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32)
         .open(path)
 }
@@ -80,6 +81,7 @@ fn exists(path: &Path) -> io::Result<bool> {
     };
     read_sparse(&file, UNDO_HEADER, &mut header)?;
 
+    // A crash between creating the file and writing its header leaves it empty, but it is still ours.
     let is_unwritten = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
     if is_unwritten || Codec::is_undo_header(&header) {
         Ok(true)
@@ -156,7 +158,8 @@ impl UndoFile {
         }
     }
 
-    /// A symbolic link to a file outside the default path, for a process that is given another directory or none.
+    /// The path of a symbolic link to an undo file outside the default path. It lets a process find
+    /// that file even if it is given another directory, or none.
     fn link_path(&self) -> PathBuf {
         self.path_in_state_dir().with_extension("undo-link")
     }
@@ -283,6 +286,7 @@ impl BlockIo for UndoFile {
 
     /// The deadline protects blocks that another host may write next. Only this host writes its undo file.
     fn write_before(&self, _: Instant, first: BlockNo, bytes: &[u8], _durable: bool) -> Result<(), IoError> {
+        // Writing the header starts a new file. Any other write saves old blocks in the current one.
         match first {
             UNDO_HEADER => self.replace(bytes).map_err(io_error),
             _ => self.save(first, bytes).map_err(io_error),

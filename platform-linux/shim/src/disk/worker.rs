@@ -37,6 +37,7 @@ impl Job {
         }
     }
 
+    /// Ends the job, and releases its write guard. `result` is `None` if the job was never issued.
     pub(super) fn finish(self, result: Option<Result<(), IoError>>) -> Finished {
         drop(self.writing);
         Finished {

@@ -15,6 +15,7 @@ type Source = u64;
 fn source(addr: IpAddr) -> Source {
     match addr.to_canonical() {
         IpAddr::V4(addr) => addr.to_bits().into(),
+        // Keep the top 48 of the 128 bits.
         IpAddr::V6(addr) => (addr.to_bits() >> 80) as u64,
     }
 }
@@ -69,6 +70,8 @@ impl<T> AcceptQueue<T> {
         let most = self.queues.values().map(VecDeque::len).max()?;
         let mut longest = self.queues.iter().filter(|(_, queue)| queue.len() == most);
         self.closed += 1;
+        // Pick one connection at random among all of the longest queues, which have `most` each. The
+        // quotient below selects the queue, and the remainder the position in it.
         let chosen = self.random.hash_one(self.closed) as usize % (longest.clone().count() * most);
         let (&source, _) = longest.nth(chosen / most)?;
         self.take(source, chosen % most)

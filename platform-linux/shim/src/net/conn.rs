@@ -173,6 +173,7 @@ impl Conn {
     ) -> Result<(), Closed> {
         let kept = self.input.len();
         let limit = self.input_bytes_max();
+        // Put the unconsumed input before the new bytes, so that core sees a split message in one piece.
         scratch[..kept].copy_from_slice(&self.input);
 
         match self.stream.read(&mut scratch[kept..limit]) {
@@ -234,6 +235,7 @@ impl Conn {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => self.write_failed = true,
             }
+            // Discard the output, but read once more: the peer may have responded before it closed.
             if self.write_failed {
                 sent = self.output.len();
                 self.readable = true;
@@ -257,6 +259,7 @@ impl Conn {
         }
 
         let _ = self.stream.shutdown(Shutdown::Write);
+        // Discard unread input, which would make the close reset the connection.
         for _ in 0..DISCARD_BYTES_MAX / INPUT_BYTES_MAX {
             match self.stream.read(&mut scratch[..INPUT_BYTES_MAX]) {
                 Ok(count) if count > 0 => {}

@@ -113,12 +113,14 @@ pub fn report() -> u8 {
     let mut held = VecDeque::new();
     let died = hidden.and_then(|()| {
         while let Some(conn) = receive_conn(rustix::stdio::stdin())? {
+            // Keep only the newest open connections, at most `PLACES_MAX` with this one.
             held.retain(|(conn, _)| is_open(conn));
             held.truncate(PLACES_MAX - 1);
             held.push_front(conn);
         }
         Ok(())
     });
+    // An error does not show that the parent has died, so no proof may be sent.
     if died.is_err() {
         return 1;
     }

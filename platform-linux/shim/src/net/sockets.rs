@@ -81,7 +81,7 @@ pub struct Net {
     /// Set while core has no slot for the queued connections: the latest time to offer them again.
     retry_admit_at: Option<Instant>,
     conns: BTreeMap<ConnId, Conn>,
-    /// With `connected`: the events to deliver to core in the next turn.
+    /// This and `connected` hold the events to deliver to core in the next turn.
     closed: Vec<ConnId>,
     connected: Vec<ConnId>,
     /// Connections to read from in the next turn.
@@ -187,6 +187,7 @@ impl Net {
     }
 
     fn connect(&mut self, id: ConnId, addr: SocketAddr) -> io::Result<()> {
+        // A server on this host is reached through its Unix socket, which connects at once.
         let Some(stream) = local::connect(addr) else {
             return self.add(id, TcpStream::connect(addr)?, true);
         };
@@ -360,6 +361,7 @@ impl Net {
     fn read_connections(&mut self, now: Instant, sink: &mut impl NetSink) {
         let mut ids = std::mem::take(&mut self.stalled);
         ids.extend(std::mem::take(&mut self.to_read));
+        // Start at the cursor, and wrap around, so that the budget does not always favor low ids.
         let from_cursor = ids.split_off(&self.read_cursor);
         let mut ids = from_cursor.into_iter().chain(ids);
 
@@ -406,7 +408,8 @@ impl Net {
 
             self.local_first ^= true;
             match accept(listener, self.local.as_ref(), self.local_first) {
-                // Drop it, so that `RESERVED_FILES` stay available.
+                // The kernel assigns the lowest free descriptor, so a high number means that few are left.
+                // Drop the connection, so that `RESERVED_FILES` stay available.
                 Ok((stream, _)) if stream.as_raw_fd() as usize >= self.files_max => {
                     self.accept_after = Some(now + ACCEPT_PAUSE);
                     return true;

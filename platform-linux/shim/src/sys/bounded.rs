@@ -79,10 +79,12 @@ impl Caller {
         let is_waiting = |slot: &mut Slot<T>| matches!(slot, Slot::Waiting);
         let waited = shared.1.wait_timeout_while(lock(&shared.0), limit, is_waiting);
         let (mut slot, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        // Leaving `Abandoned` in the slot tells a late thread that nobody will take its result.
         let Slot::Ready(result) = std::mem::replace(&mut *slot, Slot::Abandoned) else {
             return Err(timed_out(limit));
         };
 
+        // Only a thread that has finished in time is kept for the next call.
         *lock(&self.0) = Some(thread);
         Ok(result)
     }

@@ -49,6 +49,7 @@ impl Output {
     /// The lines of stderr that are complete and not blank, escaped, the last one first.
     pub fn last_lines(&self) -> impl Iterator<Item = String> {
         let lines = self.stderr.split(|&byte| byte == b'\n').rev();
+        // If the output was cut off at the limit, its last line may be incomplete.
         let whole = lines.skip(usize::from(self.stderr.len() == OUTPUT_BYTES_MAX));
         whole.filter(|line| !line.trim_ascii().is_empty()).map(printable)
     }
@@ -113,6 +114,7 @@ pub fn run_cancellable(
     }
 
     let group = Pid::from_child(&running.child);
+    // The waiting is over, so this only takes the status, or kills a child that is still running.
     let status = running.finish(Duration::ZERO, || false)?;
     Ok(Output {
         status,
@@ -243,6 +245,7 @@ impl Pipe {
             .read_to_end(&mut kept);
         kept.truncate(OUTPUT_BYTES_MAX);
         match read {
+            // A successful read ends either at EOF, or at the limit of `take`, after which more may follow.
             Ok(bytes) => bytes < OUTPUT_BYTES_MAX,
             Err(error) => error.kind() != io::ErrorKind::WouldBlock,
         }

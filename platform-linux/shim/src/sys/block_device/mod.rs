@@ -184,6 +184,7 @@ impl BlockDevice {
 
     /// Whether this device is `lower`, or is above it.
     pub fn is_stacked_on(&self, lower: &Self) -> bool {
+        // sysfs lists the lower devices only for a whole disk, so a partition continues from its disk.
         let whole = self.whole_disk();
         [self, &whole].contains(&lower) || whole.below().iter().any(|next| next.is_stacked_on(lower))
     }
@@ -208,6 +209,7 @@ impl BlockDevice {
 
         let start = format!("nvme{subsystem}c");
         let end = format!("n{number}");
+        // `device` is the NVMe subsystem. It links to its controllers, whose directories hold the paths.
         entries(&self.0.join("device"))
             .flat_map(|controller| entries(&controller))
             .filter(|path| inspect::name(path).starts_with(&start) && inspect::name(path).ends_with(&end))
