@@ -127,7 +127,8 @@ impl Connection {
         let volume = open_owned(device, spec)?;
         let disks = DataDisks::open(disks, volume.device())?;
 
-        // The report precedes the registration, which may need the entries of those clients.
+        // Report this host's ended clients to the leader before registering, because the registration
+        // may need the entries that they still occupy.
         let ended = ended_clients(&volume);
         let runtime = RuntimeDir::default_dir();
         for &client in &ended {
@@ -151,7 +152,8 @@ impl Connection {
                 return Err(io::Error::other(error));
             }
             Err(error) => {
-                // It may be registered, and must not cost its host a fence. It has written nothing.
+                // The leader may have registered this client, and would fence its host if it vanished.
+                // It has written nothing, so close it cleanly.
                 lock.close_client();
                 let _ = connection.shared.run(Operation::Release(None), UNMOUNT_TIMEOUT);
                 return Err(io::Error::other(error));
@@ -342,7 +344,7 @@ impl Connection {
         }
 
         match self.shared.run(Operation::Release(None), timeout) {
-            // A node ID can join only once.
+            // An ended connection cannot rejoin with its node ID, so a new one releases it instead.
             Err(CallError::Ended | CallError::Evicted) => {
                 let volume = Volume::open(&self.shared.device, Access::Read).map_err(|_| CallError::Ended)?;
                 let second = Self::start(volume, self.spec, timeout).map_err(|_| CallError::Ended)?;

@@ -46,6 +46,7 @@ impl DataDisk {
         })?;
 
         let device = block_device(&file)?;
+        // A write to a whole disk would also destroy a volume in one of its partitions.
         let surrounds_volume =
             device.is_some() && block_device(volume)?.map(|own| own.whole_disk()) == device;
         let is_volume = identity(&rustix::fs::fstat(&file)?) == identity(&rustix::fs::fstat(volume)?);
@@ -201,6 +202,7 @@ impl DataDisks {
         let idle = self.idle_buffers().pop();
         let mut buffer = idle
             .filter(|buffer| buffer.bytes().len() >= length)
+            // Round the size up, so that slightly longer transfers can reuse the buffer.
             .unwrap_or_else(|| AlignedBuffer::blocks(length.next_power_of_two() / BLOCK_BYTES));
 
         let result = transfer(&mut buffer.bytes_mut()[..length]);

@@ -97,6 +97,7 @@ impl Shared {
 pub(super) enum Operation {
     Request(Vec<u8>),
     Register(IpAddr),
+    /// Releases the client with this node ID, or this connection's own client for `None`.
     Release(Option<Rid>),
     ConfirmFence(Rid),
 }
@@ -137,13 +138,15 @@ impl Dispatcher {
     /// Returns when the next turn is due.
     fn poll(&mut self, now: Instant, client: &mut Client) -> Option<Instant> {
         let refusal = self.is_refused.then_some(Problem::ClientTableFull);
+        // The arms are in order of precedence: a response, a refusal, waiting, and then the timeout.
+        // The last arm starts the next call, if none is in progress.
         let result = match (&self.current, client.take_response(), refusal) {
             (Some(_), Some(Err(Error::Evicted)), _) if self.shared.is_fenced => {
                 self.shared.is_evicted.store(true, Ordering::SeqCst);
                 Err(CallError::Evicted)
             }
             (Some(_), Some(response), _) => response.map(<[u8]>::to_vec).map_err(CallError::Request),
-            // Other clients wait, because a slot may become free.
+            // A fenced client fails at once if the table is full. Others wait for a free slot.
             (Some(_), None, Some(problem)) if self.shared.is_fenced => {
                 Err(CallError::Request(Error::Unavailable(problem)))
             }
@@ -192,6 +195,7 @@ fn has_lost_record(device: &Path, id: VolumeId, rid: Rid) -> bool {
     Volume::open(device, Access::Read).is_ok_and(|volume| {
         let table = Table::read(&volume);
         let mut records = table.records(volume.state().unmount_barrier);
+        // A missing record proves an eviction only in the same volume, and in an undamaged table.
         volume.state().volume == id
             && table.damaged().next().is_none()
             && records.all(|record| record.rid != rid)

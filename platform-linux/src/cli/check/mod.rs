@@ -110,6 +110,7 @@ fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Op
 /// Reports any command's unusable arguments, and returns the exit code. `check --json` also prints a JSON
 /// report.
 pub(super) fn refuse(Failure { cause, why }: &Failure) -> Exit {
+    // The arguments could not be parsed, so look for `--json` in the raw command line.
     let mut words = std::env::args_os().skip(1).take_while(|word| word != "--");
     if words.next().is_some_and(|word| word == "check") && words.any(|word| word == "--json") {
         let finding = json!({
@@ -149,6 +150,7 @@ impl Report<'_> {
             return Some((refusal.cause.into(), self.file.locate(refusal.why).to_string()));
         }
 
+        // Startup would succeed, but `check` still fails if a finding prevents a failover.
         let first = self
             .findings
             .iter()
@@ -191,6 +193,7 @@ impl Report<'_> {
     }
 
     fn text(&self) -> String {
+        // The indentation matches the nine columns that the level takes below.
         const NEXT_LINE: &str = "\n         ";
 
         let mut text = self.plan().map(|plan| plan + "\n\n").unwrap_or_default();
