@@ -42,6 +42,7 @@ pub(super) fn subject_index(words: &[OsString]) -> Option<usize> {
         match etcd::option_name(word) {
             None => return Some(index),
             Some(name) if word.as_encoded_bytes().contains(&b'=') || is_switch(name) => {}
+            // Any other option takes the next word as its value, which therefore is not the subject.
             Some(_) => drop(words.next_if(|(_, value)| !value.as_encoded_bytes().starts_with(b"--"))),
         }
     }
@@ -90,6 +91,7 @@ impl Daemon {
         if options.clone().any(|option| SERVICE_PARTS.contains(&option)) {
             return Some(Self::Run);
         }
+        // If the options belong to both `run` and `etcd`, choose `etcd`.
         options
             .filter_map(Self::owning)
             .max_by_key(|&owner| owner == Self::Etcd)
@@ -125,6 +127,8 @@ impl Daemon {
                 .map_err(|why| Cause::Options.because(why));
         }
 
+        // The argument names no configuration file. If the other arguments cannot describe a node by
+        // themselves, it was probably meant as a NAME, so report the missing file.
         let mut options = given.iter().filter_map(|word| etcd::option_name(word));
         let (needs_file, cause) = match daemon {
             Self::Run => (

@@ -61,6 +61,7 @@ pub(super) fn run(args: &Args) -> Exit {
         Ok(device) => device,
         Err(error) => return Exit::Failed.because(error),
     };
+    // A replica or witness keeps its superblocks after the mirror's labels, so reads must be remapped.
     device.set_mirrored(crate::offline::mirror::identify(&device).map(|(identity, _)| identity.volume));
 
     let wanted = |part| args.part.is_none_or(|only| only == part);
@@ -89,6 +90,7 @@ pub(super) fn run(args: &Args) -> Exit {
             {
                 parts.insert("seats".to_owned(), seats);
             }
+            // Only upgraded volumes have fence records, so the text output omits them unless asked.
             if args.part == Some(Part::Fences) || (args.part.is_none() && args.json) {
                 parts.insert("fences".to_owned(), fences(&FenceRing::read(&volume)));
             }
@@ -232,6 +234,7 @@ fn block_lines(block: &Value) -> Vec<String> {
         return vec![format!("  block {at}: empty")];
     }
 
+    // These lists are left out of the block's line, and get one line per item below it.
     let nested = ["log", "records"];
     let mut lines = vec![format!(
         "  block {at}: {}",

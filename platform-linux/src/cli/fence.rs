@@ -80,6 +80,7 @@ pub(super) fn run(args: &Args) -> Exit {
     };
 
     let (term, rid) = args.victim;
+    // Only a former leader has a term, so without one the ID may also be that of a fenced client.
     let Some(victim) = find_leader(&volume, rid) else {
         if let (None, Some((label, client))) = (term, find_client(&volume, rid)) {
             return fence_client(args, volume, label, &client);
@@ -231,6 +232,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
 
     loop {
         if let Some(report) = fencer.next_report() {
+            // After an agent's success, wait for its thread, which may still be powering the victim on.
             if matches!(report.how, Some(How::Agent(_))) {
                 fencer.finish();
             }

@@ -85,6 +85,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
         }
     }
 
+    // The other three are the standard names under which a fence agent gets its target.
     let victim = ["ostrakon_rid", "plug", "port", "nodename"]
         .into_iter()
         .find_map(parameter);

@@ -102,6 +102,7 @@ impl Args {
 
 /// Each voter needs a record in the client table. Electors have no such table.
 pub(super) fn check_quorum_fits(quorum_count: u16, clients_max: u32) -> Result<(), Exit> {
+    // The range starts at 1, because a volume for electors has `clients_max` 0, and is exempt.
     if (1..quorum_count.into()).contains(&clients_max) {
         return Err(Exit::Usage.because(format_args!(
             "a quorum of {quorum_count} voters does not fit into --clients-max {clients_max}, which counts voters \
@@ -152,6 +153,7 @@ impl StoreArgs {
     /// Rejects `--store-for-linux` together with a request limit so low that it marks a new fenced store
     /// as a firmware store.
     pub(super) fn check_fenced(&self) -> Result<(), &'static str> {
+        // Plan a store of ample size, so that only the request limit decides the result.
         let is_for_firmware = |bytes: usize| {
             Layout::plan_large(u64::from(u32::MAX), Some(bytes)).is_ok_and(|layout| layout.is_for_firmware())
         };
@@ -214,6 +216,7 @@ pub(super) fn run(args: &Args) -> Exit {
         return Exit::Usage
             .because("--store needs networked nodes, which a volume with --clients-max 0 does not allow");
     }
+    // `None` is below every `Some`, so an unset limit passes.
     if args.limits.store_for_firmware && args.limits.store_request_max > Some(REQUEST_BYTES_LIMIT) {
         return Exit::Usage.because(format_args!(
             "--store-request-max: expected at most {}K with --store-for-firmware",

@@ -114,6 +114,7 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
     }
 
     let is_running = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;
+    // A replicated volume grows only online, so it goes on to the checks below even when stopped.
     if (volume.mirror().is_none() || volume.replaces_witness()) && !is_running {
         return Ok(false);
     }
@@ -161,6 +162,7 @@ fn grow_online(device: &Path, growth: &GrowOptions, step_timeout: Duration) -> R
 }
 
 fn grow_offline(device: &Path, growth: GrowOptions) -> Result<String, Exit> {
+    // The result holds the store's layout before and after. `None` means that there is no store.
     match grow(device, growth, &mut write_durably) {
         Ok([_, None]) => Ok(describe_without_store(device)),
         Ok([old, Some(new)]) if old == Some(new) => Ok(format!("{UNCHANGED}: {}", describe(&new))),

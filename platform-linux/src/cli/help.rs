@@ -134,6 +134,7 @@ fn shorten(command: Command) -> Command {
 
 /// The part of the top-level help template that replaces `{all-args}`.
 fn grouped_commands(root: &Command) -> String {
+    // A style prints its escape sequence as `{header}`, and its reset as `{header:#}`.
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
     let name_lengths = root.get_subcommands().map(|command| command.get_name().len());
@@ -169,6 +170,7 @@ fn shorten_option(option: Arg) -> Arg {
         return option.long_help(None);
     }
 
+    // Values with their own help text would also cause the long layout, so list only their names.
     let names = values
         .iter()
         .map(|value| value.get_name())

@@ -42,6 +42,7 @@ fn resolve_with(
 
     for word in words.iter_mut().take_while(|word| *word != "--") {
         let text = word.to_string_lossy().into_owned();
+        // The value is either in `--option=value`, or a word of its own after the option.
         let (option, value) = text.split_once('=').unwrap_or((&previous, &text));
         if let Some((name, port)) = name_and_port(value)
             && OPTIONS.contains(&option)
@@ -63,6 +64,7 @@ fn resolve_with(
             *word = text.replace(value, &SocketAddr::new(ip, port).to_string()).into();
             resolved.push(SocketAddr::new(ip, port));
         } else if OPTIONS.contains(&option) || option == "--must-reach" {
+            // Collect the literal addresses, for the duplicate check below.
             given.extend(value.split(',').map(|address| address.trim().to_owned()));
         }
         previous = text;
@@ -90,6 +92,7 @@ fn name_and_port(value: &str) -> Option<(&str, u16)> {
     let (name, port) = value.split_once(':')?;
     let mut labels = name.trim_end_matches('.').rsplit('.');
     let is_number = |label: &str| label.starts_with("0x") || label.bytes().all(|byte| byte.is_ascii_digit());
+    // A name whose last label is a number is taken for a mistyped IP address.
     let is_name = labels.clone().all(machine::is_valid_name) && !labels.next().is_some_and(is_number);
     is_name.then_some((name, port.parse().ok()?))
 }

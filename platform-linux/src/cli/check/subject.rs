@@ -197,6 +197,7 @@ fn examine_environment(
 ) -> Result<EnvironmentFile, String> {
     unit.problems.extend(conf.as_ref().and_then(overridden_toml));
 
+    // Keep the arguments that this command checks, to notice below if a drop-in replaces them.
     let checked = conf
         .as_ref()
         .and_then(|conf| conf.environment.variables.get(ARGUMENTS).cloned());
@@ -254,6 +255,7 @@ fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
             ),
             "Remove one of the two",
         ),
+        // An invalid file could hold a restriction too, so `None` counts as fatal.
         is_fatal: ServiceFile::find(conf.path.with_extension("toml").as_os_str())
             .ok()
             .flatten()
@@ -266,6 +268,7 @@ fn environment_of(unit: &OwnUnit, conf: Option<UnitFile>) -> Result<EnvironmentF
     let mut files: Vec<EnvironmentFile> = conf.map(|conf| conf.environment).into_iter().collect();
     for (path, is_optional) in unit
         .environment_files()
+        // The unit's own `NAME.conf` is already in the list.
         .filter(|(path, _)| *path != unit.configuration.with_extension("conf"))
     {
         match etcd::gateway::read_bytes(path) {

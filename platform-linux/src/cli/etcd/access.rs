@@ -93,17 +93,18 @@ pub(super) fn report(
     let found = match found {
         Some(found) if settings.client_urls().any(|url| url.scheme.has_tls()) => found,
         _ => {
-            // At most the metrics are affected.
+            // No client URL uses TLS, so a fault affects at most the metrics, and is only a risk.
             report.risk = report.fault.take().or(report.risk);
             return report;
         }
     };
 
     let tls = tls_access(settings, &own_names(settings, voter, &found.names), found);
+    // `uncovered` maps each kind of name to one that the certificate lacks, or to `None`.
     if let Some(Some(name)) = tls.uncovered.get(&NameKind::Advertised) {
         report.risk.get_or_insert(uncovered_name(name));
     } else if tls.uncovered.values().all(Option::is_some) {
-        // Clients may use a DNS alias or a floating IP.
+        // The certificate fits no kind of name. Only warn: clients may use a DNS alias or floating IP.
         report.warnings.extend(
             tls.uncovered
                 .values()
@@ -157,7 +158,7 @@ fn own_names(
         }
     }
 
-    // The host may not know its domain, so any counts.
+    // The host may not know its domain, so accept a certified name for its short name in any domain.
     let host = machine::name().to_lowercase();
     let short = host.split('.').next().unwrap_or_default();
     let mut qualified: Vec<String> = (certified.iter().map(|name| name.replacen('*', short, 1)))
@@ -183,6 +184,7 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
         ["localhost", "127.0.0.1", "::1"].contains(&name)
             || own.iter().any(|(_, host)| name_covers(name, host))
     };
+    // Estimate the size of the names in the JSON report, and omit them all if it is too large.
     let name_bytes: usize = found
         .names
         .iter()
@@ -212,6 +214,7 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
     }
 }
 
+/// A fingerprint of each access restriction in effect, by option. One without a list of values gets 0.
 fn restrictions(settings: &Settings, found: &Certificates) -> BTreeMap<String, Fingerprint> {
     let list = |items: &[String]| -> Option<Fingerprint> {
         (!items.is_empty()).then(|| fingerprint(items.iter().map(|item| item.trim())))

@@ -323,6 +323,7 @@ impl Settings {
     fn check_urls(&self) -> Result<(), Problem> {
         let is_dual_stack = is_dual_stack();
         for (index, (option, url)) in self.listeners().enumerate() {
+            // A metrics URL serves no keys, so it may use plain HTTP on any address.
             let is_open = !url.is_local() && !url.scheme.has_tls() && option != METRICS_OPTION;
             let is_same =
                 |(_, other): (_, &Url)| url.covers(other, is_dual_stack) || other.covers(url, is_dual_stack);
@@ -422,6 +423,7 @@ impl Settings {
             notes.push("--cipher-suites and --tls-min-version have no effect without an https URL".into());
         }
 
+        // In etcd, 0.0.0.0 also accepts IPv6, so warn unless the port has an IPv6 listener too.
         for (option, url) in self.listeners() {
             let for_ipv6 = Url {
                 host: "::".to_owned(),

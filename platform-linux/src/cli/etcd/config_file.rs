@@ -217,7 +217,8 @@ impl Reader {
                     merged.extend(self.keys.drain(merged_at..));
                     continue;
                 }
-                // An unknown key is only reported, and this one may look like `client-transport-security`.
+                // Refuse lookalike characters: an unknown key gets only a warning, so a lookalike of
+                // `client-transport-security` would drop the TLS settings.
                 Event::Scalar(key, ..) if !key.is_ascii() => {
                     let found = key.escape_default();
                     return Err(self.expected(&format!("only ASCII characters in a key, found \"{found}\"")));
@@ -237,6 +238,7 @@ impl Reader {
                     }
                     continue;
                 }
+                // YAML's null leaves the option unset. Only the unquoted forms count.
                 (Event::Scalar(text, TScalarStyle::Plain, ..), _)
                     if ["~", "null", "Null", "NULL"].contains(&&*text) =>
                 {
@@ -247,7 +249,8 @@ impl Reader {
                 }
                 (Event::Scalar(text, ..), _) => text,
                 (Event::SequenceStart(..), None) => self.list()?,
-                // A template for aliases. Its key is reported as unknown.
+                // A mapping with an anchor (an id above 0) is a template for aliases. Its content is
+                // skipped, and its key is reported as unknown.
                 (Event::MappingStart(1.., _), None) if !super::is_gateway_option(&key) => {
                     self.skip_collection().map(|()| "{...}".to_owned())?
                 }

@@ -67,6 +67,7 @@ pub fn begin() -> Result<Job, Exit> {
     cli::prepare_process();
     cli::forbid_core_dumps()?;
 
+    // `ostrakon` always sets this variable, so without it the program was started by hand.
     let pause_ms = std::env::var(node::PAUSE_VARIABLE)
         .ok()
         .and_then(|text| text.parse().ok());
@@ -170,6 +171,7 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
 /// If the file cannot be read, or is too long.
 pub fn read_bytes(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
+    // Reaching the limit means that the file may be longer, and was not read completely.
     if std::fs::File::open(path)?
         .take(TEXT_BYTES_MAX)
         .read_to_end(&mut bytes)? as u64

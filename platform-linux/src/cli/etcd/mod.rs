@@ -134,6 +134,7 @@ pub(super) fn check_gateway_files(
 
     let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
+        // The gateway prints its result as JSON. `None` means that it has no server certificate.
         let examined: Result<Option<access::Certificates>, Problem> = serde_json::from_slice(&output.stdout)
             .map_err(|_| {
                 format!("{GATEWAY_PROGRAM} is from another release. Install both programs together")
@@ -172,6 +173,7 @@ pub(super) fn gateway_program() -> Result<Command, String> {
 
 fn gateway_with(arguments: impl Iterator<Item = OsString>) -> Result<Command, String> {
     let mut command = installed_gateway()?;
+    // The gateway sleeps this many milliseconds at startup, and refuses to run without the variable.
     command.args(arguments).env(node::PAUSE_VARIABLE, "0");
     Ok(command)
 }
@@ -229,6 +231,7 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     let gateway = GatewayProcess::start(program).map_err(|failure| match failure {
         GatewayStartError::CannotStart(error) => Exit::Failed.because(cannot_start(&error)).into(),
         GatewayStartError::Ended(status) => match status.code() {
+            // The gateway has printed its own error, so only pass on its exit code.
             Some(code) => ExitCode::from(code as u8),
             None => Exit::Failed
                 .because(format_args!("{GATEWAY_PROGRAM}: {}", describe(status)))

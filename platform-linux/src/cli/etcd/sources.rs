@@ -160,6 +160,8 @@ pub(in crate::cli) fn join(
     };
     let rest = joiner.take_arguments(words)?;
 
+    // The first source of an option wins, so the file precedes the variables. But the variable that
+    // names the file must be taken before both.
     let (file, variables): (Vec<_>, Vec<_>) = variables
         .iter()
         .filter_map(of_variable)
@@ -199,6 +201,8 @@ impl Joiner {
         {
             words = rest;
             let (name, attached) = split(word).unwrap_or_default();
+            // The arms depend on their order. A word that is no etcd option passes through to clap. Otherwise
+            // the value follows `=`, is implied by a switch, or is the next word.
             let value = match (form(name), attached, words) {
                 (None, ..) => {
                     self.joined.words.push(word.clone());
@@ -258,6 +262,7 @@ impl Joiner {
             });
         }
 
+        // Remove an earlier occurrence, unless the option is a list.
         self.joined
             .words
             .retain(|word| is_list || option_name(word) != Some(name));

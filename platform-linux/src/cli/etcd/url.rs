@@ -63,7 +63,9 @@ impl Url {
         let (Some(own), Some(theirs)) = (self.addr(), other.addr()) else {
             return self.path().is_some() && self.path() == other.path();
         };
+        // A wildcard address covers its own family. On a dual-stack host, the IPv6 one covers IPv4 too.
         let has_family = own.is_ipv4() == theirs.is_ipv4() || (own.is_ipv6() && is_dual_stack);
+        // Port 0 lets the kernel choose, so two such listeners never overlap.
         own.port() != 0
             && own.port() == theirs.port()
             && (own == theirs || (own.ip().is_unspecified() && has_family))

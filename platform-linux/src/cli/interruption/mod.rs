@@ -84,6 +84,7 @@ fn help_says_how_to_repeat_an_interrupted_command() {
 fn run_in_child(test: &str, index: usize) -> Option<String> {
     // In memory, because the commands make thousands of durable writes.
     let directory = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
+    // The test harness names a test without its crate, which `module_path!` includes.
     let (_, test) = test.split_once("::").unwrap();
     let output = Command::new(std::env::current_exe().unwrap())
         .args([test, "--exact", "--include-ignored", "--nocapture"])
@@ -110,6 +111,7 @@ fn run_in_child(test: &str, index: usize) -> Option<String> {
 
 /// `test` is the caller's path, and `samples` the number of steps that are drawn from a long command.
 fn run_table(test: &str, samples: u64, is_selected: fn(&Row) -> bool) {
+    // The child process runs this same test, and the variable makes it execute only one row.
     if let Ok(index) = std::env::var(ROW_VARIABLE) {
         return trial::run(&ROWS[index.parse::<usize>().unwrap()], samples);
     }

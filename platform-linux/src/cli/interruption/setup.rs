@@ -1,4 +1,4 @@
-//! Prepares the devices of a row in the working directory.
+//! Prepares, in the working directory, the devices for one *row*: a command line in the test's `table`.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -86,7 +86,9 @@ fn write(path: &str, at: BlockNo, block: &Block) {
         .unwrap();
 }
 
-/// Keeps the leader that has stopped cleanly in the other blocks. It has no lease, so it must not come back.
+/// Writes three dead leaders into the election log of the first block.
+///
+/// The other blocks keep the leader that has stopped cleanly. It has no lease, so it must not come back.
 fn fill_log() {
     let volume = open(VOLUME);
     let region = Region::read(&volume);

@@ -5,6 +5,7 @@ use super::setup::Setup::{
 };
 use super::setup::{REPLICA, VOLUME};
 
+/// One command line that the test interrupts and repeats, with the setup of its devices.
 pub(super) struct Row {
     /// The arguments of `ostrakon`. The first path ends the command's name.
     pub(super) line: &'static str,
@@ -15,6 +16,7 @@ pub(super) struct Row {
     pub(super) varying: &'static [&'static str],
     /// Files that the command must leave zeroed or deleted.
     pub(super) erases: &'static [&'static str],
+    /// Whether the store must have the same keys after the command as before.
     pub(super) keeps_keys: bool,
     pub(super) is_slow: bool,
 }

@@ -78,7 +78,8 @@ pub(super) fn run(row: &Row, samples: u64) {
     for seed in seeds(0..1) {
         let rng = &mut Rng::with_seed(seed);
         for first in interruptions(rng, &steps, samples) {
-            // The repetition's first writes must spare each block that is the last valid copy.
+            // After a power cut, cut the repetition too, within its first steps. Those must not
+            // overwrite a block that is the last valid copy.
             let second = Interruption {
                 step: rng.usize(..4),
                 ..first
@@ -230,6 +231,7 @@ impl<'a> Trials<'a> {
 
         let mut line = self.line.clone();
         for &cut in cuts {
+            // A command that succeeds despite the fault needs no repetition.
             if interrupt(cut, || self.shell.succeeds(&line)) == Some(true) {
                 return self.compare();
             }
@@ -254,6 +256,7 @@ impl<'a> Trials<'a> {
     fn compare(&self) {
         for (index, mut found) in observe().into_iter().enumerate() {
             let (before, expected) = (&self.before[index], &self.expected[index]);
+            // A varying fact, such as a new key, differs in each run. It only has to have changed.
             for &name in self.row.varying {
                 if let Some(value) = expected.get(name)
                     && found.get(name) != before.get(name)

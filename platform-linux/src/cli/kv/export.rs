@@ -57,7 +57,8 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
 
     let salvaged = if args.salvage && args.revision.is_none() {
         let volume = args.volume.open()?;
-        // Before the scan, because a resync may end meanwhile.
+        // Check before the scan, because a resync may end meanwhile.
+        // `doubt` is a reason why this replica may lack recent changes.
         let doubt = volume.currency(advice::witness().as_deref()).doubt();
         salvage(&volume, &mut writer)?.map(|gaps| (gaps, doubt))
     } else {
