@@ -124,6 +124,7 @@ pub(super) struct Stopped {
 /// The address of the leader that this device names, if it still responds.
 fn responding_leader(path: &Path) -> Option<SocketAddr> {
     let volume = witness::open(path, witness::TIMEOUT).ok()?;
+    // Only a running leader sends the handshake's challenge. A standby or a frozen leader sends none.
     volume
         .view()
         .live_server()

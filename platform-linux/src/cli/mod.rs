@@ -161,6 +161,7 @@ fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
         .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
     parsed.map_err(usage_error::sanitize).map_err(|error| {
+        // clap uses stderr for real errors, and stdout for help and version.
         if error.use_stderr() && file.name().is_some() {
             return check::refuse(&Cause::Options.because(file.locate(usage_error::problem(&error))));
         }
@@ -197,6 +198,7 @@ fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
 
 fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
     let arguments = resolve_volume(arguments)?;
+    // `check` parses its own arguments, because it also accepts those of `mount` and `etcd`.
     if let [_, command, words @ ..] = &arguments[..]
         && command == "check"
         && !asks_for_help(words)
@@ -358,7 +360,7 @@ pub fn command() -> clap::Command {
         .mut_subcommand("kv", explain_kv_exits);
 
     cli.mut_subcommands(|subcommand| match subcommand.get_after_help() {
-        // An agent's exit codes are defined by its protocol.
+        // Keep a command's own list. For example, a fence agent's exit codes are defined by its protocol.
         Some(_) => subcommand,
         None if ["mount", "run"].contains(&subcommand.get_name()) => subcommand
             .after_help(EXIT_CODES)

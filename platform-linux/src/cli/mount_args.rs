@@ -333,6 +333,7 @@ impl Args {
             on_elected: self.on_elected.clone(),
             on_deposed: self.on_deposed.clone(),
             on_connected: self.on_connected.clone(),
+            // `--disk none` gives an empty list, which declares that there are no disks.
             named_disks: (!self.disk.is_empty()).then(|| disks.cloned().collect()),
             store_cache_bytes: self.store_cache,
             metrics_file: self.metrics_file.clone(),

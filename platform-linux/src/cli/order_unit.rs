@@ -60,7 +60,8 @@ fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
         mounts.into_iter().collect::<Vec<_>>().join(" ")
     );
 
-    // systemd loads a new unit on demand, but a changed one only after a reload.
+    // systemd loads a new unit on demand, but a changed one only after a reload. With the hash in the name,
+    // each change makes a new unit.
     let target = format!("ostrakon-storage-{:016x}.target", fnv1a(text.as_bytes()));
     let file = root.path(RUNTIME_UNITS).join(&target);
     if root.text(&file) != text.trim_end() {
@@ -80,6 +81,7 @@ fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
 
 /// The units of the filesystems above a path, including those that are not mounted yet.
 fn mount_units(root: &Root, path: &Path) -> Vec<String> {
+    // Resolving a path can hang on a dead network filesystem, so it gets a timeout.
     let resolved = witness::call(path, RESOLVE_TIME, |path| Location::of(path).path().to_owned())
         .unwrap_or_else(|_| path.to_owned());
     let configured = boot_mounts::all(root).into_iter().map(|mount| mount.directory);

@@ -74,7 +74,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let holder = SeatHolder::new(machine::host_id(), args.server_addr);
     let old = owners[seat.index() as usize];
     let new = SeatOwner::Host(holder);
-    // An interrupted run may have torn one of its last blocks.
+    // An interrupted run may have torn one of its last blocks. The assignment must then be repeated, even if
+    // the seat already names this host.
     let is_unfinished = args.old_host_is_off && has_invalid_block(&volume, seat).map_err(failed)?;
     if old == new && !is_unfinished {
         return Ok(print_line(&format!(

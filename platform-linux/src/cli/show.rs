@@ -153,6 +153,7 @@ pub(super) fn print_text(text: &str) -> super::Exit {
 
 /// Like [`print_text`], but redraws the terminal. Clearing only what follows the text avoids flicker.
 pub(super) fn redraw_screen(text: &str) -> super::Exit {
+    // `ESC [H` moves the cursor home, `ESC [K` erases the rest of a line, and `ESC [J` all below it.
     let lines = printable_lines(text.split('\n')).replace('\n', "\x1b[K\n");
     print_raw(&format!("\x1b[H{lines}\x1b[K\x1b[J"))
 }
@@ -205,6 +206,7 @@ pub(super) fn reader_is_gone() -> bool {
     use rustix::event::{PollFd, PollFlags, Timespec};
     let stdout = std::io::stdout();
     let mut fds = [PollFd::new(&stdout, PollFlags::OUT)];
+    // With a zero timeout this does not block. A pipe without a reader reports `ERR`.
     let polled = rustix::event::poll(&mut fds, Some(&Timespec::default()));
     polled.is_ok() && fds[0].revents().contains(PollFlags::ERR)
 }

@@ -69,9 +69,11 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     let leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
     let store: &Path = replica.as_ref().unwrap_or(&device);
 
+    // This is the store before the conversion. It is `None` if its label cannot be read yet.
     let present = layout_of(store);
     if let Some((layout, _)) = present
         && leaders == Leaders::Linux
+        // `is_large` means format 4.
         && layout.is_for_firmware()
         && !layout.is_large()
     {

@@ -75,6 +75,7 @@ pub(super) fn problem(error: &clap::Error) -> Problem {
             format!("the following required arguments were not provided: {argument}")
         }
         ErrorKind::UnknownArgument => format!("unexpected argument '{argument}' found"),
+        // clap reports a repeated option as a conflict with itself.
         ErrorKind::ArgumentConflict if others == arguments => {
             format!("the argument '{argument}' cannot be used multiple times")
         }

@@ -73,6 +73,7 @@ pub(super) fn get(args: &Get) -> Result<Exit, CommandError> {
             _ => (Detail::Values, Style::List),
         }
     };
+    // In a request, revision 0 means the latest, and limit 0 means no limit.
     let range = Range {
         revision: args.revision.unwrap_or(0),
         limit: args.limit.unwrap_or(0),

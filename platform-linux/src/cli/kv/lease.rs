@@ -119,6 +119,7 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandE
         output.print(&part?)?;
     }
 
+    // The leader reports an ID that is taken as a failed condition, not as an error.
     if output.finish()?.has_failed_compare {
         Err(CommandError::Because(
             Exit::Refused,

@@ -143,7 +143,8 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
         Tenure::LeaseMs(args.lease_ms)
     };
 
-    // A failure here is repeated, and reported, once the lock is held.
+    // Start the helper processes now, so that their startup does not use up the lock's time. If that
+    // fails, `run_program` tries again once the lock is held, and reports the error.
     let prepared = Holder::prepare(&args.program, &args.name).ok();
     let Some((lock, until)) = acquire(&session, args, tenure)? else {
         return Ok(Exit::No.into());
@@ -198,7 +199,8 @@ fn acquire(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lo
             }
         };
 
-        // After a slow response too little time is left, so confirm the lock first.
+        // After a slow response too little time is left, so confirm the lock until half the safe time
+        // remains. `None` means that the lock was lost meanwhile, and the outer loop acquires it again.
         let mut deadline = Some(lock.first_deadline());
         while let Some(until) = deadline {
             if until.since(clock::now()).0 >= tenure.safe_time().0 / 2 {

@@ -81,6 +81,7 @@ pub(super) fn refuse_unfinished_import(
 }
 
 fn require_finished_import(store: &Connection) -> Result<(), CommandError> {
+    // The mark is a private value (stored outside the key space) that `kv import` clears when it finishes.
     match store.import_mark() {
         Ok(mark) if mark.is_empty() => Ok(()),
         Ok(_) => Err(CommandError::Because(Exit::Refused, UNFINISHED_IMPORT.to_owned())),
@@ -92,6 +93,7 @@ fn require_finished_import(store: &Connection) -> Result<(), CommandError> {
 
 /// Whether an operator may need this request to complete or abandon an unfinished import.
 fn is_recovery(request: &Request<'_>) -> bool {
+    // The transaction is `kv del "" --prefix`, which deletes all keys.
     matches!(
         request,
         Request::Control(Control::Usage | Control::Compact(_))
@@ -151,6 +153,7 @@ impl Volume {
     pub(super) fn check(&self, request: &Request<'_>) -> Result<(), CommandError> {
         let layout = self.layout()?;
         limits::check(request, layout).map_err(|why| CommandError::Because(Exit::Usage, why))?;
+        // Encoding into an empty buffer writes nothing, and returns the length that is needed.
         let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
         limits::check_request_bytes(bytes, layout).map_err(|why| CommandError::Because(Exit::Refused, why))
     }

@@ -84,6 +84,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let wrong = |why| CommandError::Because(Exit::Usage, why);
     let compares = byte_slices(&args.compares);
     let [then, otherwise] = &args.lists.0;
+    // clap has flattened all `--if` options into one list, with four words for each.
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
     let lease = args.lease.unwrap_or_default();

@@ -168,6 +168,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
 
     let mut source = Source::open(&volume)?;
     let mut skipped = "";
+    // A leader may write during the scan. The repair can be simulated only on a consistent survey.
     let (pages, flaws, replayed) = match online::verify(&source, &mut progress::of("pages checked"))? {
         Verified::Consistent(survey) => {
             args.report(&survey.flaws, &[])?;
@@ -182,6 +183,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     };
 
     let damaged = flaws.len();
+    // On a replicated volume, an intact replica may still lack acknowledged writes. `doubt` says why.
     let doubt = volume.currency(advice::witness().as_deref()).doubt();
     let (exit, verdict) = match damaged {
         0 if replayed.lacks_pages => (
@@ -260,6 +262,7 @@ pub(super) fn repair(
         has_unfinished_import,
     } = rewrite::repair(
         &args.device,
+        // A repair often follows a crash, so allow for writes of the stopped voters that are still in flight.
         match stopped.voters() {
             Voters::Stopped => Voters::StoppedOrCrashed(Duration::from_millis(*io_timeout_ms)),
             unconfirmed => unconfirmed,

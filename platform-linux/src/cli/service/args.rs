@@ -250,7 +250,7 @@ impl Args {
             addresses,
             launch,
             user: None,
-            // `ProcessSettings` replaces it.
+            // A placeholder: `ProcessSettings::stop_signal`, which can be any signal, overrides it.
             stop_signal: StopSignal::Term,
             stop_time: stop_time.unwrap_or(STOP_TIME),
             unplanned_stop_time: stop_time.unwrap_or(UNPLANNED_STOP_TIME),

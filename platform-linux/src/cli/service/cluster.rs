@@ -34,7 +34,8 @@ pub(super) struct Cluster {
     pub(super) name: String,
     pub(super) device: PathBuf,
     pub(super) file: ServiceFile,
-    /// What the configuration, the volume or an earlier reply says about a service.
+    /// Whether the cluster runs a service or only voters, as far as the configuration, the volume or an
+    /// earlier reply shows.
     subject: Cell<Subject>,
     /// Set by the signal handlers, to interrupt a wait.
     orders: Orders,
@@ -48,7 +49,7 @@ impl Cluster {
         let has_service = (file.as_ref().and_then(ServiceFile::has_service))
             .or(unit.as_ref().map(UnitFile::has_service))
             .or_else(|| {
-                // A service needs a fence.
+                // A service needs a fence, and a volume with seats (`--no-fence`) has none.
                 let volume = Volume::open(&device, Access::Read).ok()?;
                 volume.state().geometry.has_seats().then_some(false)
             });
@@ -76,7 +77,8 @@ impl Cluster {
         self.assume_subject() == Subject::Service
     }
 
-    /// Settles the subject permanently, so `status` must not call this.
+    /// Asks the leader if the subject is undetermined, and assumes a service unless the reply rules it out.
+    /// That guess is permanent, so `status` must not call this.
     fn assume_subject(&self) -> Subject {
         if self.subject.get() == Subject::Undetermined {
             let reply = AdminClient::of(&self.device).query().ok().flatten();
@@ -182,6 +184,7 @@ impl Cluster {
     }
 
     pub(super) fn was_interrupted(&self) -> bool {
+        // The signal handlers replace the initial order, `Stay`.
         self.orders.standing() != crate::host::Order::Stay
     }
 }

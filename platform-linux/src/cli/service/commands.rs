@@ -125,6 +125,7 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
             follow(&cluster, wait_limit, decide)
         }
         Command::Cleanup { .. } => {
+            // A cleanup shows only as an increase of `cleaned`, so compare with the first bulletin.
             let mut before = None;
             let decide = send_directive(Message::Cleanup, |now| {
                 now.cleaned > *before.get_or_insert(now.cleaned)
@@ -191,6 +192,7 @@ fn switch_over(
         (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),
         (Err(error), _) => Err(error.into()),
         (Ok(_), None) => Ok(()),
+        // `Ok(None)` means that no switchover was needed.
         (Ok(None), Some(resynced)) => {
             resynced.map_err(|why| format!("that host is already the leader, but {why}"))
         }
@@ -210,6 +212,7 @@ fn send_directive(
     move |bulletin| {
         match (has_arrived(&bulletin.directives), sent_to) {
             (true, Some(_)) => await_saving(bulletin),
+            // This leader got the directive, yet its bulletin shows another setting.
             (false, Some(server)) if server == bulletin.leader => Progress::Done(Err((
                 Exit::Failed,
                 "another command has superseded this one".to_owned(),
@@ -283,6 +286,7 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_connected: bool)
     };
     let can_run =
         bulletin.hosts.values().any(|host| host.obstacle.is_none()) && bulletin.mounted_by_hand().is_none();
+    // During maintenance no host starts the service, so there is no move to wait for.
     if bulletin.directives.maintenance || (has_noticed && (bulletin.works() || !can_run)) {
         Progress::Done(Ok(()))
     } else {

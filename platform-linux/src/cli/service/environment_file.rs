@@ -30,6 +30,7 @@ impl EnvironmentFile {
     pub(in crate::cli) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, String> {
         // Like systemd, this keeps a byte order mark, and allows any bytes but NUL in a comment.
         let text = String::from_utf8_lossy(bytes);
+        // The conversion allocates only if it has replaced invalid UTF-8.
         let has_invalid_bytes = matches!(text, Cow::Owned(_));
 
         let mut file = Self::default();
@@ -51,6 +52,7 @@ impl EnvironmentFile {
             } else {
                 None
             };
+            // An entry is the text consumed above. With quotes or backslashes it can span several lines.
             let entry: &str;
             (entry, rest) = rest.split_at(rest.len() - letters.as_str().len());
 

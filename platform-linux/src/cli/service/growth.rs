@@ -146,6 +146,7 @@ fn shortfall(sizes: &[Size]) -> Option<AttemptEnd> {
         AttemptEnd::Refused(format!(
             "the storage has {} MiB on {small}, but {} MiB on {large}. Enlarge or rescan it on {small}, or \
              add --size",
+            // A growth step is 1 MiB, so these quotients are sizes in MiB.
             found / GROWTH_STEP_BLOCKS,
             expected / GROWTH_STEP_BLOCKS
         ))

@@ -75,6 +75,7 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
     });
 
     let mut names: Vec<_> = names
+        // `NAME.host.toml` is this host's overlay of `NAME.toml`, not another service.
         .filter(|name| !name.ends_with(".host") && !name.starts_with('.'))
         .collect();
     names.sort();

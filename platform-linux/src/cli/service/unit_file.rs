@@ -25,6 +25,7 @@ impl UnitFile {
     /// Like [`load`](Self::load), for commands that only need the device. They fall back on `NAME.toml`.
     pub(in crate::cli) fn find(argument: &OsStr) -> Result<Option<Self>, String> {
         match (Self::load(argument), file::path_of(argument)) {
+            // `NAME.toml` exists, so use the unit's file only if it is valid and replaces that file.
             (unit, Some(_)) => Ok(unit
                 .ok()
                 .flatten()
@@ -135,6 +136,7 @@ pub(in crate::cli) fn option_value<'a>(arguments: &'a [OsString], option: &str) 
 
 /// Splits a variable as `ExecStart=` does. Unlike in a shell, `#` does not start a comment.
 fn split_arguments(line: &str) -> Option<Vec<String>> {
+    // Hide each `#` from the shell-style parser. An environment file cannot contain a NUL.
     const STAND_IN: &str = "\0";
     let words = shlex::split(&line.replace('#', STAND_IN))?;
     Some(words.iter().map(|word| word.replace(STAND_IN, "#")).collect())

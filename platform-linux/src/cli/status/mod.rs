@@ -132,6 +132,7 @@ fn add_health(
 ) -> String {
     let name = device.display().to_string();
     let file = ServiceFile::default();
+    // `live` says only that the superblock names a leader that is not known to have stopped.
     let is_live = status["server"]["live"] == true;
     let has_leader = (is_live && status["server_addr"].is_string()) || volume.mirror().is_some();
     let health = if is_offline {
@@ -238,7 +239,8 @@ fn text(status: &Value) -> String {
             )
         } else {
             match status["seats"] {
-                // After a claim, the mark lies just below the leader, and names no node.
+                // Once a leader has recorded itself in the superblock, `silent_up_to` lies just below its
+                // ballot and names no node, so its term is not shown.
                 Value::Null if status["server"]["live"] == true => {
                     "silent        earlier leaders can no longer write".to_owned()
                 }

@@ -86,6 +86,7 @@ impl Subject {
         let Some(file) = file_of(path) else {
             return Some(VolumeNames::of_device(path.clone(), given.clone()));
         };
+        // The device's name is also that of a configuration. With `./`, the advised command means the file.
         if matches!(self, Self::Device(..)) {
             return Some(VolumeNames::of_device(Path::new(".").join(path), given.clone()));
         }
@@ -93,6 +94,7 @@ impl Subject {
         let configured = Configured::resolve(path).ok()?;
         let replica = given.clone().or_else(|| configured.replica());
         let name = if is_shadowed(path) { file } else { path.clone() };
+        // The NAME stands for the volume only if `--copy` has not chosen another replica.
         Some(VolumeNames {
             configuration: (replica == configured.replica()).then_some(name),
             device: configured.device,
@@ -113,6 +115,7 @@ impl VolumeNames {
     fn of_device(path: PathBuf, given: Option<PathBuf>) -> Self {
         let absolute = std::path::absolute(&path).unwrap_or_default();
         let (device, replica) = match RuntimeDir::default_dir().mirror_of(&path) {
+            // In the first arm `path` is a replica, and in the second it is the witness of one replica.
             Some(noted) if given.is_none() && noted.witness != absolute => (noted.witness, Some(path)),
             Some(mut noted) if given.is_none() && noted.replicas.len() == 1 => (path, noted.replicas.pop()),
             _ => (path, given),
@@ -156,7 +159,8 @@ impl VolumeNames {
             *size = format!("{mib}M");
         }
 
-        // For `grow`, this option selects the offline mode, so its messages decide.
+        // For `grow`, `--voters-are-stopped` selects the offline mode, so it is never added here: a message
+        // that means that mode includes the option itself.
         let is_offline = line.option("voters-are-stopped").is_some()
             && line.command != "grow"
             && (line.command != "kv import" || line.has("offline"));

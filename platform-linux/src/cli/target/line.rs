@@ -119,6 +119,7 @@ impl<'a> Line<'a> {
                 .strip_prefix(b"--")?
                 .strip_prefix(option.as_bytes())?
             {
+                // A switch has no value. It gets the next word or an empty one, so that `has` finds it too.
                 [] => Some(options.get(index + 1).map_or(OsStr::new(""), OsString::as_os_str)),
                 [b'=', value @ ..] => Some(OsStr::from_bytes(value)),
                 _ => None,

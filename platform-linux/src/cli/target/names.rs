@@ -126,7 +126,8 @@ fn configuration(argument: &Path) -> Result<Option<Configured>, String> {
         return Ok(None);
     };
 
-    // An image file, or one that the command will create, may have any extension.
+    // An image file, or one that the command will create, may have any extension. So a `*.toml` or `*.conf`
+    // that fails to load is taken as a path, unless its size shows that it cannot be an image.
     let is_text = file
         .metadata()
         .is_ok_and(|found| !found.len().is_multiple_of(SECTOR_BYTES));
@@ -144,6 +145,7 @@ fn refuse_ambiguous(line: &Line<'_>, argument: &Path) -> Result<(), String> {
     } else {
         file_of(argument)
     };
+    // If the argument is itself the path of the configuration file, it is not ambiguous.
     let Some(file) = file.filter(|file| file != argument) else {
         return Ok(());
     };

@@ -21,6 +21,7 @@ use crate::untrusted::printable;
 
 /// The length of a request that puts only this key.
 pub(super) fn request_bytes(key: &[u8], value: &[u8]) -> usize {
+    // Encoding into an empty buffer writes nothing, and returns the length that is needed.
     let (Ok(length) | Err(length)) = Request::of(&[Op::put(key, value)]).encode(&mut []);
     length
 }
@@ -73,7 +74,7 @@ pub(super) struct StoreSize {
 impl StoreSize {
     /// Why keys of `needed` bytes do not fit beside `kept` bytes, with a volume size at which they do.
     pub(super) fn shortage(&self, needed: u64, kept: u64) -> String {
-        // With this margin, the store does not warn of low space at once.
+        // Leave a quarter of the quota free, so that the store does not warn of low space at once.
         let quota = (needed + kept) / 3 * 4;
         let remedy = match volume_mib_for(&self.layout, self.geometry, quota) {
             Some(mib) => format!("format a larger one, or use `ostrakon grow --size {mib}M`"),
@@ -191,7 +192,7 @@ impl OverQuota {
     /// Refuses the import unless the leader has granted the reserve.
     pub(super) fn check_grant(&self, grant: Result<(), Error>) -> Result<(), CommandError> {
         match grant {
-            // Firmware has no reserve.
+            // A firmware leader has no reserve, and rejects the request for it as malformed.
             Err(Error::Store(Failure::Malformed)) => return Err(refused(self.refusal.clone())),
             other => other?,
         }
@@ -258,6 +259,7 @@ pub(super) fn check_beside_keys(
     }
 
     let usage = store.usage()?;
+    // A history of fixed size is counted in the usage, but the import compacts it if the store is full.
     let kept = if layout.has_elastic_history() {
         usage.used_bytes
     } else {
@@ -281,6 +283,8 @@ pub(super) fn count_done(
     let mut value_of = values.reader()?;
     for spooled in index.in_order_of_puts() {
         let spooled = spooled?;
+        // One range read, from the first key on, serves all comparisons: keys without a lease are put in
+        // sorted order. Leased keys come last, and never count as done.
         let stored = stored.get_or_insert_with(|| entries(store, &spooled.key, Detail::Values));
         let is_ahead = |entry: &Result<Entry, _>| !entry.as_ref().is_ok_and(|entry| entry.key < spooled.key);
         match stored.find(is_ahead).transpose()? {

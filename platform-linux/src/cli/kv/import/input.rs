@@ -41,7 +41,7 @@ pub(super) struct Input {
     /// Two measures of the space that the input needs, with its duplicates.
     packing: Packing,
     charged_bytes: u64,
-    /// `None` if the input is certain to end.
+    /// Detects a stream that repeats its keys endlessly. `None` if the input is certain to end.
     repeats: Option<Repeats>,
     leases: Leases,
     /// The CRC-32C of the keys and values so far.
@@ -181,6 +181,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
 
     let has_end = file.metadata().map_err(unreadable)?.is_file();
     if head.get(SNAPSHOT_MAGIC_AT..) == Some(SNAPSHOT_MAGIC) {
+        // Standard input can be a file of which a part was consumed before this command started.
         let is_whole = has_end && (&file).stream_position().map_err(unreadable)? == HEAD_BYTES;
         return etcd::read_snapshot(
             if is_whole {
@@ -193,6 +194,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     }
 
     input.repeats = (!has_end).then(Repeats::new);
+    // The reader's callback can fail only with a string, so `stop` keeps the error with its exit code.
     let mut stop = None;
     let origin = reader::read(BufReader::with_capacity(READ_BYTES, head.chain(file)), |item| {
         let added = match item {

@@ -216,6 +216,8 @@ impl Loader<'_> {
     /// Waits for the group in flight, and resends, in order, each batch that overtook its predecessor.
     fn drain(&mut self) -> Result<(), Error> {
         for (Batch { pairs, lease }, mut answer) in std::mem::take(&mut self.in_flight) {
+            // A failed condition means that the batch arrived before its predecessor, and wrote nothing.
+            // The predecessor has completed by now, so the second attempt needs no condition.
             let result = match answer.next() {
                 Some(Ok(Part::Outcome { succeeded: false, .. })) => wait(put(self.store, &[], &pairs, lease)),
                 first => first.transpose().and_then(|_| wait(answer)),
@@ -257,6 +259,7 @@ impl Loader<'_> {
         }
 
         if !self.layout.has_elastic_history() {
+            // An empty transaction returns the current revision.
             let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
             wait(self.store.send(&Request::Control(compact)))?;
         }
@@ -279,8 +282,10 @@ fn wait(mut answer: Answer) -> Result<(), Error> {
 /// Grants the leases, and renews those that exist: an interrupted import may have granted them long ago.
 fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
     let ask = |&(id, time_ms)| (id, store.send_extension(&Extension::Grant { id, time_ms }));
+    // Collecting sends all grants before the first wait.
     for (id, answer) in leases.iter().map(ask).collect::<Vec<_>>() {
         let parts = answer.collect::<Result<Vec<_>, _>>()?;
+        // The response to a grant has no lease if its ID was taken already.
         if !parts.iter().any(|part| matches!(part, Part::Lease(_))) {
             store.keep_alive(id)?;
         }

@@ -100,6 +100,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
         format!("keys imported: {keys}; skipped because they had a lease: {leased}")
     });
 
+    // Keys that belonged to a node's session are no gap: that node does not exist in the new store.
     let lacks_keys = (skipped.of_leases > 0).then(|| {
         "the store lacks the skipped keys, because the input has no live lease for them. A snapshot or a new \
          export has the leases"
@@ -140,7 +141,7 @@ fn load(args: &Args, store: &Connection, mut content: Content, size: StoreSize) 
         });
     })?;
 
-    // Another import may have replaced the mark meanwhile.
+    // An empty value clears the mark. Leave it if another import has replaced it with its own meanwhile.
     if store.import_mark()? == mark {
         store.set_private(IMPORT_SLOT, &[])?;
     }
@@ -256,7 +257,7 @@ fn prepare(
         .map(|original| revision::after(original, clock::unix_ms()))
         .transpose()?;
 
-    // A store that had keys before stays in service.
+    // Do not mark a store that was already serving keys, because the mark would take it out of service.
     if is_empty || !mark.is_empty() {
         store.set_private(IMPORT_SLOT, &content.fingerprint)?;
     }

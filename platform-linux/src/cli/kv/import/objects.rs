@@ -33,7 +33,7 @@ pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json
     };
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(input));
 
-    // `end` consumes only whitespace.
+    // `end` skips whitespace, and fails if anything follows. Unless the read failed, that is the next value.
     while let Err(error) = json.end() {
         if error.is_io() {
             return Err(error);
@@ -128,6 +128,7 @@ impl<'de> Visitor<'de> for Objects<'_> {
             }
         }
 
+        // These fields identify a key or a lease. Other objects do not count as progress.
         if ["key", "key_hex", "ttl_ms"]
             .iter()
             .any(|name| object.contains_key(*name))

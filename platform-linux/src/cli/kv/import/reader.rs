@@ -105,6 +105,7 @@ fn step(
     in_kvs: bool,
 ) -> Result<Option<Item>, String> {
     let has = |name| object.get(name).is_some();
+    // Within a stage, the arms that recognize an object by a field must precede the general arm.
     match stage {
         Stage::Start if has("ostrakon_export") => {
             let version = object["ostrakon_export"].as_u64().and_then(Version::of);
@@ -152,6 +153,7 @@ fn step(
                 .expect("a sink takes everything");
             return Ok(Some(Item::Key(record)));
         }
+        // This is the response that encloses etcdctl's key list. It arrives after its keys.
         Stage::Plain(keys) if has("header") => {
             let mut names = object
                 .as_object()

@@ -18,7 +18,8 @@ pub(super) fn failed(error: io::Error) -> CommandError {
 /// The keys whose last line has a lease that the input lacks.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Skipped {
-    /// These are never restored, because their mounts do not exist in the new store.
+    /// Keys on the session lease of a node (a mount). They are never restored, because that node does not
+    /// exist in the new store.
     pub(super) of_mounts: u64,
     pub(super) of_leases: u64,
 }
@@ -140,7 +141,9 @@ impl KeyIndex {
     /// Keys with a lease come last, in the order of their creation, which decides who holds a lock.
     pub(super) fn in_order_of_puts(&mut self) -> impl Iterator<Item = Result<SpooledKey, CommandError>> {
         let plain = self.keys.iter().map(|read| read.map(SpooledKey::decode));
+        // This also drops the skipped keys, because each of them has a lease.
         let plain = plain.filter(|spooled| !spooled.as_ref().is_ok_and(|key| key.lease != LeaseId::NONE));
+        // Remove the create revision, by which the second index is sorted, from the front of the key.
         let leased = |(mut key, location): (Vec<u8>, _)| {
             SpooledKey::decode((key.split_off(size_of::<u64>()), location))
         };

@@ -122,6 +122,7 @@ impl<'a> Target<'a> {
         check_stable(&before.bulletin).map_err(refused)?;
 
         let is_confirmed = switch_off(&config, victim, node);
+        // The condition never holds, so this waits the full time in which a dead host leaves the bulletin.
         let has_answered = drill.cluster.await_status(SILENCE_TIME, |_| false)?.is_some();
         // Query again: if the leader died during the wait, the wait returned its stale last status.
         let latest = drill.cluster.await_status(Duration::ZERO, |_| true)?;
@@ -194,6 +195,7 @@ fn evaluate(
     victim: MountId,
     is_confirmed: bool,
 ) -> Result<String, String> {
+    // Without a later bulletin, only the leader is known to be down.
     let is_silent = |id: MountId| after.map_or(id == before.leader, |after| !after.hosts.contains_key(&id));
     let node = &before.hosts[&victim].node;
     let others = before

@@ -110,11 +110,12 @@ impl Drill {
 
         let view = reply.view();
         let home = view.leader().map(|host| view.name_of(host)).unwrap_or_default();
+        // Before the first move, check that there is a target, and that the way back is open.
         view.move_target(None)
             .and(view.move_target(Some(&home)))
             .map_err(refused)?;
         view.require_clean_stop().map_err(refused)?;
-        // Each host hands over once.
+        // Each host hands over once during the drill, so check all of them and not only the leader.
         for &host in &view.hosts {
             view.require_undo_file(host).map_err(refused)?;
         }
@@ -132,6 +133,7 @@ impl Drill {
         let mut names: BTreeSet<_> = view.standbys().map(|host| view.name_of(host)).collect();
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
         let mut failed = Vec::<&str>::new();
+        // Stays true only if a health check confirms the service on every host.
         let mut is_checked = true;
         for name in names.iter().filter(|name| **name != home).chain([&home]) {
             let moved = view
@@ -214,6 +216,7 @@ impl Drill {
             Some(moved) => seconds(moved.begun, key.map_or(moved.ready, |_| Instant::now())),
         };
 
+        // Prove that the new leader also accepts writes.
         if let (Some(key), Some(_)) = (key, moved) {
             key.write()?;
             times += ", and the previous leader's test key was read back there";

@@ -36,7 +36,7 @@ struct Setting {
     option: String,
     /// `None` for a switch.
     value: Option<String>,
-    /// File and line.
+    /// `FILE:LINE`. The built-in default has only the file's path, by which `written` recognizes it.
     origin: String,
     /// `false` or `[]`, which only removes earlier settings of this option.
     is_off: bool,
@@ -88,6 +88,7 @@ impl ServiceFile {
         parse: impl Fn(&Path, &[u8]) -> Result<Vec<Setting>, String>,
     ) -> Result<Self, String> {
         let read = |path: &Path| parse(path, &read(path)?);
+        // With a file the limit defaults to 3. The option's own default is 0, for no limit.
         let default = Setting {
             option: "failure-limit".to_owned(),
             value: Some("3".to_owned()),
@@ -102,6 +103,7 @@ impl ServiceFile {
         };
 
         file.overlay(read(&file.path)?);
+        // Hash before the host's file is applied, so that all hosts with the same shared file agree.
         let pairs = file.settings.iter().map(|each| (&each.option, &each.value));
         file.hash = Some(crate::machine::fnv1a(
             json!(pairs.into_iter().collect::<Vec<_>>())
@@ -162,6 +164,7 @@ impl ServiceFile {
 
     /// The explicit settings, without the built-in default.
     fn written(&self) -> impl Iterator<Item = &Setting> + Clone {
+        // A written setting has a line number in its origin, so only the default's origin equals the path.
         self.settings
             .iter()
             .filter(|setting| setting.origin != self.path.to_string_lossy())
@@ -230,9 +233,13 @@ impl ServiceFile {
     }
 
     /// The arguments of the daemon. Those in `given` override the file, as a host file does.
+    ///
+    /// The overridden settings are removed from `self`, so that no error is attributed to their lines.
     pub(in crate::cli) fn arguments(&mut self, given: &[OsString]) -> Result<Vec<OsString>, String> {
+        // `program` includes its `--`. An option in `given` replaces all of the file's values for it.
         let (options, program) =
             given.split_at(given.iter().position(|word| word == "--").unwrap_or(given.len()));
+        // Options that set one entry of a table are the exception: they are merged into the settings.
         let options = self.take_table_entries(options);
         let names = options.iter().filter_map(|word| etcd::option_name(word));
         let replaced: Vec<_> = names.chain((!program.is_empty()).then_some(PROGRAM)).collect();
@@ -249,6 +256,7 @@ impl ServiceFile {
             }
         }
 
+        // `words` is the file's program. It is empty if `given` has one, so there is at most one `--`.
         let dashes: Vec<OsString> = if words.is_empty() {
             Vec::new()
         } else {
@@ -325,6 +333,7 @@ pub(super) fn entry_exists(path: &Path) -> bool {
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let named = |error| format!("{}: {error}", path.display());
     let found = fs::metadata(path).map_err(named)?;
+    // The mode bits are the write permissions of the group and of others.
     if found.mode() & 0o022 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
         return Err(format!(
             "{0}: another user can change this file, and could use it to run any command. Run \

@@ -148,6 +148,7 @@ impl Parser<'_> {
     fn push(&mut self, option: &str, value: Option<String>, at: &Value<'_>) {
         let option = option.to_owned();
         let origin = self.origin(at.span().start);
+        // Without a value this is `true`, which sets a switch, or `false` or `[]`, which removes the option.
         let is_off = value.is_none() && parse_bool(at.get_ref()) != Some(true);
         self.settings.push(Setting {
             option,
@@ -194,6 +195,7 @@ impl Parser<'_> {
                 }
                 let option = option.ok_or_else(|| self.unknown(key, value, keys.into_iter()))?;
 
+                // A key that keeps its `-ms` suffix names the unit itself, so it takes a bare number.
                 if key.ends_with("-ms") && value.get_ref().is_integer() {
                     self.push(option, Some(self.text_of(value)?), value);
                     return Ok(());
@@ -254,6 +256,7 @@ impl Parser<'_> {
     }
 
     fn option(&mut self, option: &str, value: &Value<'_>) -> Result<(), String> {
+        // Order matters: the options with a syntax of their own precede the general arms.
         match value.get_ref() {
             DeValue::Array(items) if items.is_empty() => self.push(option, None, value),
             DeValue::Array(words) if option == "check" => {
@@ -287,6 +290,7 @@ impl Parser<'_> {
                     );
                 }
             }
+            // Omitting this option would leave it on, so it needs an explicit `=false`.
             word if parse_bool(word) == Some(false) && is_on_by_default(option) => {
                 self.push(option, Some("false".to_owned()), value);
             }

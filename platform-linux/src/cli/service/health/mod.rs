@@ -97,6 +97,8 @@ fn is_settled(view: &ClusterView<'_>, known: &[KnownVoter], has_store: bool, is_
     let leader = view.leader().and_then(|host| host.voter);
 
     // A stopping leader waits for this client to leave.
+    // Otherwise wait until all registered voters have reported and finished their self-checks, and the
+    // leader reports the store and the replicas that the volume shows.
     view.is_leader_stopping()
         || (!absent_voters(view, known).iter().any(is_mounted)
             && !view.hosts.iter().copied().any(HostView::is_checking)

@@ -319,14 +319,15 @@ impl Health<'_> {
             ));
         }
 
-        // Only voting is a role and no fault. A lost link is named only if no fault explains it. The leader
-        // need not take over, so of its blockers only ineligibility matters.
+        // A voter that only votes has a role, not a fault. A lost link is named only if no fault explains it.
+        // The leader need not take over, so of its blockers only ineligibility matters.
         let blocker = view.host_blocker(host).filter(|blocker| match blocker {
             Blocker::NoSeat | Blocker::NoService => false,
             Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),
             Blocker::Ineligible(_) => true,
             _ => !host.leads,
         });
+        // `unfit` is the voter's own explanation of why it should not lead.
         let unfit = host.voter.and_then(|voter| voter.unfit.as_deref());
         let has_unfit =
             matches!(blocker, Some(Blocker::Faulty(why) | Blocker::NeedsConsent(why)) if Some(why) == unfit);

@@ -90,13 +90,16 @@ impl Health<'_> {
 
         let volume = self.volume.state().volume;
         let runtime = RuntimeDir::default_dir();
+        // These are the elected leaders that may still write, oldest first.
         let live_entries = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
         let mut victims = live_entries.values().filter(|entry| !entry.fence_confirmed);
         match victims.find_map(|victim| Some((victim, runtime.unfenced(volume, victim.ballot)?))) {
-            // The record of a voter that has ended blocks nothing.
+            // A recorded fence failure counts only while a voter still runs on this host. The random rid
+            // matches no node, so `neighbour` excludes none.
             Some((&victim, why)) if runtime.neighbour(volume, entropy::rid()).is_some() => {
                 Some(PendingFailover::FenceFails(victim, why))
             }
+            // A second entry means that a successor was elected, and has not yet replaced its predecessor.
             _ if live_entries.len() > 1 => live_entries
                 .into_values()
                 .next_back()
