@@ -94,7 +94,8 @@ impl Attempt {
     pub(super) fn update(&self, status_at: impl FnOnce(time::Instant) -> FenceStatus) {
         let mut state = self.state();
         let status = status_at(state.ready_at);
-        // Core's `Needed` lasts only until its next read begins, which the thread could miss.
+        // Core reports `Needed` only until its next read of the volume begins. Do not overwrite it with
+        // `Unchecked`, or the agent's thread could wake too late to see it.
         if status != FenceStatus::Unchecked && status != state.status {
             state.status = status;
             self.changed.notify_all();
@@ -150,8 +151,10 @@ impl Attempt {
         self.state().is_rebooting = is_rebooting;
     }
 
-    /// Waits until the timeout after an agent was cancelled, because its device may still act. The node keeps its
-    /// ballot meanwhile, so its successor waits too. A node that leaves must void its ballot instead.
+    /// Waits until the timeout after an agent was cancelled, because its device may still act.
+    ///
+    /// The node's ballot stays valid meanwhile, so its successor waits too. A node that is leaving stops
+    /// waiting, because it must void its ballot (record on disk that it has abandoned it).
     pub(super) fn await_timeout(&self, agent: &FenceAgent) {
         self.state().was_skipped = true;
         if self.state().status != FenceStatus::Leaving {
@@ -174,7 +177,8 @@ impl Attempt {
         self.state().has_survivor = true;
     }
 
-    /// Whether an agent that could not be killed may still act. Even a node that leaves keeps its ballot meanwhile.
+    /// Whether a survivor, an agent process that could not be killed, may still act. Even a node that leaves
+    /// keeps its ballot meanwhile.
     pub(super) fn has_survivor(&self) -> bool {
         self.state().has_survivor && !self.time_left().is_zero()
     }

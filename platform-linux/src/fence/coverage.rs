@@ -144,6 +144,8 @@ impl Silencing {
                 Survives::If("no failed write is delivered when the path recovers (see docs/storage.md)")
             }
             Failure::Crash | Failure::SeveredNetwork | Failure::SeveredDisk => Survives::Yes,
+            // A lease bypasses a failed agent, so adding one weakens the guarantee unless a watchdog
+            // resets the host.
             Failure::HeldWrite => match (self.agent, self.lease, self.watchdog) {
                 (_, true, true) | (true, false, _) => Survives::Yes,
                 (true, true, false) => IF_CONFIRMED,
@@ -164,7 +166,8 @@ impl Silencing {
                 ),
                 (false, _) => Survives::No,
             },
-            // A host never powers itself off, and the first instance looks like a dead earlier boot.
+            // The second instance takes the first for a dead earlier boot of its own host, and a host never
+            // asks an agent to power itself off.
             Failure::PausedTwin => Survives::No,
             Failure::LyingAgent => {
                 if self.agent {

@@ -127,6 +127,7 @@ impl Target {
     }
 
     /// One target for each outlet, because a plug may be a list.
+    // A plug is an outlet of a power switch, or a machine's name at a hypervisor.
     pub(super) fn outlets(&self) -> Vec<Self> {
         let mut device = self.0.clone();
         let Some(plugs) = device.remove("plug") else {

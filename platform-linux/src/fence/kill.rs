@@ -114,6 +114,7 @@ pub(crate) fn kill(
 ) -> Result<Killed, KillError> {
     let deadline = Instant::now() + limit;
     let mut killed = Killed::Before;
+    // The lock can have two holders in turn: the node, and then its supervisor.
     loop {
         match look(dirs, volume, rid) {
             Found::Dead => return Ok(killed),
@@ -157,6 +158,7 @@ fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, Kil
     }
 
     let thaw = (Signal::CONT, SUPERVISOR_TIME);
+    // Each step is a signal and the time to wait after it. The deadline caps that time.
     let kill = (Signal::KILL, Duration::MAX);
     let steps = if holder.is_supervisor {
         &[thaw, kill][..]

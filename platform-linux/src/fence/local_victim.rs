@@ -63,6 +63,7 @@ pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let from = UdpSocket::bind((source, 0)).and_then(|socket| {
+        // The port is arbitrary. 9 is the discard service.
         socket.connect(SocketAddr::new(ip, 9))?;
         socket.local_addr()
     });
@@ -170,6 +171,7 @@ type Writes = BTreeMap<usize, Option<WriteNr>>;
 
 /// Whether the victim wrote between two reads. An error if that is not known.
 fn has_written(first: &Writes, now: &Writes, role: &str) -> Result<bool, String> {
+    // `None` sorts below every write number, so a block of another writer never counts as newer.
     let newest = first.values().copied().max().flatten();
     let newer = || now.iter().filter(|(_, write)| **write > newest);
     // A newer write in a block that the first read missed may have been there all along.

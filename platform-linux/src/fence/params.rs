@@ -82,6 +82,7 @@ impl PublishedPlug {
             let text = std::str::from_utf8(part).unwrap_or_default();
             let (keys, name) = match text.split_once('=') {
                 Some((key, name)) => (PLUG_KEYS.iter().filter(|known| **known == key).collect(), name),
+                // A bare name is allowed only as the whole text. It stands for the plug under all three keys.
                 None if parts.len() == 1 => (PLUG_KEYS.iter().collect::<Vec<_>>(), text),
                 None => (Vec::new(), text),
             };
@@ -149,6 +150,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), Problem> {
         ));
     }
 
+    // An action is stored under its normalized key, because `agent_input` looks for exactly that.
     Ok(pair_of(if is_action { key } else { spelled }, value))
 }
 

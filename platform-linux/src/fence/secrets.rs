@@ -40,6 +40,7 @@ impl Secrets {
         let views = [View::of(line, false), View::of(line, true)];
         for secret in self.0.iter() {
             let unquoted = secret.replace(QUOTING, "");
+            // The views omit quoting characters, so a secret that has only those is matched literally.
             if unquoted.is_empty() {
                 for (start, _) in line.match_indices(secret) {
                     is_hidden[start..start + secret.len()].fill(true);

@@ -108,11 +108,13 @@ impl Trial {
                     self.reported = found;
                 }
             }
+            // The thread has ended without a result, or could not be created. That counts as a failed query.
             Some(Err(TryRecvError::Disconnected)) => {
                 self.running = None;
                 self.schedule.record(now, true);
             }
             None if is_due && self.can_find_problems() => self.begin(),
+            // Either a test is still running, or none is needed now.
             Some(Err(TryRecvError::Empty)) | None => {}
         }
         changes

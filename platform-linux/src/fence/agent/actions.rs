@@ -48,6 +48,7 @@ pub(in crate::fence) struct AgentCall {
 impl FenceAgent {
     /// Whether a reboot has begun, and has neither failed nor powered its victim on.
     pub(in crate::fence) fn is_rebooting(&self) -> bool {
+        // The cache holds one reference, and each call that is rebooting a host holds another.
         Arc::strong_count(&self.cache.reboots) > 1
     }
 
@@ -83,6 +84,7 @@ impl AgentCall {
     pub(in crate::fence) fn fence(&mut self, limit: Duration, attempt: &Attempt) -> Result<(), String> {
         let agent = &self.agent;
         let begun = Instant::now();
+        // Many devices allow only one login. If a status query has the lock, the fence goes ahead anyway.
         let _keeps_queries_away = agent.cache.device.try_read();
         let delay = agent.delay(&self.pairs);
         attempt
@@ -109,6 +111,8 @@ impl AgentCall {
             ));
         }
 
+        // A survivor is an agent process that could not be killed. A cancelled agent that was killed is
+        // reported as timed out, which the second branch handles.
         if result.as_ref().is_err_and(AgentError::has_survived) {
             attempt.note_survivor();
             if let Some(why) = attempt.cancellation() {
@@ -269,6 +273,7 @@ impl AgentCall {
         add_plug(&mut pairs, &self.host);
 
         // fence_virt refuses a plug that it gets under two names.
+        // `add_plug` may have set both `plug` and its alias `port`.
         let has_both = self
             .agent
             .metadata()

@@ -46,7 +46,7 @@ const HEAD_BYTES: u64 = 8192;
 /// Programs that run the rest of their command line as it is.
 const LAUNCHERS: [&str; 7] = ["doas", "env", "ip", "nice", "python3", "sudo", "timeout"];
 
-/// Precedes the stderr of an agent that is still running, because `AgentError` can get no further field.
+/// Ends the timeout message of an agent that could not be killed, and so is still running.
 const SURVIVED: &str = "and this user cannot kill it, as behind sudo, so it may still act";
 
 /// The key by which an agent names its section of the map.
@@ -246,6 +246,7 @@ impl FenceAgent {
 
     /// The name of the program. For a line such as `sudo fence_apc`, that of the agent.
     pub(crate) fn name(&self) -> &str {
+        // If the program is no known launcher, its last argument may still name the agent.
         let wrapped = self.launched().first().or(self.arguments.last());
         wrapped
             .map(|word| file_name(word))
@@ -301,6 +302,7 @@ impl FenceAgent {
     fn metadata(&self) -> Option<&Metadata> {
         let cell = &self.cache.metadata;
         if cell.get().is_none() && self.is_standard() {
+            // A failure to run the agent is not cached, so the next call tries again.
             let output = child::run(self.command(), "action=metadata\n", METADATA_TIME_MAX).ok()?;
             let _ = cell.set(Metadata::parse(&String::from_utf8_lossy(&output.stdout)));
         }

@@ -37,6 +37,7 @@ impl FenceAgent {
     pub(in crate::fence) fn pairs(&self, params: &HostParams) -> Result<Pairs, Problem> {
         let mut pairs = Pairs::new();
         for source in [&params.line, &params.common, &self.parameters] {
+            // The pairs before this index come from sources that take precedence over this one.
             let stronger = pairs.len();
             for (key, value) in source {
                 if pairs[..stronger]
@@ -140,6 +141,7 @@ impl FenceAgent {
     /// The machine that the agent would power off. `None` without metadata, or if `pairs` lacks the plug
     /// (for a BMC, the address).
     pub(in crate::fence) fn target(&self, pairs: &Pairs) -> Option<Target> {
+        // A BMC (baseboard management controller) powers only its own machine, so its address selects it.
         let is_bmc = kind::ignores_plug(self.metadata()?);
         let counts = |key: &str| self.reads(key) && !(is_bmc && self.key(key) == "plug");
         let name = if is_bmc { "ip" } else { "plug" };
@@ -159,6 +161,7 @@ impl FenceAgent {
 
     /// Whether each call to the device repeats the login, so that it takes as long as a whole status query.
     pub(in crate::fence) fn logs_in_per_call(&self) -> bool {
+        // This parameter identifies the agents that run `ipmitool` anew for each call.
         self.metadata()
             .is_some_and(|metadata| !metadata.lacks("ipmitool_path"))
     }

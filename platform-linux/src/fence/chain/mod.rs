@@ -102,6 +102,7 @@ impl<'a> Chain<'a> {
     ) -> Option<AgentCall> {
         let sections = self.sections().map_err(|why| failures.push(why.into())).ok()?;
         let host = *parties.victim;
+        // A plug is a host's outlet or machine name. The victim has published its own in its log entry.
         let claim = PublishedPlug::of(published(&host.fence_param));
         failures.extend(claim.refused.iter().map(|part| {
             format!("ignored {part:?}, which the fence target published: a host may publish only its plug")
@@ -124,6 +125,8 @@ impl<'a> Chain<'a> {
             let limit = attempt.time_left().mul_f64(need(&call).div_duration_f64(needs));
             match call.fence(limit, attempt) {
                 Ok(()) => {
+                    // The result also holds for other clients at this address, but only if the whole machine
+                    // went off, and the map has no line that could select a single node.
                     call.covers_address = is_client(&host)
                         && !sections.of(&call.agent).has_line_for_a_node()
                         && call.agent.powers_off_machine();
@@ -237,6 +240,7 @@ impl Parties<'_> {
         // Compare by the most specific evidence: the map's line, the published plug, or else the address.
         if let Some(target) = victim.target() {
             let own = own.and_then(|own| own.target());
+            // The same machine keys with different other parameters count only if the address is local too.
             return own.is_some_and(|own| {
                 own.overlaps(&target) || (own.has_same_machine_keys(&target) && is_here())
             });

@@ -181,6 +181,7 @@ impl Chain<'_> {
         };
 
         let share = self.share_of_timeout(sections, agent, &call.pairs);
+        // A status query is one call to the device, so its duration predicts that of a fence.
         let time_max = limit.mul_f64(share);
         let is_too_slow = |took| agent.fence_time(&call.pairs, took * CALLS_PER_FENCE) > time_max;
         let (power, took) = call.status(limit, is_too_slow);
@@ -196,6 +197,7 @@ impl Chain<'_> {
                 rounded.as_secs(),
                 needed.as_secs(),
                 time_max.as_millis(),
+                // The advised timeout allows one spare call, and this agent gets only its share of it.
                 (needed + rounded).div_f64(share).as_secs()
             );
             if agent.logs_in_per_call() || agent.fence_time(&call.pairs, took) > time_max {

@@ -24,6 +24,7 @@ impl Chain<'_> {
         let sections = self.sections()?;
         for agent in self.agents {
             let section = sections.of(agent);
+            // `of` falls back to the unnamed section if the map lacks the one that the agent names.
             if agent.names_section() && section.name().is_none() {
                 return Err(format!(
                     "{agent} has section={0}; expected [{0}] in the fence map",
@@ -38,6 +39,7 @@ impl Chain<'_> {
             self.check_targets(section, agent)?;
         }
 
+        // The unnamed section always exists. It has no `first_line` if it is empty, which is no mistake.
         let is_unread = |section: &&Section| self.readers(&sections, section).next().is_none();
         let unread = sections
             .iter()

@@ -324,12 +324,16 @@ impl Fencer {
             .config
             .runtime
             .has_note(self.config.volume, victim.ballot.rid, Note::Writes);
+        // A local node has exited once its lock file is free. For an application's client, that proves
+        // the end of its writes only if the client has declared so.
         let may_outlive_process =
             is_client(victim) && !self.config.runtime.is_free_lock_proof(victim.ballot.rid);
 
+        // `Dead` and `Alive` mean a process of this host. The guarded arms must precede the plain ones.
         match local_victim::classify(&self.config, victim) {
             VictimState::Dead | VictimState::Alive if may_outlive_process => {
-                // In a trial, the operator has chosen a kill as the fence.
+                // The kill agent is meant for trying ostrakon on one host. By configuring it, the operator
+                // has accepted a kill as the fence.
                 if self.config.agents.iter().any(FenceAgent::is_kill) {
                     vec![run_agents]
                 } else {
@@ -568,6 +572,8 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
         .chain()
         .fence(config.volume, parties, attempt, &mut failures);
 
+    // An agent process that could not be killed may still power the victim off, so do not report the
+    // failure before the attempt's timeout. An operator can confirm the fence meanwhile.
     while confirmed.is_none() && attempt.has_survivor() {
         if config.runtime.is_confirmed(config.volume, victim.ballot) {
             return MethodResult::done(How::Operator);
@@ -575,6 +581,7 @@ fn run_agents(config: &FenceConfig, victim: &LogEntry, attempt: &Attempt) -> Met
         std::thread::sleep(POLL_INTERVAL);
     }
 
+    // Killing a process does not cancel the writes that it has queued on NFS.
     if confirmed.as_ref().is_some_and(|call| call.agent.is_kill())
         && let Err(why) = local_victim::await_queued_writes(config, victim)
     {

@@ -196,6 +196,7 @@ impl Sections {
     }
 
     fn add(&mut self, text: &str, number: usize) -> Result<(), Problem> {
+        // The unnamed first section does not count towards the limit.
         let is_full = self.0.len() > SECTIONS_MAX;
         let section = self.0.last_mut().expect("the first is always there");
         match syntax::parse(text)? {
@@ -271,6 +272,9 @@ impl Section {
 
     fn add_line(&mut self, line: Line) -> Result<(), Problem> {
         // All lines of one host have the same pairs, so its first line stands for them.
+        // one.
+        // The first match wins, so an earlier line for this host, or for its address with any port,
+        // hides this one.
         let hiding = (line.selector.keys().into_iter())
             .flat_map(HostKey::with_wider)
             .filter_map(|key| self.first_lines.get(&key))
@@ -306,6 +310,7 @@ impl Section {
         }
 
         let matching = self.lines.iter().filter(|line| line.selector.matches(victim));
+        // `false` sorts first, so this picks a rid line if there is one, and otherwise the first match.
         if let Some(own) = matching.min_by_key(|line| !matches!(line.selector, HostSelector::Rid(_))) {
             return Some(self.params(own));
         }

@@ -66,6 +66,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Problem> {
     let (first, rest) = word(line);
     let name = first.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
     if let Some(name) = name
+        // An IPv6 address in brackets looks like a section name.
         && addresses(first).is_none()
         && is_end_of_line(rest)
     {
@@ -89,6 +90,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Problem> {
 fn parse_host(line: &str) -> Result<(HostSelector, Pairs), Problem> {
     let (first, mut rest) = word(line);
     let mut selector = first.to_owned();
+    // A list of addresses may have blanks around its commas.
     while !is_end_of_line(rest) && (selector.ends_with(',') || rest.trim_start().starts_with(',')) {
         let (more, after) = word(rest);
         selector += more;
@@ -167,6 +169,7 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), Problem> {
     if let Some(quote @ ('"' | '\'')) = text.chars().next() {
         match quoted(&text[1..], quote) {
             Some(found) => return Ok(found),
+            // A password may begin with a quote, so it is taken literally.
             None if is_secret => {}
             None => {
                 return Err(
@@ -178,6 +181,7 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), Problem> {
 
     let (value, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
     let mut later = value.split([',', ';']).skip(1);
+    // A comma may separate the plugs of a list, but an empty part or a `=` suggests a second pair.
     if keys::names_machine(key) && later.any(|part| part.is_empty() || part.contains('=')) {
         return Err(format!(
             "found a comma or semicolon after the value of {key}=, expected spaces between pairs"

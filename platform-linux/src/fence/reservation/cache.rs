@@ -26,7 +26,8 @@ pub(super) type CacheStatus = Result<Option<bool>, CommandError>;
 pub(super) struct WriteCache {
     /// Whether the cache was on when the path was registered.
     was_on: AtomicBool,
-    /// The MODE SENSE form that worked. Only it is used again, as each failed command delays a clean stop.
+    /// The MODE SENSE form that worked, or `None` if neither gave an answer. No other form is tried again,
+    /// because each failed command delays a clean stop.
     working_form: OnceLock<Option<ModeSense>>,
 }
 
@@ -46,6 +47,7 @@ impl WriteCache {
     /// Whether the cache is on, but some layer does not flush it. Also works for a path that this node
     /// has not registered: a path that the kernel removes and rediscovers may keep its key.
     pub(super) fn is_unflushed(&self, path: &BlockDevice, ask: impl Fn(ModeSense) -> CacheStatus) -> bool {
+        // If the disk does not say whether it has a cache, rely on the kernel's setting for the path.
         let is_on = |answer: Option<bool>| answer.unwrap_or_else(|| !skips_flushes(path));
         // A rescan updates the path's cache mode, but not that of the devices stacked on it.
         path.with_all_above()
@@ -142,6 +144,7 @@ fn refresh(layer: &BlockDevice) -> io::Result<()> {
 fn reload(name: &str) -> io::Result<()> {
     let run = |command| dmsetup(command, name, Stdio::null());
     let reload = match run("info --columns --noheadings --options attr")?.trim() {
+        // The letters mean: live table, no inactive table, not suspended, and writable or read-only.
         "L--w" => "reload",
         "L--r" => "reload --readonly",
         _ => return Err(io::Error::other("it is suspended, or has an inactive table")),
@@ -161,6 +164,7 @@ fn reload(name: &str) -> io::Result<()> {
     input.write_all_at(table.as_bytes(), 0)?;
     dmsetup(reload, name, input.into())?;
 
+    // If the resume fails, `clear` discards the table that was just loaded.
     let resumed = run("resume --noflush --nolockfs --noudevsync");
     resumed.map(drop).inspect_err(|_| drop(run("clear")))
 }

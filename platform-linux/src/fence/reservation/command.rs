@@ -72,6 +72,8 @@ impl ReserveOut {
     pub(super) fn bytes(self) -> ([u8; COMMAND_BYTES], [u8; LIST_BYTES]) {
         // The upper half of the third byte is the scope. 0 is the whole logical unit.
         let of_type = WRITE_EXCLUSIVE_REGISTRANTS_ONLY;
+        // The values are the service action, the type, the sender's current key, the key that the action
+        // registers or preempts, and APTPL.
         let (action, of_type, own, other, keep) = match self {
             Self::RegisterIgnoringExisting { key, keep } => (6, 0, 0, key, keep),
             Self::Confirm { key, keep } => (0, 0, key, key, keep),
@@ -94,6 +96,7 @@ impl ReserveOut {
 /// Decodes the registered keys from an answer to READ KEYS. `None` if the answer is invalid or
 /// incomplete.
 pub(super) fn keys(answer: &[u8]) -> Option<Vec<u64>> {
+    // The header has a generation number and then the length of the list, in four bytes each.
     let length = u32::from_be_bytes(answer.get(4..8)?.try_into().ok()?) as usize;
     let list = answer.get(8..8usize.checked_add(length)?)?;
     let (keys, rest) = list.as_chunks::<8>();
@@ -137,6 +140,7 @@ impl ModeSense {
 
     /// Decodes the bit WCE (write cache enabled). The page follows a header and block descriptors.
     pub(super) fn has_cache(self, answer: &[u8]) -> Option<bool> {
+        // The header has 4 or 8 bytes, and ends with the length of the block descriptors.
         let start = match self {
             Self::Six => 4 + usize::from(*answer.get(3)?),
             Self::Ten => 8 + usize::from(u16::from_be_bytes(answer.get(6..8)?.try_into().ok()?)),
@@ -158,6 +162,7 @@ pub(super) struct Capabilities {
 /// Decodes an answer to REPORT CAPABILITIES.
 pub(super) fn capabilities(answer: &[u8]) -> Option<Capabilities> {
     let answer = answer.get(..8)?;
+    // The bits are TMV (type mask valid), PTPL_C (can persist) and WR_EX_RO (this reservation type).
     let type_mask_valid = answer[3] & 0x80 != 0;
     Some(Capabilities {
         persists: answer[2] & 1 != 0,

@@ -89,6 +89,8 @@ impl Covered {
         for unit in &self.units {
             let note = runtime.disk_note(OWNER_NOTE, key::hash(&unit.id));
             let note = note.map_err(|error| error.to_string())?;
+            // The note is a symbolic link whose target is the volume's ID. That creates it together with its
+            // content in one atomic step, so the first volume wins.
             let owner = match std::os::unix::fs::symlink(volume.to_string(), &note) {
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
                 _ => std::fs::read_link(&note),

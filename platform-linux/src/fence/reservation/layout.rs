@@ -52,6 +52,8 @@ fn device_at(path: &Path) -> Result<BlockDevice, Problem> {
 fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), Problem> {
     let device = device.whole_disk();
     let lower = device.below();
+    // A multipath device is one unit, and the devices below it are its paths. A plain disk is its own only
+    // path. Any other stacked device, such as a logical volume, may span several units.
     let paths = match (device.is_multipath(), lower.is_empty()) {
         (true, _) => lower,
         (false, true) => vec![device.clone()],
@@ -153,6 +155,7 @@ impl Layout {
 }
 
 fn identify(path: &BlockDevice) -> Option<(Protocol, String)> {
+    // Each row has the protocol, a sysfs entry that reveals it, and the attribute with the world-wide name.
     let kinds = [
         (Protocol::Scsi, "device/scsi_disk", "device/wwid"),
         (Protocol::Nvme, "nsid", "wwid"),

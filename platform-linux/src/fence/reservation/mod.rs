@@ -156,6 +156,7 @@ impl Reservation {
             })?);
         }
 
+        // Repeat the earlier fences that a disk has forgotten, for example in a restart of the storage.
         for unit in &units {
             victims.bar_again(unit);
         }
@@ -209,8 +210,8 @@ impl Reservation {
             return Ok(PreemptOutcome::OwnHost);
         }
 
-        // An in-flight write under one of these keys may land within W. Assumption A4 allows that: a
-        // confirmed fence only rules out new writes.
+        // An in-flight write under one of these keys may land within W. Assumption A4 in core's `safety`
+        // module allows that: a confirmed fence only rules out new writes.
         self.on_each_unit(Unit::bar_all_others)?;
         // Unless all units agree, assume that commands of the victim may still be in flight.
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));

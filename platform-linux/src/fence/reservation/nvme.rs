@@ -118,6 +118,7 @@ impl UnitPath for Nvme {
     fn capabilities(&self) -> Result<Capabilities, CommandError> {
         let mut answer = vec![0; IDENTITY_BYTES];
         self.execute(IDENTIFY, [0, 0], &mut answer)?;
+        // Bit 0 means that reservations can persist, and bit N that reservation type N is supported.
         let bits = answer[CAPABILITIES_AT];
         Ok(Capabilities {
             persists: bits & 1 != 0,
@@ -147,6 +148,7 @@ fn read_report(
 ) -> Result<(u8, Vec<u64>), CommandError> {
     let read = |format: Format| {
         let mut answer = vec![0; REPORT_ENTRIES * format.entry_bytes];
+        // Dword 10 is the size of the buffer in dwords, minus one.
         ask([answer.len() as u32 / 4 - 1, format.word], &mut answer)?;
         decode(&answer, format).ok_or_else(|| CommandError::Other("invalid response".to_owned()))
     };
@@ -160,6 +162,7 @@ fn read_report(
 fn decode(answer: &[u8], format: Format) -> Option<(u8, Vec<u64>)> {
     let mut entries = answer.chunks_exact(format.entry_bytes);
     let header = entries.next()?;
+    // The header has the reservation type in byte 4, and the number of registrants in bytes 5 and 6.
     let count = usize::from(u16::from_le_bytes([header[5], header[6]]));
     let key = |entry: &[u8]| u64::from_le_bytes(entry[format.key_at..].as_chunks().0[0]);
     (count < entries.len()).then(|| (header[4], entries.take(count).map(key).collect()))

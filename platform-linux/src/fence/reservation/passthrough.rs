@@ -115,12 +115,15 @@ fn execute(
 }
 
 fn check_status(status: u8, host_status: u16, sense: &[u8; SENSE_BYTES]) -> Result<(), CommandError> {
+    // Sense data has a fixed format (0x70, 0x71) or a descriptor format (0x72, 0x73). They keep the sense
+    // key and the additional sense code at different offsets.
     let (key, code) = match sense[0] & 0x7f {
         0x70 | 0x71 => (sense[2] & 0xf, sense[12]),
         0x72 | 0x73 => (sense[1] & 0xf, sense[2]),
         _ => (0, 0),
     };
 
+    // Status 0 is GOOD, 0x18 is RESERVATION CONFLICT, and 0x02 is CHECK CONDITION.
     match (status, key) {
         (0, _) if host_status == 0 => Ok(()),
         (0x18, _) => Err(CommandError::Conflict),

@@ -23,7 +23,7 @@ const ANSWER_BYTES: u16 = 8 + 8 * 1024;
 /// Maximum attempts for a command that gets unit attentions. Each reports one pending event.
 const TRIES_MAX: usize = 8;
 
-/// LIO keeps this part of a disk's world-wide name when only its vendor is changed.
+/// LIO, Linux's SCSI target, keeps this part of a disk's world-wide name when only its vendor is changed.
 const LIO_WWID_PREFIX: &str = "naa.6001405";
 
 /// Why a command failed.

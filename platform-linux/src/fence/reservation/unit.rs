@@ -204,7 +204,8 @@ impl Unit {
     /// Replaces the registration of a path by a new one. The path that holds the reservation keeps
     /// its registration, because the reservation would end with it.
     fn renew(&self, path: &dyn UnitPath) -> Result<(), String> {
-        // The disk names the holder only by its key, so this path needs a key of its own.
+        // The disk names the holder only by its key, which all our paths share. So give this path a temporary
+        // key of its own, to see whether it is the holder.
         let marked = self.key.sibling();
         self.register(path, marked)?;
         if held(path)?.is_some_and(|held| ![marked.0, NO_SINGLE_HOLDER].contains(&held.key)) {
@@ -448,6 +449,7 @@ where
     F: Fn(&dyn UnitPath) -> T + Clone + Send + 'static,
 {
     let (send, answers) = mpsc::channel();
+    // Each thread that is still stuck in a query holds one reference to its path.
     let is_free = |path: &&Path| Arc::strong_count(path) <= USERS_MAX;
     let mut unasked = Vec::new();
     for free in paths.iter().filter(is_free) {
