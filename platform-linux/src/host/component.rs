@@ -165,6 +165,7 @@ impl Copies {
     /// A copy with rounded counters, for deciding whether a change is worth a log line.
     pub(crate) fn coarse(&self) -> Self {
         Self {
+            // The result changes only at each half of a resync, and each time the repaired blocks double.
             swept_percent: self.swept_percent.map(|percent| percent / 50),
             healed_blocks: self.healed_blocks.checked_ilog2().map_or(0, |log| 1 << log),
             ..self.clone()

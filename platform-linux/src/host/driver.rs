@@ -165,6 +165,8 @@ impl<S: Service> Host<S> {
             data_writes: AtomicU64::new(0),
         });
 
+        // In replicated mode, the pool reads the newest superblock of the witness and the local replicas.
+        // A voter's requests bypass the pool, and go to the mirror.
         let finder =
             (device.device.mirrored()).map(|id| Arc::new(SuperblockFinder::of(device.device.path(), id)));
         let io: Arc<dyn BlockIo> = match &finder {
@@ -448,6 +450,7 @@ impl Platform for Driver<'_> {
         self.system.net.has_room(conn)
     }
 
+    // Core's keeper is whatever sends this node's proof of death. Here that is the reporter process.
     fn has_keeper(&self) -> bool {
         reporter::is_enabled()
     }
@@ -462,6 +465,7 @@ impl Platform for Driver<'_> {
             // Core requests fences only from voters, and every voter has a fencer.
             None => unreachable!("a plain client asked to fence {}", request.victim.ballot),
         }
+        // The outcome arrives later, through `System::take_fences`.
         None
     }
 

@@ -15,7 +15,7 @@ use super::{HostEvent, Notice};
 use crate::clock;
 use crate::fence::Fencer;
 
-/// A candidate that is alive gives up sooner.
+/// How long a wait must last to be reported. An earlier candidate that is alive gives up sooner.
 pub(crate) const CANDIDATE_REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// A predecessor's fence request that may still act.
@@ -95,6 +95,7 @@ impl FenceLog {
             (CandidateWait::Since(since), Some((predecessor, until)))
                 if now.since(since) >= CANDIDATE_REPORT_DELAY =>
             {
+                // A predecessor that the superblock names has led, so its request can only be for a client.
                 let request = if leader == Some(predecessor) {
                     AwaitedRequest::ForClient
                 } else {

@@ -4,7 +4,7 @@
 //! - A round must finish within the lease that was valid when it began. Otherwise the guard aborts,
 //!   because the round's next write would be too late.
 //! - If a leader's write is still in flight after W, the guard aborts. Other hosts assume that a write
-//!   takes effect within W or never (A3), and only a watchdog reset can stop it.
+//!   takes effect within W or never (A3 in core's `safety`), and only a watchdog reset can stop it.
 //! - The guard feeds the watchdog, if any, while this host is not acting as leader or is within its
 //!   lease. Otherwise the watchdog resets the host within its *linger* time, which other hosts also wait
 //!   out.

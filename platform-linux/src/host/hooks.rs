@@ -243,6 +243,7 @@ fn run_recorded(
     footprint: Footprint<'_>,
 ) -> Option<String> {
     let Some(command) = &job.command else {
+        // `hooked` is the path of the marker file. Without one, or if it was written, there is no error.
         let error = std::fs::write(hooked?, "").err()?;
         return Some(format!("cannot record that --on-deposed must run: {error}"));
     };

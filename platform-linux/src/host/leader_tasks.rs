@@ -115,6 +115,7 @@ impl LeaderTasks {
                 && matches!(end, End::Killed | End::Left(_))
             {
                 self.remains = Remains::Something;
+                // A killed program is gone, so the next start clears `remains`. Any other leftover may stay.
                 self.has_lasting_leftover |= *end != End::Killed;
             }
             if matches!(event, RunnerEvent::Gone(End::Left(_))) {
@@ -159,6 +160,7 @@ impl LeaderTasks {
 
     /// Starts nothing more under this ballot.
     fn give_up(&mut self, request: MountRequest, output: &mut StepOutput) {
+        // A request to leave takes precedence over a resignation in the same step.
         if output.request != Some(MountRequest::Leave) {
             output.request = Some(request);
         }
@@ -243,6 +245,7 @@ impl LeaderTasks {
                 return false;
             }
             (Stage::Leading(ballot), _) => {
+                // the service stops, so core sets no deadline. Without this leadership, it must stop at once.
                 let (by, until) = match leadership {
                     Leadership::StepDown { by, until, .. } => (by, until),
                     Leadership::Lead { ballot: leads, until } if leads == ballot => (Instant::NEVER, until),

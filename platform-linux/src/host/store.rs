@@ -70,6 +70,7 @@ impl CacheSize {
             Self::Automatic { memory_bytes } => (memory_bytes / AUTOMATIC_CACHE_SHARE)
                 .clamp(AUTOMATIC_CACHE_BYTES_MIN, AUTOMATIC_CACHE_BYTES_MAX),
         };
+        // A cache larger than the store is useless, but a small store still gets the minimum.
         let bytes = limit.min(store_bytes.max(AUTOMATIC_CACHE_BYTES_MIN));
         // A 32-bit host lacks the address space for more.
         bytes.min(usize::MAX as u64 / 4) as usize / BLOCK_BYTES

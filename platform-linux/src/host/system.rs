@@ -203,12 +203,14 @@ impl System {
         }
 
         let command = self.orders.standing();
+        // Orders are sorted by urgency (`Stay`, `Unmount`, `Force`), and only a more urgent one is applied.
         if command <= self.applied_command {
             return;
         }
 
         match command {
             Order::Stay => {}
+            // The two early returns leave the order unapplied, so the next iteration tries it again.
             Order::Unmount if self.delays_unmount => return,
             Order::Unmount
                 if self
@@ -361,6 +363,7 @@ impl System {
     pub(super) fn ended(&self, mount_has_ended: bool) -> Option<Unmounted> {
         let how = self.ended?;
 
+        // `kill_deadline` is in the past unless an unmount was forced.
         // A forced unmount waits briefly for the killed program, but not for a hung device. The lock is
         // released after the last I/O.
         let may_run_agent = self.fencer.as_ref().is_some_and(Fencer::may_run_agent);

@@ -130,6 +130,7 @@ fn watch(
             }
             Err(reason) => {
                 emit(DeviceEvent::OpenFailed(reason));
+                // This sleeps before the next attempt, but ends the thread if the driver has been dropped.
                 reopen
                     .recv_timeout(REOPEN_DELAY)
                     .err()
@@ -145,7 +146,7 @@ fn watch(
                 Err(RecvTimeoutError::Timeout) => {}
             }
 
-            // Another error says nothing about the path.
+            // Other errors than these two do not show that the file is gone.
             let is_gone = |file_id: &mut _| match rustix::fs::stat(path) {
                 Ok(found) => identity(&found) != *file_id,
                 Err(errno) => [Errno::NOENT, Errno::STALE].contains(&errno),

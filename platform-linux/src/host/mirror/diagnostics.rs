@@ -135,6 +135,7 @@ impl Diagnostics {
             has_extension_error: replica.extension_error.is_some(),
             has_witness_remedy: witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
         };
+        // Once reported, a witness fault other than slowness stays suspect until in-sync replicas use it.
         self.is_witness_unverified |= conditions.reports_witness && !is_slow;
 
         if self.last.replace((report, conditions)) == Some((report, conditions)) {

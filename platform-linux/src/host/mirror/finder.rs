@@ -109,7 +109,8 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
 
     copies.map(|copy| {
         let (state, bytes) = copy?;
-        // The device is read without the lock.
+        // The first use of `rivalry` reads the device, which may hang, so do that outside the lock of
+        // `Followed`.
         let is_of_rival = if Followed::with(volume, |followed| followed.is_other(state.server)) {
             let shown = *rivalry;
             Followed::with(volume, |followed| followed.is_rival(state.server, shown))
@@ -184,12 +185,14 @@ impl BlockIo for SuperblockFinder {
         let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);
 
         let found = sources.iter().filter_map(|source| source.found[copy].as_ref());
+        // The latest leader wins, and then the latest update. Of equals, `max_by_key` returns the last.
         let newest = found.max_by_key(|read| (read.state.server.map(Mark::at), read.state.seq));
         let newest = newest
             .filter(|read| read.bytes.len() == bytes.len())
             .ok_or(IoError::Medium)?;
 
         Followed::with(self.volume, |followed| {
+            // For a rival's superblock, return the previous one instead, and log that only once.
             if !newest.is_of_rival || followed.superblocks[copy].is_empty() {
                 followed.superblocks[copy].clone_from(&newest.bytes);
             } else if !std::mem::replace(&mut followed.is_held, true) {

@@ -220,6 +220,7 @@ impl Link {
             }
         }
 
+        // The limit on reads was reached, so continue in the next iteration, without waiting for an event.
         self.is_ready = true;
         self.is_read_closed = is_read_closed;
         Ok(())
@@ -256,6 +257,7 @@ impl Link {
             self.candidates.clear();
             open.input.resize(READ_BYTES, 0);
             self.open = Some(open);
+            // Input that followed the handshake raises no new event, so look for it in the next iteration.
             self.is_ready = true;
             mirror.handle_linked(now);
         }

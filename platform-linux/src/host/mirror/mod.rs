@@ -182,6 +182,7 @@ impl MirrorDriver {
         }
 
         self.turn(mount);
+        // The mount runs right after this call, so these completions need not keep the loop awake.
         self.has_completions = false;
 
         let requested = self.health_channel.requested_extent.load(Ordering::Relaxed);
