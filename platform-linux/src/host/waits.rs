@@ -95,6 +95,8 @@ pub(super) struct WaitReporter {
     schedule: Option<ReportSchedule>,
 }
 
+/// Which leader has refused this node. The event names none, so a refusal stays `New` until the superblock
+/// shows a live leader, and is then attributed to that one.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Refusal {
     #[default]
@@ -170,6 +172,7 @@ impl WaitReporter {
         }
 
         let time = now.since(schedule.since);
+        // The next pause equals the wait so far, which gives reports after 10 s, 20 s, 40 s and so on.
         schedule.due = now + time.min(PAUSE_MAX);
         Some(Waiting {
             wait,
@@ -183,6 +186,7 @@ impl WaitReporter {
         self.schedule.as_ref().map(|schedule| schedule.due)
     }
 
+    /// The cause to report. Several may apply at once, so the order of the tests is their priority.
     fn current_cause(&self, situation: &WaitContext<'_>) -> Option<Wait> {
         if let Some(hook) = situation.hook {
             return Some(Wait::Hook(hook));

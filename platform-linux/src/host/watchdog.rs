@@ -1,8 +1,9 @@
 //! The hardware watchdog, which resets the host unless the lease `Guard` feeds it regularly.
 //!
-//! If a leader dies with leftovers, only the reset stops them, so the next process on this host must not
-//! feed the watchdog. A marker file, the *note* ([`ResetNote`]), records whether a reset is due. Until
-//! then, a [`Keeper`] process prevents other programs from opening the device.
+//! If a leader dies with *leftovers* (parts of its service that may still write), only the reset stops them,
+//! so the next process on this host must not feed the watchdog. A marker file, the *note* ([`ResetNote`]),
+//! records whether a reset is due. Until the reset, a [`Keeper`] process prevents other programs from
+//! opening the device.
 //!
 //! A container may lose the note, or get a new boot id. So a watchdog that runs already is fed only
 //! if a note of this boot says that no reset is due.
@@ -201,7 +202,8 @@ impl Watchdog {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
 
-        // In whole seconds. 0 would mean "for ever", or be an error.
+        // The lease is in microseconds, and the kernel takes whole seconds. A timeout of 0 would mean
+        // "for ever", or be an error.
         let wanted = i32::try_from(lease.0 / 1_000_000).unwrap_or(i32::MAX).max(1);
         // Try longer timeouts too, so that the error can name the shortest lease that works.
         let set = (wanted..=wanted.max(TRIED_SECONDS_MAX))
@@ -316,6 +318,7 @@ impl Watchdog {
 
     /// Longest time from the end of the lease until the reset.
     pub(crate) const fn linger(&self) -> Duration {
+        // The last regular feeding and each late one can each postpone the reset by `reset_time`.
         self.reset_time.times(1 + LATE_FEEDINGS_MAX)
     }
 
@@ -432,6 +435,7 @@ fn check_note(note: &Path, text: &str, state: Option<&Path>) -> Result<(), Watch
     match text.strip_suffix(&machine::boot_id().to_string()) {
         Some(DUE) => Err(WatchdogError::ResetDue(note.to_owned())),
         Some(NOT_DUE) => Ok(()),
+        // The note is empty or from another boot, so only a watchdog that is stopped is safe to use.
         _ => state.map_or(Ok(()), check_stopped),
     }
 }

@@ -123,6 +123,7 @@ impl Answer {
 
         let error = match std::task::ready!(mailbox.take(context.waker())) {
             Delivery::Part { part, has_caught_up } => {
+                // The leader may have paused the response for this reader. Only the event loop can resume it.
                 if has_caught_up {
                     self.shared.wake_loop();
                 }

@@ -25,7 +25,8 @@ use crate::offline::Volume;
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Timing out unmounts and so releases locks, which must not happen while their holders rely on them.
+/// The shortest timeout. A connection that times out leaves the cluster, which releases its locks. Their
+/// holders rely on them for `EVICTION_TIME_MIN` after a confirmation, so it must not leave sooner.
 const TIMEOUT_MIN_MICROS: u128 = EVICTION_TIME_MIN.0 as u128;
 
 /// Effectively forever. A longer timeout could overflow.
@@ -252,12 +253,14 @@ const fn may_wait(request: &Extension<'_>) -> bool {
     matches!(request, Extension::AwaitDeletion { .. })
 }
 
+/// Wraps an encoder so that it writes the precondition before the request.
 fn with_precondition(
     private_version: u64,
     encode: impl Fn(&mut [u8]) -> Result<usize, usize>,
 ) -> impl Fn(&mut [u8]) -> Result<usize, usize> {
     let prefix = precondition(private_version);
     move |bytes| {
+        // The buffer may be shorter than the prefix, because `Call::new` measures with an empty one.
         let (head, rest) = bytes.split_at_mut(prefix.len().min(bytes.len()));
         head.copy_from_slice(&prefix[..head.len()]);
         let with_prefix = |length| prefix.len() + length;

@@ -60,6 +60,7 @@ impl Call {
         is_watch: bool,
         mailbox: Arc<Mailbox>,
     ) -> Self {
+        // With an empty buffer, the encoder only reports the length that it needs.
         let (Ok(length) | Err(length)) = encode(&mut []);
         let mut request = vec![0; length];
         encode(&mut request).expect("the length was measured");
@@ -120,6 +121,7 @@ impl Drop for Call {
 
 fn entry(item: &Item<'_>, long_key: Vec<u8>) -> Entry {
     Entry {
+        // A key that was sent in fragments is not repeated in the item.
         key: if item.key.is_empty() {
             long_key
         } else {
@@ -174,6 +176,7 @@ impl Application for Calls {
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        // Dropping the call delivers its last parts and this result to the reader.
         if let Some(mut call) = self.on(lane).take() {
             call.ending = result.map_or_else(ResponseEnd::Failed, |()| ResponseEnd::Complete);
         }
@@ -291,7 +294,9 @@ fn begin_in_order(
     let free = (0..LANES_MAX as u8)
         .map(Lane)
         .filter(|&lane| !client.is_busy(lane));
+    // `free` comes first, so that `zip` takes no call from the queue unless it has a lane for it.
     let (mut lanes, calls): (Vec<_>, Vec<_>) = free.zip(calls).unzip();
+    // The round-robin reaches the lanes below `next_lane` last, so they get the last calls.
     let sent_last = lanes.partition_point(|lane| lane < next_lane);
     lanes.rotate_left(sent_last);
 

@@ -106,7 +106,7 @@ impl Connection {
     fn wait_for_deletion(&self, key: &[u8], from: u64) -> Result<(), Error> {
         let turn = self.send_extension(&Extension::AwaitDeletion { key });
         match turn.collect::<Result<Vec<_>, _>>() {
-            // Firmware and 0.9.1 keep no queue of waiters.
+            // Firmware and 0.9.1 keep no queue of waiters, and reject this request as malformed.
             Err(Error::Store(Failure::Malformed)) => self.watch_for_deletion(key, from),
             parts => parts.map(drop),
         }
@@ -153,6 +153,7 @@ impl Lock {
     /// Otherwise the lock cannot expire before the returned time of [`clock::now`]. That time may
     /// have passed already. Any client can still delete the key.
     pub fn confirm(&self, connection: &Connection) -> Result<Option<Instant>, Error> {
+        // Take the time before the request: the leader cannot restart its timer any earlier.
         let asked_at = clock::now();
         if self.tenure != Tenure::Mount {
             let kept = connection.keep_alive(self.lease);

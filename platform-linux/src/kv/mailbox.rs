@@ -68,7 +68,8 @@ impl Mailbox {
         }
     }
 
-    /// Notes that a value of this length has begun to arrive. A long one wakes the reader.
+    /// Notes that a value of this length has begun to arrive. A long one wakes the reader, so that the
+    /// gateway can charge it to its memory budget before it is complete.
     pub(super) fn announce_value(&self, bytes: usize) {
         if bytes >= PAUSE_BYTES {
             self.longest_value_bytes.fetch_max(bytes, Ordering::SeqCst);

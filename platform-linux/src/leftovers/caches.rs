@@ -78,7 +78,8 @@ const PURGE: CacheStep = CacheStep {
     },
 };
 
-/// For a disk that was just found free. Another process may claim it for a moment, to test it.
+/// `PURGE` for a disk that was just found free. It is repeated while the disk is busy, because another
+/// process may claim the disk for a moment, to test it.
 const PURGE_FREE: CacheStep = CacheStep {
     run: |disk| purge(disk) != Err(Errno::BUSY),
     ..PURGE
@@ -158,8 +159,8 @@ impl Disks {
         run_all(&disks.drainable, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
 
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
-        // This host writes to a disk whose flush is slow. An unnamed one belongs to another
-        // service.
+        // A slow flush shows that this host writes to the disk. That is an error only if the operator has
+        // named the disks: otherwise the disk is taken to belong to another service.
         match late {
             Some(error) if *self != Self::All => Err(error),
             _ => Ok(()),
@@ -179,6 +180,8 @@ impl Disks {
         let named = self.resolve().into_iter().map(BlockDevice::of);
         let parts: BTreeSet<_> = named.flat_map(|disk| disk.numbers_upward()).collect();
         let deadline = Instant::now() + REFRESH_TIME;
+        // The uppermost devices were just found free, so their purge must not end with "busy". The kernel
+        // may refuse to purge the others, which have devices above them.
         for (parts, step) in [(&parts - &uppermost, PURGE), (&parts & &uppermost, PURGE_FREE)] {
             let late = run_all(&parts.into_iter().filter_map(name).collect(), step, deadline);
             // Another process has claimed the disk since, or the purge hangs and still claims it.
@@ -206,13 +209,15 @@ impl Disks {
         let round = |_| {
             run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.drainable, AWAIT_WRITES, deadline))
         };
-        // Twice, because a loop device writes to another disk.
+        // Twice, because the flush of a loop device leaves dirty pages in the cache of the disk below it.
         (0..2).find_map(round).or_else(|| disks.uncounted())
     }
 
     /// Describes a path to one of these disks whose lost connection may still deliver a write.
     /// A path counts even if it has no name in `/dev`, as in a container.
     pub(super) fn lost_connection(&self) -> Option<String> {
+        // If all disks count, leave out those that carry a mounted filesystem or swap, unless they are
+        // related to a named disk.
         let counts = |device| {
             is_related(device, &self.resolve())
                 || (self.devices().is_none() && !BlockDevice::of(device).underlies_any(&in_use()))

@@ -99,6 +99,7 @@ impl DiskSockets {
         }
 
         let outgoing = self.outgoing_ports().unwrap_or(0..=u16::MAX);
+        // A socket with one queued byte has only its FIN left to send.
         let socket = sockets.iter().find(|socket| {
             socket.queued > 1 && SHUT_DOWN.contains(&socket.state) && outgoing.contains(&socket.own_port)
         })?;
@@ -122,7 +123,8 @@ impl DiskSockets {
             .filter(|socket| self.ports.contains(&socket.port))
             .collect();
 
-        // A kernel that does not shut the socket down leaves one open socket too many.
+        // Some kernels do not shut a failed connection's socket down. There are then more open sockets than
+        // working connections. It is unknown which socket has failed, so every open one counts.
         let working = connections
             .iter()
             .filter(|connection| !connection.has_failed)
@@ -176,6 +178,8 @@ impl Socket {
     fn parse(line: &str) -> Option<Self> {
         let fields: Vec<_> = line.split_whitespace().collect();
         let [_, own, remote, state, queues, ..] = fields[..] else {
+            // The columns are a serial number, two `address:port` pairs, the state, and the lengths of the
+            // queues as `send:receive`. Ports, state and lengths are hexadecimal.
             return None;
         };
 

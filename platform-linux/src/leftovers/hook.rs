@@ -48,7 +48,7 @@ impl DueHook<'_> {
         }
     }
 
-    /// Runs the command, and checks that what --on-elected has `added` is gone.
+    /// Runs the command, and checks that the addresses and mounts that --on-elected has `added` are gone.
     fn undo(&self, host: &dyn Probes, hooked: Option<&Path>, added: &Added) -> Option<Leftover> {
         let command = || match self.command {
             Some(command) => run(command, self.environment.clone(), hooked, true),
@@ -62,6 +62,7 @@ impl DueHook<'_> {
 fn await_end(hooked: &Path, timeout: Duration) -> Option<Leftover> {
     let begun = Instant::now();
     loop {
+        // Once the process has exited, this returns `None`, which means that nothing is left.
         let process = runtime::noted_process(hooked)?;
         if begun.elapsed() >= timeout {
             return Some(Leftover::HookRuns(process));
@@ -139,6 +140,7 @@ fn unmount(
         return Some(error);
     }
 
+    // Check the devices that the command has unmounted, and all that --on-elected has mounted.
     let unmounted = &(&before - &mounted::mounted_here()) | &added.devices;
     let note = match hooked {
         Some(hooked) if !unmounted.is_empty() => Some(hooked.with_extension(Note::Unmounted.extension())),
@@ -146,6 +148,7 @@ fn unmount(
     };
     let devices = device_note::text(&unmounted);
     let noted = note.as_ref().map_or(Ok(()), |note| write_note(note, &devices));
+    // Forget that the hook is due only once the devices are recorded, so that a crash cannot lose both.
     if noted.is_ok() {
         // If the file stays, the command runs once more than needed.
         let _ = hooked.map(fs::remove_file);

@@ -112,6 +112,7 @@ pub(crate) fn stop_obstacle(disk: BlockDevice) -> Option<String> {
 fn wait_while(condition: impl Fn(Duration) -> bool) {
     let begun = Instant::now();
     while condition(begun.elapsed()) {
+        // Sleep for a thousandth of the time waited so far, so that a hung disk is polled ever less often.
         thread::sleep(POLL_INTERVAL.max(begun.elapsed() / 1000));
     }
 }
@@ -190,7 +191,10 @@ impl Requests {
 
             let was_idle = !self.may_write();
             // In this order, because the kernel counts the error before it stops counting the request.
+            // `|` evaluates both sides, so that `may_retry` sees each change of the error counter.
             wait_while(|_| self.may_write() | self.may_retry(Instant::now()));
+            // Probe again if the device has paths below it, and was busy or has had a new error on one. A
+            // write that failed on its path may be back in the multipath queue, where nothing counts it.
             !before.is_empty() && (!was_idle || before != self.path_errors())
         });
     }
@@ -210,6 +214,7 @@ impl Requests {
             *known = count;
             *since = now;
         }
+        // An empty counter means that this is no SCSI disk.
         !known.is_empty() && now < *since + RETRY_TIME
     }
 

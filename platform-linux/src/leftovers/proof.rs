@@ -2,6 +2,9 @@
 //!
 //! The order matters: first establish that nothing can issue new writes, then flush the caches, and last
 //! wait for failed writes, which a disk may still apply for W (`--io-timeout-ms`).
+//!
+//! The *footprint* describes what the leader's service may have used, such as disks, mounts and addresses.
+//! A *leftover* is a part of it that may still be active.
 
 use std::time::Instant;
 
@@ -118,6 +121,7 @@ const fn checks(occasion: Occasion) -> &'static [(Check, When)] {
             (DiskCaches, Always),
             (Sockets, Always),
             (Wait, Always),
+            // Again, because a new user may have appeared during the wait.
             (UnitUsers, Always),
         ],
     }
@@ -141,6 +145,7 @@ pub(super) fn prove_with(
     occasion: Occasion,
     host: &dyn Probes,
 ) -> Result<(), Leftover> {
+    // The end of the latest cache flush. `WaitAfterFailure` counts W from then.
     let mut written_at = Instant::now();
     for &(check, _) in checks(occasion).iter().filter(|(_, when)| when.holds(footprint)) {
         if let Some(left) = check.run(footprint, host, written_at) {

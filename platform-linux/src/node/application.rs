@@ -36,6 +36,7 @@ pub(crate) struct OwnApplication {
 
 impl OwnApplication {
     pub(crate) fn new(spec: Spec, application: impl Application + 'static) -> Self {
+        // The server borrows the application for `'static`, so it is leaked.
         let guarded = Box::leak(Box::new(Guarded {
             application,
             client_hosts: ClientHosts::new(),
@@ -63,6 +64,7 @@ impl OwnApplication {
         let geometry = volume.state().geometry;
         let memory = vec![0; self.spec.memory_bytes(geometry.clients_max)];
         let mut server = Server::new(self.spec, self.logic, memory);
+        // `check_owner` would refuse the label of an earlier version, so skip it if that can be upgraded.
         let earlier = application_label(volume).filter(|found| found.precedes(&own));
         if !earlier.is_some_and(|found| self.can_upgrade(&mut server, volume, found)) {
             check_owner(volume, own).map_err(|why| Cause::Unusable.because(why))?;
@@ -93,7 +95,8 @@ impl OwnApplication {
         Ok(server)
     }
 
-    /// Converts a copy of the state. If that is unreadable, an empty one shows whether there is a conversion.
+    /// Whether the application can upgrade the volume's state, which it tries on a copy. If the state is
+    /// unreadable, it tries an empty one, which shows whether an upgrade from that version exists.
     fn can_upgrade(self, server: &mut ApplicationServer, volume: &Volume, found: Label) -> bool {
         if let Ok(Some(state)) = read_state(volume) {
             return server.try_state(&state, volume.state().geometry.clients_max)
@@ -125,6 +128,7 @@ impl<A: Application> Application for Guarded<A> {
             self.application.apply(state, request, response)
         }));
         APPLYING.set(None);
+        // The client sees a panic as a rejection with the highest code.
         result.unwrap_or(Err(Error::Rejected(u16::MAX)))
     }
 

@@ -33,7 +33,7 @@ const STEADY_TIME: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEATS_MISSED_MAX: u32 = 15;
 
-/// After this many, the voter reports it as failed.
+/// After this many missed heartbeats, the voter reports the gateway as frozen, but does not kill it yet.
 const HEARTBEATS_MISSED_REPORTED: u32 = 5;
 
 /// The intervals that a new gateway gets until it is ready. It may have to wait for its device.
@@ -49,6 +49,7 @@ pub(crate) struct GatewayProcess(Arc<Mutex<State>>);
 struct State {
     command: Command,
     running: Option<Running>,
+    /// False once a stop was requested, after which the gateway is not restarted.
     is_wanted: bool,
     pause: Duration,
     restart_failed: bool,
@@ -160,6 +161,7 @@ impl GatewayProcess {
         if first == Heartbeat::Missed {
             // Do not wait for its end: it may hang in the kernel.
             let _ = running.process.kill();
+            // The error is reported at once, although the process may still exist.
             return Err(GatewayStartError::CannotStart(io::Error::other(format!(
                 "it was not ready after {START_INTERVALS_MAX} s. Check that its device and its certificates can be read"
             ))));
@@ -237,7 +239,8 @@ impl GatewayProcess {
         let mut state = self.state();
         state.is_wanted = false;
         if let Some(running) = &state.running {
-            // This fails only if the gateway has already exited.
+            // An error means only that the gateway has already exited.
+            // The gateway sees EOF on its stdin, which makes it exit.
             let _ = running.socket.shutdown(Shutdown::Write);
         }
     }

@@ -80,6 +80,7 @@ struct CarriedState {
     health: Option<HealthMonitor>,
     /// Compares this voter's I/O timeout with the other voters'.
     write_times: Option<WriteTimes>,
+    /// The *victims* are the former leaders that this node has had to fence.
     victims: Victims,
     mirror_health: Arc<MirrorHealthChannel>,
     has_mounted: bool,
@@ -145,6 +146,7 @@ pub(crate) fn run(
         log_error(warning);
     }
 
+    // These bindings keep the ports reserved until the last mount has ended.
     let _port = options.server_addr.map(hold_port).transpose()?;
     let _replication_port = options
         .replica_addr()
@@ -267,6 +269,7 @@ fn start_metrics(options: &Options) -> std::io::Result<Option<Metrics>> {
 
 fn printer(options: &Options) -> std::io::Result<Printer> {
     match (&options.events_file, &options.service) {
+        // A service's program inherits stdout, so the events then go to stderr.
         (Some(path), _) => Printer::file(path),
         (None, Some(_)) => Printer::stderr(),
         (None, None) => Printer::stdout(),

@@ -290,6 +290,7 @@ impl Node {
             service.backend = service.backend.with_seat(number, holder);
         }
 
+        // This is set only if the node runs an application, whose shutdown begins when the node unmounts.
         let own_volume = application
             .as_ref()
             .and(host.means.as_ref())
@@ -308,6 +309,8 @@ impl Node {
             health.cloned_disk.attach(host.device(), io_timeout, &self.orders);
         }
 
+        // Unless the seat is quiet, a write of an earlier mount may land for one more I/O timeout, and this
+        // node must not lead until then.
         if seat.is_some_and(HeldSeat::is_quiet) {
             host.skip_seat_wait();
         } else if let (Some(_), Some(health)) = (seat, &mut self.carried.health) {
@@ -343,6 +346,7 @@ impl Node {
         self.carried.ending = host.program_ending().or(self.carried.ending);
         let how = ended.map_err(failed("cannot wait for events"))?;
 
+        // If no write of this mount can still land, the next mount need not wait for the seat.
         if let Some(seat) = seat
             && !host.may_write_late()
         {

@@ -39,6 +39,7 @@ pub(super) fn profile(options: &Options) -> Profile {
     }
 }
 
+/// This host's *plug*: the name by which the other hosts' fence agents address it.
 fn plug(options: &Options) -> String {
     String::from_utf8_lossy(published(&options.fence_param.unwrap_or_default())).into_owned()
 }
@@ -56,7 +57,7 @@ pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
         client_addr: options.client_addr,
         plug: (!options.agents().is_empty()).then(|| plug(options)),
         fence_timeout_ms: (!options.agents().is_empty()).then(|| options.fence_time().as_millis_ceil()),
-        // Seat 2 opens the link, whichever host leads.
+        // Only the host of seat 1 listens, because seat 2 opens the replication link, whichever host leads.
         replication_addr: if options.seat == Some(SeatNumber::One) {
             options.replica_addr()
         } else {
@@ -163,7 +164,7 @@ pub(super) fn self_check(
                 needs_confirmation: has_failed_query,
             })
             .chain(
-                // A leader with a lease needs no fence.
+                // A leader with a lease needs no fence. `quiet_ms` is 0 if it has no lease.
                 leader
                     .filter(|leader| leader.quiet_ms == 0)
                     .and_then(|leader| why_cannot_fence(&setup.options, param, &leader))
@@ -175,6 +176,7 @@ pub(super) fn self_check(
 
 /// Why a host without fence agents cannot fence this leader, which has no lease.
 fn why_cannot_fence(options: &Options, param: FenceParam, leader: &LogEntry) -> Option<String> {
+    // With `--fence scsi`, the fence parameter identifies the disks that a host has reserved.
     if !options.agents().is_empty() || (options.is_scsi() && leader.fence_param == param) {
         return None;
     }

@@ -31,6 +31,7 @@ pub(super) struct HeldSeat {
     pub(super) number: SeatNumber,
     pub(super) holder: SeatHolder,
     lock: SeatLock,
+    /// What this mount wrote to the device when it took the seat. Any later mount replaces it.
     signature: Signature,
     /// The time from which no write of an earlier mount can land.
     quiet_at: Instant,
@@ -121,7 +122,8 @@ impl Node {
             return Ok(false);
         }
 
-        // On NFS, such a request outlives its process.
+        // On NFS, a request can outlive its process, so the lock does not show it. The wait for such
+        // writes may hang, so it runs in a thread while this one watches for a shutdown.
         let device = volume.device().path().to_owned();
         let thread = std::thread::Builder::new().spawn(move || await_queued_writes(&device));
         let thread = thread.map_err(failed("cannot create a thread"))?;

@@ -47,7 +47,8 @@ pub const ENDED_LEASE_MS: u64 = 1_000;
 /// Over 100,000 years. Tools such as `jq` round larger numbers.
 const LEASE_MS_MAX: u64 = 1 << 52;
 
-/// The private value that is not empty while an import into an empty store is unfinished.
+/// The slot of the *private value* (metadata outside the key space) that marks an unfinished import. It is
+/// not empty while an import into an empty store is unfinished.
 pub(crate) const IMPORT_SLOT: u8 = 3;
 
 /// The private value that holds the users.
@@ -178,7 +179,7 @@ impl<W: Write> Writer<W> {
 
     /// Writes all that precedes the keys.
     pub(crate) fn begin(&mut self, revision: u64, users: &Users, leases: &Leases) -> io::Result<()> {
-        // A restored store has none of the mounts.
+        // Skip the leases that are tied to a client's membership: a restored store has none of these clients.
         let mut leases = leases.iter().filter(|(id, _)| !id.is_of_mount()).peekable();
         let version = match leases.peek() {
             Some(_) => Version::WithLeases,
@@ -212,6 +213,7 @@ impl<W: Write> Writer<W> {
     /// `created` is the key's create revision, which decides who holds an etcd lock.
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId, created: u64) -> io::Result<()> {
         let created = self.keeps(lease).then_some(created);
+        // The key's lease was missing from the list of leases, so it has ended since the backup's revision.
         if created.is_some() && !self.written_leases.contains(&lease) {
             self.add_lease(lease, ENDED_LEASE_MS)?;
         }

@@ -103,6 +103,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     // Randomize the sequence number. If another host's concurrent change used the same one, readers would
     // trust neither copy.
     view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
+    // `ours` is what the disk must hold afterwards. The writer increments the sequence number once.
     let mut ours = view.state;
     ours.seq += 1;
     change(&mut ours);
@@ -149,7 +150,8 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     }
 
     let corrupt = region.damaged().count();
-    // A seal survives the loss of this many blocks (rule R4).
+    // A *seal* is the proof that every later candidate will see a leader's ballot. It survives the loss
+    // of `TORN_MAX` blocks (rule R4), so more corrupt blocks could hide a leader.
     if corrupt > TORN_MAX {
         let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what));

@@ -109,6 +109,7 @@ fn used_chunks(device: &DeviceFile, blocks: Range<u64>) -> impl Iterator<Item = 
 pub(super) fn ends(device: &DeviceFile) -> Result<[Range<u64>; 2], IoError> {
     let blocks = device.size()? / BLOCK_BYTES as u64;
     let first = END_BLOCKS.min(blocks);
+    // On a small device, the second range is shortened so that it does not overlap the first.
     Ok([0..first, first.max(blocks.saturating_sub(END_BLOCKS))..blocks])
 }
 

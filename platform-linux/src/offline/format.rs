@@ -28,8 +28,8 @@ use crate::sys::durable;
 /// A client table up to this size suggests a firmware leader. It is the bare-metal image's capacity.
 const FIRMWARE_CLIENTS_MAX: u32 = 64;
 
-/// Whether firmware may lead this store. Growth enlarges the allocation zones but never the client table,
-/// so the table's size remains a hint.
+/// Whether firmware may lead this store. Growth can make the store's layout look too large for firmware, but
+/// never enlarges the client table, so a small table remains a hint.
 pub(crate) const fn may_have_firmware_leader(layout: &Layout, geometry: &Geometry) -> bool {
     layout.may_have_firmware_leader()
         || (!layout.is_large() && !layout.has_seats() && geometry.clients_max <= FIRMWARE_CLIENTS_MAX)
@@ -79,6 +79,7 @@ impl StoreOptions {
             .min(geometry.reserved_blocks)
     }
 
+    /// Raises the request limit to allow for the overhead of the store's request encoding.
     pub(super) fn with_encoding_margin(self) -> Self {
         Self {
             request_bytes: self.request_bytes.map(super::store::limit::with_encoding_margin),
@@ -106,10 +107,12 @@ impl StoreOptions {
             Some(bytes) => Layout::plan_for(blocks, bytes),
             None => Layout::plan(blocks),
         };
+        // `None` compares as less than any `Some`, so the default request size passes the last test.
         let suggests_firmware = !geometry.has_seats()
             && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
             && self.request_bytes <= Some(REQUEST_BYTES_LIMIT);
-        // Not flagged as a firmware store, so that an explicit upgrade can correct the guess.
+        // If the leaders are unspecified, guess a layout that both firmware and Linux can lead. It is not
+        // flagged as a firmware store, so that an explicit upgrade can correct the guess.
         let for_either = for_firmware
             .ok()
             .map(Layout::for_large_caches)
@@ -558,7 +561,8 @@ fn lay_out_doorbell(
     writes::write(device, at, buffer.bytes(), false)
 }
 
-/// Gives the two copies different sequence numbers, so that one is always the newer.
+/// Writes an empty client table. Its two copies get different sequence numbers, so that one is always the
+/// newer.
 fn lay_out_table(device: &DeviceFile, geometry: &Geometry, volume: VolumeId) -> Result<(), IoError> {
     const BATCH: u64 = 64;
     let mut buffer = AlignedBuffer::blocks(BATCH as usize);

@@ -50,7 +50,8 @@ pub(super) fn first_foreign_block(
     Ok(None)
 }
 
-/// The durable application to which the area belongs. A store that has replaced one may leave a label behind.
+/// The durable application to which the area belongs. `None` if there is a store, because a store that has
+/// replaced an application may leave its label behind.
 pub(crate) fn application_label(volume: &Volume) -> Option<Label> {
     let geometry = volume.state().geometry;
     let mut buffer = AlignedBuffer::blocks(1);
@@ -133,6 +134,7 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
     }
 
     let geometry = volume.state().geometry;
+    // A crash may have torn the application's very first write, so that block is not foreign data.
     let torn = BlockNo(geometry.reserved.0 + FIRST_WRITE);
     match first_foreign_block(volume, spec.disk_blocks(geometry.clients_max), Some(torn)) {
         // A leader may have created the state meanwhile.

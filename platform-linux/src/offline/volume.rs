@@ -89,10 +89,13 @@ impl Volume {
             return Err(OfflineError::NotAVolume(device.path().to_owned()));
         }
 
+        // Read it as a plain volume first. If a mirror's label is found in place of the superblock, read
+        // again with the mirror's block mapping.
         device.set_mirrored(None);
         device.set_saved_blocks(None);
         let (view, mirror) = match read_superblock(&device, translate_superblock) {
             Err(error) if error.is_of_mirror() => {
+                // A witness label without an id marks a device that a command has not finished.
                 let mirror = mirror::identify(&device).filter(|(_, label)| *label != Label::Witness(None));
                 let (identity, _) =
                     mirror.ok_or_else(|| OfflineError::NotAVolume(device.path().to_owned()))?;
@@ -270,6 +273,7 @@ fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperV
             unreachable!("a running reader asks for a read, not for {request:?}");
         };
         let read = device.read_at(first, buffer.bytes_mut());
+        // `identify` takes both copies of a label, but only one block is at hand, so it is passed as both.
         if read.is_ok() && blocks::identify([buffer.bytes(); 2], checksum).is_some() {
             return Err(OfflineError::of_mirror(device.path()));
         }

@@ -4,6 +4,8 @@
 //! As core's `Service`, it also dispatches requests for the voter roster, the client connection table,
 //! the longest I/O timeout and the proof of a shared disk. All state is in memory, and each new leader
 //! rebuilds it from reports.
+//!
+//! *Directives* are the operator's cluster-wide settings. Their version is a leader's term and a counter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -239,6 +241,7 @@ impl Board {
             standby_commands,
         } = &mut self.extras;
         profiles.retain(|id, _| hosts.contains_key(id));
+        // A command is kept until its host reports that it has executed it.
         standby_commands.retain(|id, command| {
             profiles.get(id).is_some_and(
                 |host| !matches!(host.last_executed, Some((number, _)) if number == command.number),
@@ -248,7 +251,8 @@ impl Board {
         let bulletin = self.bulletin.clone();
         let extras = self.extras.clone();
         let mut snapshot = ServiceSnapshot { bulletin, extras };
-        // The bulletin's own choice ignores health. All hosts obey an explicit target.
+        // `heir` picks a successor by rank, and ignores health. If another host is better, name that one as
+        // the explicit target, which all hosts obey.
         if let (None, Some(default)) = (self.bulletin.target, self.bulletin.heir()) {
             self.bulletin.target = ClusterView::new(0, None, Some(&snapshot))
                 .best_successor()

@@ -194,6 +194,8 @@ pub(super) fn eagerness(
     bulletin: Option<&Bulletin>,
     best: Option<MountId>,
 ) -> Eagerness {
+    // Without a bulletin, only the most preferred rank, 0, counts as the best. With a bulletin but no
+    // standby, this is `None`, and any rank does.
     let best_rank = bulletin.map_or(Some(0), |bulletin| Some(bulletin.hosts[&best?].rank));
     match (&own.obstacle, bulletin.and_then(Bulletin::heir)) {
         // A host without a link could not run the service, so it must not win.

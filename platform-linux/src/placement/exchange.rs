@@ -138,11 +138,14 @@ impl Exchange {
         self.next_at = now + self.pause;
         self.pause = (self.pause + Duration(self.pause.0 / 8)).min(self.interval);
 
+        // A response has the version (8 bytes), the total length (2) and a chunk. Without a chunk there is
+        // nothing new, and the pause above applies.
         let (&version, rest) = answer.split_first_chunk()?;
         let (&total, chunk) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
         let version = u64::from_le_bytes(version);
         let total = usize::from(u16::from_le_bytes(total));
 
+        // Start a new document if the version has changed, or if the previous one was complete.
         if std::mem::replace(&mut self.version, version) != version || self.incoming.len() >= total {
             self.incoming.clear();
         }

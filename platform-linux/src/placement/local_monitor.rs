@@ -32,6 +32,7 @@ pub(super) struct LocalState {
     pub(super) is_on_standby: bool,
     /// Whether a filesystem of the service is mounted outside the service.
     pub(super) mounted_by_hand: bool,
+    /// The filesystem stamp that the operator has waived with `ostrakon trust-disk`.
     pub(super) waived_stamp: Option<Stamp>,
 }
 
@@ -112,6 +113,7 @@ impl Watch {
         }
 
         let saved = self.state.save_directives(&directives);
+        // Log only the first failure. The write is retried in every round.
         if let (Saving::Pending, Err(error)) = (before, &saved) {
             log_error(format_args!(
                 "cannot save the maintenance setting, so this host will lose it on restart: {error}"

@@ -111,6 +111,7 @@ impl Member {
             own: HostReport {
                 node: policy.node.clone(),
                 file_hash: policy.file_hash,
+                // A host that is not in the list ranks after all that are.
                 rank: rank.unwrap_or(policy.preferred.len()),
                 ..HostReport::default()
             },
@@ -165,6 +166,7 @@ impl Member {
             report: Box::new(report),
             profile,
         };
+        // If the profile makes the message too long, send the report alone.
         match serde_json::to_vec(&extended) {
             Ok(text) if text.len() <= MESSAGE_BYTES_MAX => self.exchange.post(&extended),
             _ => self.exchange.post(&Message::Report(self.own.clone())),
@@ -263,6 +265,7 @@ impl Member {
             return ServicePolicy::Keep;
         }
         match &self.own.obstacle {
+            // An OCF agent's start cannot be interrupted, so an obstacle takes effect only afterwards.
             Some(_) if self.agent_starts => ServicePolicy::Run,
             // The service runs until the other hosts know who takes over.
             Some(Obstacle::Standby) if has_successor => ServicePolicy::Keep,

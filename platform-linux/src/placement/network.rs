@@ -258,6 +258,7 @@ impl Sampler {
 
         for (ip, link) in &mut self.floating {
             let loss = link.sample(now, core_duration(ip.carrier_delay));
+            // `Loss` is ordered by severity, and `None` is the least, so this keeps the worst link.
             state.floating = state.floating.max(loss.map(|loss| (loss, ip.nic.clone())));
         }
 
@@ -287,6 +288,7 @@ impl Sampler {
 
             if is_due {
                 route.echo.send();
+                // Each ping counts as unanswered until a reply resets the count.
                 route.unanswered_pings = route.unanswered_pings.saturating_add(1);
                 self.ping_at = now + PING_INTERVAL;
             }
@@ -307,6 +309,7 @@ impl Sampler {
         addresses.retain(|address| address.ip == self.own);
         self.has_address = !addresses.is_empty();
         let last = self.interface.as_ref().map(|&(index, _)| index);
+        // While the address is lost, keep watching the interface that had it last.
         links.retain(|link| {
             if self.has_address {
                 addresses.iter().any(|address| address.interface == link.index)

@@ -133,6 +133,7 @@ pub(super) fn before_write(
                 .retain(|block| block.device != device || !blocks.contains(&block.at));
             return Ok(());
         }
+        // Save what this write replaces, so that a power cut before the next flush can restore it.
         let file = File::open(device).unwrap();
         for at in blocks {
             let mut old = Box::new([0; BLOCK_BYTES]);
@@ -179,12 +180,14 @@ impl Run {
     }
 
     fn cut_power(&self, rng: &mut Rng, device: &Path, first: BlockNo, bytes: &[u8]) {
+        // Newest first, so that a block with several lost writes ends with the oldest of those contents.
         for block in self.unflushed.iter().rev() {
             if rng.bool() {
                 overwrite(&block.device, block.at, &*block.old);
             }
         }
 
+        // Tear the interrupted write: its first blocks land, the next one is garbage, and the rest is lost.
         if let Some(torn) = rng.choice(0..bytes.len() / BLOCK_BYTES) {
             overwrite(device, first.0, &bytes[..torn * BLOCK_BYTES]);
             overwrite(device, first.0 + torn as u64, &[0x5a; BLOCK_BYTES]);

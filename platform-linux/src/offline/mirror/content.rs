@@ -2,6 +2,9 @@
 //!
 //! Both the `ostrakon mirror` commands and a starting voter use these checks, so that they do not
 //! overwrite foreign data.
+//!
+//! The *witness* is a third device that both hosts reach, and that holds no store. A *label* is the block
+//! that marks a device as a replica or a witness. C1 is a rule in `docs/internals/two-copies.md`.
 
 use std::fs::{self, OpenOptions};
 use std::io::ErrorKind;
@@ -80,6 +83,7 @@ impl Content {
             let bytes = read(&device, first, end.end - end.start)
                 .map_err(|error| device_error(&device, first, error))?;
             let is_harmless = |(at, block): (u64, &[u8])| {
+                // A mirror stores each superblock one block later, but it is encoded for its usual position.
                 let moved = SUPER_COPIES.into_iter().find(|&copy| place(copy).0 == at);
                 block == [0; BLOCK_BYTES]
                     || own.is_some_and(|own| is_whole(block, moved.unwrap_or(BlockNo(at)), &own, checksum))
@@ -92,7 +96,8 @@ impl Content {
             );
         }
 
-        // Filesystems keep their superblock where a label belongs, so only the whole device shows a torn label.
+        // Unrecognized data in only the label blocks may be a torn label. But filesystems keep their
+        // superblock there too, so it counts as one only if the rest of the device is all zeros.
         let is_blank = foreign.is_empty()
             || (foreign.iter().all(|at| LABELS.contains(at)) && is_zero_around_labels(&device)?);
         Ok(if is_blank { Self::Blank } else { Self::Other })

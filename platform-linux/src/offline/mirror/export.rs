@@ -1,5 +1,6 @@
 //! Exports a replica's keys to a file, before a resync overwrites writes that the other replica has lost to a
-//! forced promotion or to corruption (C21). The operator can recover those writes from the file.
+//! forced promotion or to corruption (rule C21 in `docs/internals/two-copies.md`). The operator can recover
+//! those writes from the file.
 //!
 //! The files lie beside the replica's undo file. Each is complete once it has its final name, and nothing
 //! here deletes a complete one.
@@ -29,7 +30,7 @@ type OpenReplica<'a> = &'a dyn Fn() -> std::result::Result<Volume, OfflineError>
 pub(crate) fn verify_replica(replica: &Path, open: OpenReplica<'_>, first_checkpoint: u64) -> Verification {
     let scan = || find_corrupt_page(open, first_checkpoint);
 
-    // An online growth ends a scan.
+    // Try twice, because a scan fails if the store grows while it runs.
     match scan().or_else(|_| scan()) {
         Ok(corrupt) => corrupt.map_or(Verification::Intact, Verification::Corrupt),
         Err(error) => {
@@ -152,6 +153,7 @@ impl Exports<'_> {
                 writer
                     .begin(name.revision, &Users::default(), &Leases::new())
                     .map_err(failed)?;
+                // The true number is unknown. Any number above 0 marks the export as incomplete.
                 Gaps {
                     lost_blocks: 1,
                     ..Gaps::default()

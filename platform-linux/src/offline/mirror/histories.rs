@@ -3,6 +3,9 @@
 //!
 //! Commands and clients use this to tell which replica is up to date, whether the two have diverged (split
 //! brain), and whether the other voter still runs.
+//!
+//! The *witness* is a third device that both hosts reach. A *label* is the block that marks a device as a
+//! replica or a witness. C10, C14 and C17 are rules in `docs/internals/two-copies.md`.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -51,6 +54,7 @@ impl Rivalry {
         };
 
         let block = |at: BlockNo| &bytes[(at.0 - first.0) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
+        // The read covers only the first copy of the label, so the second is passed as empty.
         match identify([block(first), &[]], checksum) {
             Some((identity, Label::Witness(_))) => {
                 let view = codec(identity).read_witness(block);
@@ -74,6 +78,7 @@ impl Volume {
     pub(crate) fn log_position(&self) -> Position {
         let block = |at: u64| {
             let at = BlockNo(self.state().geometry.reserved.0 + at);
+            // An unreadable block is passed on as empty, so the scan cannot fail.
             Ok::<Vec<u8>, Infallible>(read(self.device(), at, 1).unwrap_or_default())
         };
         let Ok(log) = LogTracker::scan(self.state(), checksum, block);

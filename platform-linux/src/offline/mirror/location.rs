@@ -40,6 +40,7 @@ pub(crate) struct Location {
 impl Location {
     pub(crate) fn of(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        // The path may not exist yet, so resolve its longest existing prefix, and append the rest.
         let resolved = path.ancestors().find_map(|ancestor| {
             let mut resolved = ancestor.canonicalize().ok()?;
             resolved.extend(path.strip_prefix(ancestor).ok()?);
@@ -90,7 +91,7 @@ impl Location {
             .then(|| name.to_owned())
     }
 
-    /// That of the device, or of the disks below the file's filesystem.
+    /// The encryption of the device, or of the disks below the file's filesystem.
     pub(super) fn encryption(&self) -> Encryption {
         // btrfs and ZFS report an anonymous device number, but btrfs names one of its disks as the source.
         let of_filesystem = |mount: &Mount| match mount.device {
@@ -168,7 +169,8 @@ impl Location {
         self.directory().metadata().ok().map(|found| found.ino())
     }
 
-    /// Outside `/var/lib/ostrakon`, which is often the very mount point to remember.
+    /// The file of the `MountRecord`. It is outside `/var/lib/ostrakon`, which is often the very mount
+    /// point to remember.
     fn record_path(&self, volume: VolumeId) -> PathBuf {
         let hash = fnv1a(self.path.as_os_str().as_encoded_bytes());
         machine::state_dir().join(format!("ostrakon-mounts/{volume}.{hash:016x}"))
@@ -180,6 +182,7 @@ impl Location {
 
     /// Remembers the mount point of a replica file across reboots.
     pub(super) fn record_mount(&self, volume: VolumeId) -> io::Result<()> {
+        // The root filesystem, whose mount point has no parent, is always mounted, and needs no record.
         let mount = self
             .mounts
             .last()

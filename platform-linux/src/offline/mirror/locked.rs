@@ -12,7 +12,7 @@
 //! - A copy of its history, which the status record declares valid.
 //! - *Slots*, in which it claims the right to continue without the other host.
 //!
-//! Rules such as C4 are in docs/internals.
+//! A *seat* is the number of a host, 1 or 2. Rules such as C4 are in docs/internals/two-copies.md.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -72,7 +72,8 @@ impl LockedReplica {
         };
 
         let witness = open_witness(witness, identity);
-        // The witness is informed if the header names it, or if the other host has written to it.
+        // `is_informed` holds if the replica's header names this witness, or if the other host has
+        // written its status record to it.
         let is_named = (witness.as_ref().and_then(Volume::mirror))
             .is_some_and(|(_, found)| found == Label::Witness(label.head.witness));
         let view = witness.and_then(|witness| witness.witness_view());
@@ -275,7 +276,7 @@ impl LockedReplica {
         };
         let file = UndoStorage::assumed(self.volume.device().path(), self.identity, seat).file;
         match file.remove() {
-            // An unrelated file may have that name.
+            // `AlreadyExists` means that an unrelated file has that name. It is left alone.
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(MirrorError::refused(format!(
                 "cannot delete the unused undo file {}, which may hold keys: {error}. Delete it, and repeat this \
                  command",

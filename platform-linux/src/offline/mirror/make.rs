@@ -176,6 +176,7 @@ fn label_first_replica(
     Ok((Volume::on(device)?, witness))
 }
 
+/// A random id, for a witness or for a branch of a replica's history.
 pub(super) fn new_id() -> WitnessId {
     WitnessId::new(u64::from_ne_bytes(entropy::bytes())).unwrap_or(WitnessId::MIN)
 }
@@ -285,6 +286,7 @@ pub(crate) fn create(
         force: creation.force,
     };
 
+    // This geometry only sizes the witness, which holds no store, so any device size will do.
     let geometry = Geometry::plan(u64::MAX, CLIENTS_DEFAULT).map(Geometry::with_seats);
     // The witness's space is reserved first, so that a witness that is too small fails the command before the
     // replica is overwritten.
@@ -360,7 +362,7 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
             let volume = Volume::on(open_locked(replica)?)?;
             let device = open_witness(witness, replica, Some(of.volume), force)?;
             complete_labels(volume.device())?;
-            // An interrupted `mirror undo` may have freed them.
+            // An interrupted `mirror undo` may have freed the seats.
             assign_seats(&volume)?;
             (volume, label.head.witness.unwrap_or_else(new_id), device)
         }

@@ -198,6 +198,7 @@ fn label_order(device: &DeviceFile) -> [BlockNo; 2] {
         let bytes = read(device, at, 1).unwrap_or_default();
         let is_superblock =
             !bytes.is_empty() && ostrakon_core::format::identify(&bytes, at, checksum).is_ok();
+        // The keys sort as follows: an invalid block, a superblock, an outdated label, the current label.
         (
             label_in(at, &bytes).map(|label| Some(label) == current),
             is_superblock,
@@ -211,6 +212,7 @@ fn complete_labels(device: &DeviceFile) -> Result<bool> {
     let Some((identity, label)) = identify(device) else {
         return Ok(false);
     };
+    // The first copy in this order is the one that may be missing or outdated.
     let [at, _] = label_order(device);
     let bytes = read(device, at, 1).unwrap_or_default();
     if label_in(at, &bytes) == Some((identity, label)) {

@@ -4,6 +4,8 @@
 //! Clients may have seen revisions that only the other replica has. So that no number is issued twice, the
 //! store's counters jump ahead in units called *leaps*: a billion revisions, and 2^20 checkpoints and
 //! [generations](ostrakon_core::store). *Epoch* here is the mirror's counter, by which replicas are ranked.
+//!
+//! A *seat* is the number of a host, 1 or 2. Rules such as C17 are in `docs/internals/two-copies.md`.
 
 use std::path::Path;
 
@@ -50,6 +52,7 @@ impl KnownEpochs {
         let abandoned_max = self.newest_epoch / EPOCHS_PER_LEAP;
         let target = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
 
+        // Estimate how many leaps this replica has already made, from each of the store's counters.
         let [by_generation, by_epoch_records] = [store.checkpoint.generation.number, store.next_generation]
             .map(|number| number / GENERATIONS_PER_LEAP);
         let by_revision = store.revision / REVISIONS_PER_LEAP;
@@ -63,6 +66,7 @@ impl KnownEpochs {
         // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served
         // since.
         let is_done = own_min == target && store.checkpoint.generation.term == 0;
+        // A store that is already at or beyond the target leaps too: by a whole pair, which keeps its parity.
         let leaps = match target.saturating_sub(own_min) {
             0 if !is_done => LEAPS_RESERVED,
             leaps => leaps,
@@ -91,6 +95,7 @@ impl KnownRevisions {
     /// The revision at which to continue, instead of the `planned` one.
     fn raise(self, planned: u64) -> u64 {
         let by_clock = self.by_clock.filter(|&revision| revision <= REVISION_MAX);
+        // The result must exceed every known revision by a margin.
         let lowest = self.highest.min(REVISION_MAX) + Position::REVISION_MARGIN;
         // Whole pairs of leaps keep the two seats apart.
         let raised =

@@ -53,6 +53,7 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
         .ok()
         .and_then(|()| Content::of(witness, None).ok());
 
+    // If one path holds the plain volume already, an earlier run has passed the commit point.
     let committed = match (on_replica, on_witness) {
         (Content::Volume(id), _) if !onto_witness => Some(resume_in_place(witness, on_witness, replica, id)?),
         (Content::Replica(of, _) | Content::Witness(of, None), Some(Content::Volume(id)))
@@ -113,6 +114,7 @@ fn commit(
     let head = locked.label.head;
     let source = Source::open(&locked.volume)?;
     let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
+    // Only collect the blocks that free the seats. They are written after all checks have passed.
     let mut free_seats: Vec<(BlockNo, Vec<u8>)> = Vec::new();
     Seats::read(&source)?.reassign_all(|_| None, &mut |_, at, block| {
         free_seats.push((at, block.to_vec()));
@@ -134,7 +136,7 @@ fn commit(
         preallocate(device, state.geometry.total_blocks())?;
     }
 
-    // No voter will open this replica again, and delete the file.
+    // No voter will open this replica again, so none would delete the file.
     locked.remove_unused_undo_file()?;
 
     // This invalidates the write-intent bitmap, which does not record the writes below. It comes first: after
@@ -217,7 +219,8 @@ fn resume_move(
                      overwrites the older volume with a new witness",
                 ));
             }
-            // This command frees them before its commit, so this replica is not the one that it has moved.
+            // This command frees the seats before its commit point. So a replica whose seats are taken
+            // is not the one that it has moved.
             if !has_free_seats(&old)? {
                 return Err(refuse(&format!(
                     "If `mirror undo` on the other host wrote it, this replica is obsolete. Save its keys with \

@@ -65,6 +65,7 @@ pub(crate) struct Seats<'a> {
     epoch_records: Markers<SeatHolder>,
 }
 
+/// The indices of the sets of per-leader blocks that belong to a seat.
 fn block_sets(seat: SeatNumber) -> std::ops::Range<u64> {
     seat.index() * SEAT_TURNS..(seat.index() + 1) * SEAT_TURNS
 }
@@ -131,6 +132,7 @@ impl<'a> Seats<'a> {
         })
     }
 
+    /// The door is open while its block is valid and names no host. Only then can a first claim succeed.
     fn is_door_open(&self, seat: SeatNumber) -> Result<bool> {
         let [_, door] = Codec::claim_blocks(seat);
         Ok(self.block(door)?.is_some_and(|door| door.host.is_none()))
@@ -141,6 +143,7 @@ impl<'a> Seats<'a> {
             Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.epoch_records) => {
                 SeatOwner::Host(holder)
             }
+            // No record names a host. If the door is closed, a claim has begun but recorded no winner.
             None if self.is_door_open(seat)? => SeatOwner::Nobody,
             _ => SeatOwner::Unsettled,
         })

@@ -19,8 +19,8 @@ use super::{Region, StoreHead, Table, Volume, checksum};
 use crate::disk::AlignedBuffer;
 use crate::entropy;
 
-/// One stripe of each copy. A single read is short enough to fit between a busy leader's writes to one of
-/// them.
+/// The blocks per read. The state's two copies are interleaved in stripes, and this covers one stripe of
+/// each. A single read is short enough to fit between a busy leader's writes to one of the copies.
 const WINDOW_BLOCKS: u64 = 64;
 
 const READ_ATTEMPTS: u32 = 20;
@@ -55,8 +55,10 @@ pub(crate) fn read_state(volume: &Volume) -> Result<Option<State>, Problem> {
     let mut attempts = 1;
     loop {
         match Stored::load(&site, vec![0; bytes], reader(volume)) {
+            // The state's size is unknown, so the memory grows until it would hold the largest valid state.
             Err(Problem::LimitsTooSmall) if bytes < LARGEST.memory_bytes(site.clients) => bytes *= 4,
             Err(Problem::LimitsTooSmall) => return Err(Problem::Corrupt),
+            // A read that races with a running leader's writes can look corrupt.
             Err(Problem::Corrupt) if attempts < READ_ATTEMPTS && volume.view().live_server().is_some() => {
                 attempts += 1;
                 std::thread::sleep(READ_PAUSE);
@@ -66,6 +68,7 @@ pub(crate) fn read_state(volume: &Volume) -> Result<Option<State>, Problem> {
     }
 }
 
+/// A block reader that caches one window. If the window cannot be read, it reads the block alone.
 fn reader(volume: &Volume) -> impl FnMut(BlockNo, &mut [u8; BLOCK_BYTES]) -> bool {
     let geometry = volume.state().geometry;
     let mut window = AlignedBuffer::blocks(WINDOW_BLOCKS as usize);
@@ -167,6 +170,7 @@ fn check_capacity(volume: &Volume, state: &State) -> Result<(), String> {
 fn check_replaceable(volume: &Volume, state: &State, replaces: bool) -> Result<Option<State>, String> {
     let Some(label) = application_label(volume) else {
         let geometry = volume.state().geometry;
+        // A crash may have torn an application's very first write, so that block is not foreign data.
         let torn = BlockNo(geometry.reserved.0 + FIRST_WRITE);
         let used = first_foreign_block(volume, LARGEST.disk_blocks(geometry.clients_max), Some(torn));
         return match used

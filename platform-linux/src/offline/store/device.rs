@@ -31,7 +31,7 @@ const GAP_BLOCKS_MAX: u64 = 8;
 /// A [`ReadAhead`] starts with this many blocks, and doubles them with each request.
 const WINDOW_BLOCKS_MIN: u64 = 16;
 
-/// A scan of the log alternates between its two copies.
+/// How many requests a `ReadAhead` keeps. A scan of the log alternates between its two copies.
 const WINDOWS: usize = 2;
 
 /// The blocks of a store on the device.
@@ -68,6 +68,7 @@ impl<'a> Device<'a> {
         visit: &mut impl FnMut(usize, &[u8]),
     ) -> Result<()> {
         wanted.sort_unstable();
+        // A batch stays within one aligned run of `BATCH_BLOCKS`, so that it fits into the buffer.
         let shares_request = |(one, _): &(u64, usize), (next, _): &(u64, usize)| {
             next - one <= GAP_BLOCKS_MAX + 1 && one / BATCH_BLOCKS == next / BATCH_BLOCKS
         };
@@ -165,6 +166,7 @@ impl ReadAhead<'_> {
             self.add_window(at);
         }
 
+        // A window that was just added is at the front.
         match &self.windows[known.unwrap_or(0)] {
             (window, Some(bytes)) => Ok(block_of(bytes, at - window.start).to_vec()),
             (_, None) => self.device.read(at),

@@ -4,6 +4,9 @@
 //! pages that it replaces. It becomes the next checkpoint of the [generation](ostrakon_core::store) that owns
 //! the log. The log is never changed, and its records are safe to repeat, so a crash at any step loses no
 //! logged change.
+//!
+//! The *overlay* holds the blocks that the replay has written in memory. A `Root` is a checkpoint record, and
+//! the *survey* is the scan that lists the corrupt blocks (*flaws*).
 
 use std::ops::Range;
 
@@ -92,6 +95,8 @@ impl CheckpointWriter<'_> {
             );
         }
 
+        // The map also marks the allocation zones, the free pages that are reserved for a leader. Without
+        // them, it lists exactly the pages of the tree.
         let in_zone = page_flags(&codec, codec.zones(&map));
         let page_nos: Vec<u32> = codec
             .taken(&map)
@@ -110,6 +115,8 @@ impl CheckpointWriter<'_> {
             "a step overwrites no page of the newest root"
         );
 
+        // A page records the sequence number of the checkpoint that wrote it (its birth). So the checkpoint
+        // on disk must get the same number as the one in memory.
         self.name.seq += 1;
         assert_eq!(
             self.name.seq, found.name.seq,

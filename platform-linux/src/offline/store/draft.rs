@@ -4,7 +4,8 @@
 //! It is built from a [`Survey`], the scan that lists the corrupt blocks. Nothing here writes to the disk,
 //! so a command can report what a repair would lose before it changes anything.
 //!
-//! A [`Sheet`] is a page's content, and a [`Link`] points to the page with the number `place`.
+//! A [`Sheet`] is a page's content, and a [`Link`] points to the page with the number `place`. The *overlay*
+//! holds blocks in memory, which reads of the `Source` see in place of those on disk.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -247,7 +248,8 @@ impl Draft {
     /// those that the other replica may have used, and discards the MVCC history.
     pub(super) fn advance_counters(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
         let Root { counters, name, .. } = &mut self.checkpoint;
-        // `skip_to` takes 0 for format 1. But the other replica may have granted the store's first lease.
+        // `skip_to` takes a `last_lease` of 0 to mean format 1, and leaves it alone. In later formats it
+        // must advance too, because the other replica may have granted the store's first lease.
         counters.last_lease = counters
             .last_lease
             .max((source.codec.layout().version() > 1).into());
@@ -375,6 +377,7 @@ impl Draft {
         for parent_level in 1.. {
             let mut links = Vec::new();
             for (from, page) in level {
+                // The last page of the last level is the root, so `tree` ends up pointing to it.
                 checkpoint.tree = match page {
                     DraftPage::Stored(link) => link,
                     DraftPage::New(content) => {
@@ -459,6 +462,7 @@ fn parents(
     let mut without_parent = Vec::new();
     let mut rest = children;
     while let [(from, first), others @ ..] = rest {
+        // A stored page that has all the children would be the root page, which must be new.
         match unchanged_parent(source, survey, rest)?.filter(|&(_, count)| count < children.len()) {
             Some((parent, count)) => {
                 pages.extend(pack(level, without_parent.drain(..)));
@@ -490,6 +494,7 @@ fn unchanged_parent(
 
     let count = page.children().count();
     let expected = children.iter().take(count).map(|(from, link)| (&from[..], *link));
+    // The first child is known to match, because the page was looked up as its parent.
     Ok(page
         .children()
         .skip(1)

@@ -1,6 +1,9 @@
 //! Plans the store's new layout for `ostrakon grow`, and extends a host's device for it.
 //!
 //! `rewrite` applies an offline plan, and the running leader applies an online one.
+//!
+//! A growth needs a new write-ahead log, which takes some of the added space. Its *yield* is the share of the
+//! added space that becomes capacity.
 
 use std::path::Path;
 
@@ -274,6 +277,7 @@ pub(crate) fn volume_mib_for(present: &Layout, mut geometry: Geometry, quota_byt
     };
     let present_mib = (geometry.reserved.0 + present.blocks()).div_ceil(GROWTH_STEP_BLOCKS);
 
+    // Try sizes that rise by a sixteenth each, and last the maximum, so the result may exceed the minimum.
     std::iter::successors(Some(present_mib + 1), |mib| Some(mib + mib.div_ceil(16)))
         .take_while(|&mib| mib < VOLUME_GIB_MAX << 10)
         .chain([VOLUME_GIB_MAX << 10])
@@ -372,6 +376,7 @@ pub(crate) fn plan_online(
             "the request limit is {} bytes, and can only be lowered offline. Omit --store-request-max",
             base.request_bytes()
         ))
+    // The request is acceptable. If the step is too small, the error suggests a size that is worthwhile.
     } else {
         plan_growth(&base, &geometry, options, Leaders::Linux, Mode::Online).map_err(|error| {
             match (&error, worthwhile_mib(&base, &geometry, options)) {

@@ -53,7 +53,8 @@ impl StoreHead {
         // once.
         let torn = RefCell::new(Vec::new());
 
-        // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
+        // The outer result decides whether `read_with_retries` reads again, and the inner one is the verdict.
+        // A concurrent write cannot explain a foreign block, so that gets an outer `Ok`.
         let decode = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
             // An earlier volume may have had another kind of block in this place.
             Err(BlockError::Magic { .. } | BlockError::Kind { .. } | BlockError::Volume { .. })
@@ -145,7 +146,8 @@ impl StoreHead {
             HeadBlock::Label(layout) => Some(layout),
             _ => None,
         });
-        // One copy of format 3 shows format 2, for older clients. Others may be from before an online growth.
+        // Take the newest layout. In format 3, one copy of the label shows format 2, for older clients.
+        // Other copies may be from before an online growth.
         layouts.min_by_key(|layout| std::cmp::Reverse((layout.version(), layout.online_growths())))
     }
 

@@ -95,6 +95,8 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     let whole_mib = move || (1..=all.min(STORE_BLOCKS_MAX) / MIB_BLOCKS).map(|mib| mib * MIB_BLOCKS);
     // Largest first: of the request limits that give the same log size, only that can read every record.
     let limits = (1..=REQUEST_BYTES_LIMIT / 1024).rev().map(|kib| Some(kib * 1024));
+    // First come the stores that fill the device, with any request limit. Then those with a size in
+    // whole MiB, and last those that were formatted on a smaller device and have grown to fill this one.
     let of_device = [None]
         .into_iter()
         .chain(limits)
@@ -132,12 +134,14 @@ fn plans(state: &SuperBlock, blocks: u64, request_bytes: Option<usize>) -> impl 
 fn with_format(source: &Source<'_>) -> Result<Codec> {
     let codec = source.codec;
     let newest = source.codec.upgraded();
+    // Only formats 3 and 4 keep copies of the checkpoint records outside the fixed area, `ROOTS`.
     for at in newest.root_blocks().filter(|at| !Codec::ROOTS.contains(at)) {
         if codec.read_root(&source.read(at)?, at).is_some() {
             return Ok(newest);
         }
     }
 
+    // Otherwise look for a log block's second copy where only the newest format puts it.
     for name in source.maps()? {
         for at in newest.log_blocks(name, 1).skip(1) {
             let found = codec.read_log(&source.read(at)?, at);

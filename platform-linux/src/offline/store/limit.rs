@@ -73,7 +73,8 @@ impl Limit {
 
     /// The value that this store needs for all that etcd accepts under a limit of `asked`.
     pub fn needed_for(self, asked: usize, layout: &Layout) -> usize {
-        // The shortest operation has 7 bytes in etcd, so the excess is below three times the request.
+        // The encoding adds at most 16 bytes to an operation, which has at least 7 bytes in etcd. So the
+        // excess is also below three times the request.
         let lists_bytes = (ENCODING_BYTES_PER_LIST_ENTRY * layout.list_length()).min(asked.saturating_mul(3));
         match self {
             Self::Request => asked.saturating_add(ENCODING_HEADER_BYTES + lists_bytes),
@@ -128,6 +129,9 @@ impl Limit {
         let allowed = self.of(layout);
         let needed = self.needed_for(asked, layout);
         (needed > allowed).then(|| {
+            // that no store allows more.
+            // If the limit can still rise, advise at most the ceiling. Otherwise the remedy says that no
+            // store allows more.
             let reachable = if allowed < self.ceiling() {
                 needed.min(self.ceiling())
             } else {

@@ -159,6 +159,7 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
                 None if phase == Phase::Off => return Err(StoreError::NoLabel),
                 None => {}
             }
+            // A store that has neither I/O nor other work, and is not done, is waiting for free pages.
             if !self.transfer(target)? && !self.is_busy() {
                 return Err(StoreError::NoFreePages);
             }
@@ -175,6 +176,7 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
         let mut frame: FrameBuffer = [0; _];
         let mut has_exchanged = false;
         while let Some(length) = client.give(&mut frame) {
+            // Here a `Seat` is the slot of a client's connection, and not a leader's seat. There is only one.
             let taken = self.store.take(Seat(0), self.client, &frame[..length]);
             taken.expect(SAME_BUILD);
             has_exchanged = true;
@@ -241,6 +243,7 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
             let own;
             (own, rest) = rest.split_at(read.count as usize);
             let bytes = own.concat();
+            // `Source` returns an unreadable block as empty.
             let outcome = if own.iter().any(Vec::is_empty) {
                 DiskOutcome::Failed(DiskError::Medium)
             } else {
@@ -270,7 +273,8 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
 }
 
 impl Drop for LocalLeader<'_, '_> {
-    /// Restores the labels with seats. A survey would take the others for corrupt, and search all logs.
+    /// Restores the labels with seats, which `start` has replaced. A survey would take the replacements for
+    /// corrupt labels, and search all logs.
     fn drop(&mut self) {
         if self.source.codec.layout().has_seats() {
             self.source.write_overlay(self.source.labels());

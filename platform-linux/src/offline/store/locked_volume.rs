@@ -1,5 +1,8 @@
 //! The write path of the commands in `rewrite`: locks an idle volume, and commits a [`Draft`] or a new
 //! layout in an order that survives a power cut at any write.
+//!
+//! The *label* holds the store's layout, and is *closed* to leaders while that changes. A *survey* is the
+//! scan that lists the corrupt blocks (*flaws*). Rules such as S4 are in `docs/internals/store.md`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -165,7 +168,8 @@ impl LockedVolume {
 
             let mut next = rescan(source, scope, &survey)?;
             if next.is_under_repair() {
-                // Unlike a later run, this one knows which rows were dropped.
+                // The new survey sees only the mark of an unfinished repair, and reports it as a flaw of
+                // the root page. This run knows which rows were dropped, so it keeps those flaws instead.
                 let root_page = source.volume_block(source.codec.page_block(next.checkpoint.tree.place));
                 next.flaws.retain(|flaw| flaw.block != root_page);
                 next.flaws
@@ -363,6 +367,8 @@ impl LockedVolume {
             .unused_pages(&old)
             .filter(|page_no| new.places().contains(page_no))
             .take(1);
+        // The rollback closes all labels again, erases the copies that only the new layout has, and reopens
+        // the store with the old layout.
         let rollback = probe
             .map(|page_no| (old.page_block(page_no), [0; _]))
             .chain(closed())

@@ -35,6 +35,7 @@ impl Scan {
                 .starts_with(&self.from[..self.prefix_bytes])
                 .then(|| (row.to_vec(), value.to_vec()));
         })?;
+        // A key with a zero byte appended is the smallest key after it.
         Ok(found.inspect(|(row, _)| self.from = [row, &[0][..]].concat()))
     }
 }
@@ -95,6 +96,7 @@ struct Traversal {
 pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
     // The branches are restored first. Otherwise the intact keys below a lost one would count as unreachable,
     // and be removed below.
+    // The row of a backup copy is the prefix `COPIES`, followed by the branch's own row.
     let mut copies = Scan::of(&COPIES);
     while let Some((copy, _)) = copies.next(rows)? {
         rows.set(&copy[COPIES.len()..], Some(&[]))?;
@@ -132,6 +134,7 @@ fn repair_below(
         .lost_prefixes
         .last()
         .is_some_and(|prefix| stem.starts_with(prefix));
+    // This is an upper bound for all rows of the node.
     let last = [&node.from[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
     if !is_reported && copy_of(branch).is_some() && rows.may_be_lost(&node.from, &last) {
         traversal.lost_prefixes.push(stem.to_vec());
@@ -156,6 +159,7 @@ fn repair_below(
         }
     }
 
+    // A branch without keys is removed, and one that several keys share needs its backup copy.
     match (keys, copy_of(branch)) {
         (0, _) => remove(rows, branch)?,
         (2.., Some(copy)) => rows.set(&copy, Some(&[]))?,

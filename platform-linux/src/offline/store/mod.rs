@@ -10,7 +10,7 @@
 //! - `limit`: the limits in the label, and how to raise them.
 //! - `logs`: indexes all log blocks.
 //! - `rescue`: reconstructs a lost checkpoint record.
-//! - `survey`, `flaw`, `draft`: as above.
+//! - `survey`, `flaw`, `draft`: the scan, the corrupt blocks that it finds, and the repaired tree.
 //! - `leaves`: a cache for the leaves of a draft.
 //! - `inspection`: a full survey with its draft.
 //! - `unfinished`: tells an unfinished write from corruption.

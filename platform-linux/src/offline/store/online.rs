@@ -156,9 +156,12 @@ impl<'a> TreeScan<'a> {
         from: &[u8],
         below: Option<&[u8]>,
     ) -> Result<Traversal> {
+        // A link holds only the low bits of the number of the checkpoint that wrote its page. `seq_of`
+        // returns the first number with these bits, from its second argument on. So a page that is older
+        // than that argument gets a number beyond the newest checkpoint.
         let is_new = Codec::seq_of(link, self.first_seq + 1) <= checkpoint.name.seq;
         let is_done = below.is_some_and(|below| below <= &self.resume_at[..]);
-        // A page is never older than its children.
+        // A page is never older than its children, so an old page's whole subtree can be skipped.
         let is_old = Codec::seq_of(link, self.oldest_seq) > checkpoint.name.seq;
         if is_done || is_old || self.settled.contains(&link) || (level == Some(0) && is_new) {
             return Ok(Traversal::Complete);
@@ -196,6 +199,7 @@ impl<'a> TreeScan<'a> {
                 self.settled.insert(link);
                 self.flaws.push(Flaw {
                     block: self.source.volume_block(self.source.codec.page_block(link.place)),
+                    // In a tree of one page, the root page is a leaf.
                     kind: if level == Some(0) || checkpoint.used == 1 {
                         FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec))
                     } else {

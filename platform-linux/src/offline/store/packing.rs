@@ -43,7 +43,8 @@ enum Merge {
 /// Returns whether the tree has fewer pages now.
 pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
     let codec = source.codec;
-    // 95 % of the overfull threshold, which is also a leader's limit for puts.
+    // The overfull threshold is 20/16 of the quota, so this is 95 % of it, which is also a leader's limit
+    // for puts.
     let used_max = quota_pages(codec.layout()) / 16 * 19;
     // A strategy that finds nothing has read the entire tree, so it is retried only after all others.
     let mut strategy: usize = 0;
@@ -107,9 +108,12 @@ fn next_step(
 fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite: bool) -> Result<Checkpoint> {
     let mut draft = Draft::from_survey(survey);
     let mut stored = survey.clone();
+    // Backwards, so that replacing leaves does not shift the indices of the remaining merges.
     for merge in merges.iter().rev() {
         match merge {
             Merge::Parents(firsts) => {
+                // A parent that the survey does not list cannot be kept, so the checkpoint packs its
+                // children into a new page.
                 for first in firsts {
                     stored.parents.remove(first);
                 }
@@ -160,6 +164,7 @@ fn sparse_runs(
     let mut runs: Vec<Merge> = Vec::new();
     let mut start: usize = 0;
     while start < survey.leaves.len() && runs.len() < runs_max {
+        // Count the pages that the rows would fill, and extend the run while these are few enough.
         let mut pages: Vec<Sheet> = Vec::new();
         let mut last = Sheet::new(0);
         let mut needed: usize = 1;
@@ -185,6 +190,7 @@ fn sparse_runs(
             continue;
         }
 
+        // The first new leaf must cover the same lower bound as the first one that it replaces.
         if let Some((from, _)) = new.first_mut() {
             from.clone_from(&survey.leaves[start].0);
         }

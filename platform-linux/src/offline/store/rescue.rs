@@ -293,6 +293,7 @@ impl<'a> Rescue<'a> {
 
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);
 
+        // `is_relevant` selects the generations whose logs must hold no revision beyond `reached`.
         // A generation that has served (it has a second map) supersedes the final records of earlier ones.
         let has_served = self
             .maps
@@ -311,7 +312,9 @@ impl<'a> Rescue<'a> {
         let needs_no_log = end == 0 && is_own_tree && self.maps.first() == Some(&name);
         let has_log = (joined.is_some() || needs_no_log) && !is_overtaken;
 
-        // A tree that has a part of a revision has all records before that one.
+        // Whether no record can lie between the tree and the log: the log is the tree's own and complete, or
+        // it continues the last valid checkpoint, or it begins before the tree's newest revision. A tree
+        // that has a part of a revision has all records before that revision.
         let overlaps_tree = |tail: LogTail| {
             (tail.is_entire_log && is_own_tree)
                 || tail.first.index <= older.applied + 1
@@ -329,6 +332,7 @@ impl<'a> Rescue<'a> {
             checkpoint,
             has_all_revisions: logs.highest_revision(is_relevant) <= reached && has_log,
             evidence: Evidence {
+                // The tree's newest revision may be incomplete, so only the one before it is certain.
                 whole_revision: older.revision.max(pages.revision.saturating_sub(1)).max(1),
                 log,
             },

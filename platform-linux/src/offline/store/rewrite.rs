@@ -271,6 +271,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
     let mut locked = LockedVolume::open(path, growth.voters)?;
     let mut geometry = locked.volume.state().geometry;
     let found = size_blocks(locked.volume.device())?;
+    // The volume never shrinks.
     let blocks = growth.device_blocks.unwrap_or(found).max(geometry.total_blocks());
     geometry.reserved_blocks = blocks.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;
 
@@ -316,6 +317,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
 
 /// Whether the blocks of a store are only those of an interrupted `grow --store`.
 fn was_never_led(volume: &Volume) -> bool {
+    // Every leader takes a generation above 0, and records it in an epoch record (`Marker`).
     let is_initial = |block| {
         matches!(block, HeadBlock::Marker(0))
             || matches!(block, HeadBlock::Root(checkpoint) if checkpoint.generation == 0)

@@ -60,6 +60,7 @@ impl Rows for EditedRows<'_> {
 
             // On equal keys `min_by_key` returns the first, so an edit overrides the stored row.
             match edited.into_iter().chain(stored).min_by_key(|&(key, _)| key) {
+                // The row is removed, so continue at the smallest key after it.
                 Some((removed, None)) => from = Cow::Owned([removed, &[0]].concat()),
                 Some((key, Some(value))) => break visit(key, value),
                 None => break,
@@ -99,6 +100,8 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
     let history_bytes = loop {
         match row_repair.step(&mut rows, &mut candidates)? {
             Mended::More => {}
+            // A *tail* is the last row of a long key, and lacks the key's beginning. The full keys are
+            // looked up after the loop.
             Mended::LostValue if Tail::of(row_repair.row()).is_some() => {
                 lost_tails.insert(row_repair.row().to_vec());
             }
@@ -116,7 +119,8 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
     }
 
     let mut edits = rows.edits;
-    // One lost leaf can orphan chunks in more leaves than one checkpoint has pages for.
+    // One lost leaf can orphan chunks in more leaves than one checkpoint has pages for. So their removal is
+    // deferred to `commit_without_garbage`, which can use several checkpoints.
     draft.garbage = Vec::new();
     edits.retain(|row, value| {
         let is_garbage = value.is_none() && matches!(Row::decode(row, &[]), Some(Row::Chunk(..)));
@@ -203,6 +207,7 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
 fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()> {
     while let Some(index) = edits.keys().next_back().map(|last| draft.leaf_of(last)) {
         let (from, leaf) = &draft.leaves[index];
+        // The first leaf takes all rows below the second, whatever its own bound says.
         let own = edits.split_off(if index == 0 { &[][..] } else { from });
         let page = leaf.read(source)?;
         let mut rows: Edits = page

@@ -60,8 +60,8 @@ impl<'a> Source<'a> {
             .windows(2)
             .any(|both| both[0].is_closed != both[1].is_closed);
 
-        // Prefer an open copy: a leader of the first release uses one in format 1 even if the other is
-        // closed.
+        // Prefer an open copy. In format 1, a leader of the first release serves with an open copy even if
+        // the other one is closed, so the store may have changed since.
         let FoundLayout {
             codec,
             label,
@@ -164,7 +164,8 @@ impl<'a> Source<'a> {
         first.map(|at| self.volume_block(at))
     }
 
-    /// Reads those blocks again until `deadline`. Returns whether any has become readable.
+    /// Reads the unreadable blocks again, until one succeeds or `deadline` passes. Returns whether any has
+    /// become readable.
     pub(super) fn retry_unreadable(&self, deadline: Instant) -> bool {
         let mut unreadable = self.device.unreadable.borrow_mut();
         let mut buffer = AlignedBuffer::blocks(1);

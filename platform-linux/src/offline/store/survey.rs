@@ -282,6 +282,9 @@ impl<'a> Pass<'a> {
 
         self.found.stored = Some(checkpoint);
         self.found.checkpoint = checkpoint;
+        // A lost record whose content is known is only a flaw of its first copy. Otherwise the scan uses an
+        // older checkpoint, and changes may be missing.
+        // The content is known if it was a generation's first record, which repeats the previous checkpoint.
         match lost.map(|lost| (lost.at, lost.content)) {
             Some((at, Some(content))) => {
                 self.found.checkpoint = content;
@@ -516,6 +519,8 @@ impl<'a> Pass<'a> {
         };
         let rows = || FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec));
         match self.source.page(link)?.filter(fits) {
+            // A corrupt leaf loses its rows. The leaves below a corrupt inner page may still be found
+            // through the allocation map, so that page is judged later, by `find_unlinked_leaves`.
             None if level == Some(0) || self.found.checkpoint.used == 1 => self.add_page_flaw(link, rows()),
             None => gaps.push(LostSubtree { link, rows: rows() }),
             Some(page) if page.level() == 0 => self.found.leaves.push((from.to_vec(), link)),
@@ -573,6 +578,7 @@ impl<'a> Pass<'a> {
             && self.found.pages() < self.found.checkpoint.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Quick;
         for LostSubtree { link, rows } in gaps {
+            // Without a map, the leaves below the page cannot be found, so their rows are lost.
             self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner));
         }
 
@@ -670,6 +676,7 @@ pub(super) fn child_ranges<'a>(
     from: &'a [u8],
     below: Option<&'a [u8]>,
 ) -> impl Iterator<Item = (Link, KeyRange<'a>)> {
+    // The first child inherits the page's lower bound, and the last child its upper bound.
     let bounds = || page.children().skip(1).map(|(key, _)| key);
     let ranges = [from]
         .into_iter()

@@ -109,6 +109,7 @@ impl ConnectionTracker {
         self.next_at = now + INTERVAL;
 
         // A leader without floating IPs rejects the command.
+        // If the table is locked, the change is dropped, and the next poll asks for it again.
         if status == Status::Ok
             && let Ok(mut table) = self.known.table.try_lock()
             && let Some(number) = table.apply(mount.answer(id))
@@ -172,6 +173,7 @@ fn watch(known: &Weak<SharedConnections>, ips: &[IpAddr]) {
     while let Some(known) = known.upgrade() {
         if !known.runs_here.load(Ordering::Relaxed) {
             period = None;
+        // A period begins only once the floating IPs are on this host, because tickles are sent from them.
         } else if period.is_some() || has_all(ips) {
             period.get_or_insert_with(ActivePeriod::default).scan(&known, ips);
         }

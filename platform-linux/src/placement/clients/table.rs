@@ -20,6 +20,7 @@ const CHANGES_PER_UPDATE: usize = 64;
 pub(super) struct Table {
     /// Each connection, with the number of its change.
     slots: BTreeMap<u16, (u64, Connection)>,
+    /// The slot of each change, by its number. A slot has only its latest change here.
     changes: BTreeMap<u64, u16>,
     /// The number of the last change. It starts at a random value, so different tables' numbers are far
     /// apart.
@@ -31,6 +32,7 @@ impl Table {
         Self {
             slots: BTreeMap::new(),
             changes: BTreeMap::new(),
+            // Halved, so that the counter cannot overflow.
             latest: seed / 2,
         }
     }
@@ -77,6 +79,7 @@ impl Table {
             let (&port, ip) = bytes.split_first_chunk()?;
             Some(SocketAddr::new(from_octets(ip)?, u16::from_le_bytes(port)))
         };
+        // Both endpoints have the same address family, and so the same length.
         let (local, peer) = ends.split_at(ends.len() / 2);
         self.put(
             u16::from_le_bytes(slot) % SLOTS,

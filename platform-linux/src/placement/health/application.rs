@@ -1,4 +1,6 @@
 //! Keeps the leadership with the voters that can serve the volume's durable application.
+//!
+//! A *fenced client* is a client of that application which must be fenced before its resources are reclaimed.
 
 use std::path::PathBuf;
 
@@ -160,6 +162,7 @@ impl ApplicationWatch {
         }
         mount.set_other_job(own.role == Role::Service);
 
+        // A connection without an address is one to this node's own server.
         let leads = matches!(mount.connected_to(), Some((_, None)));
         let is_elected = leads || mount.writes_until(now).is_some();
         if let (Some(server), Some(check)) = (&mut mount.service().application, &mut self.state_check) {

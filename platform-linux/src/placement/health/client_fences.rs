@@ -1,5 +1,7 @@
 //! Fences the clients that the application's server has quarantined, one at a time. Core decides whether a
 //! fence is due, and the fence map which hosts may be fenced at all.
+//!
+//! A client is *quarantined* when the leader has lost it, but it may still write.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -250,6 +252,7 @@ impl ClientFences {
     /// Returns an event unless the report repeats the last failure, or is of a cancelled fence.
     fn record(&mut self, now: Instant, client: &FencedClient, report: FenceReport) -> Option<Notice> {
         let progress = self.clients.get_mut(&client.rid);
+        // `how` is `None` if the fence has failed. `progress` is `None` if the quarantine has ended.
         if report.how.is_none() {
             let progress = progress?;
             progress.retry_at = now + RETRY_INTERVAL;

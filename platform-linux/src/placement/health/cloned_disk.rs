@@ -4,6 +4,8 @@
 //!
 //! The record ends with a leader's write on this disk, with proof that the unidentified leader serves
 //! another volume, or with `ostrakon trust-disk`.
+//!
+//! A *marker* is a numbered block that the leader writes, and that a standby looks for on its own disk.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -201,6 +203,7 @@ impl ClonedDisk {
             .filter(|(checked, _)| *checked == self.record)
             .and_then(|(_, evidence)| evidence);
 
+        // The arms are tried in order. A connection with an address is one to a leader on another node.
         match (mount.connected_to(), evidence) {
             // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
             (Some((_, Some(_))), _)
@@ -252,6 +255,7 @@ impl ClonedDisk {
                 return (record, Some(Evidence::RivalGone));
             }
             let is_refuted = |addr: SocketAddr| -> bool {
+                // `Some(None)` means that the search was conclusive, and found no rival.
                 serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)
             };
             let is_cleared = StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);

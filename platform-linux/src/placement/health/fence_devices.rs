@@ -3,6 +3,8 @@
 //! A host may be unable to reach its own fence device, for example a BMC that shares its network port. So
 //! the leader queries each follower's device here, and each follower queries the leader's in its self-check.
 //! That includes a voter without the service, because it too can be elected.
+//!
+//! A host's *plug* is its `fence-param`, the name by which fence agents address it.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +116,8 @@ impl FenceDevices {
             }
         }
 
-        // The followers take turns, so that devices that time out cannot starve the others.
+        // The followers take turns, so that devices that time out cannot starve the others. The key puts the
+        // IDs above the last queried one first, and then wraps around.
         let next = (self.standbys.iter_mut())
             .filter_map(|(&id, standby)| {
                 standby

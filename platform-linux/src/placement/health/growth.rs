@@ -71,6 +71,7 @@ impl Grower {
             .filter(is_current)
             .or(self.response.take().filter(is_current));
 
+        // Withdraw the request to extend the replicas. `commit` repeats it while it is still needed.
         if let Some(mirror) = mirror {
             mirror.requested_extent.store(0, Ordering::Relaxed);
         }
@@ -123,6 +124,7 @@ impl Grower {
             return None;
         }
 
+        // If this command asks for the same layout again, the store has given up the first attempt.
         let is_repeated = self.begun.replace((id, next)) == Some((id, next));
         if is_repeated || mount.service().store().grow(next).is_err() {
             return Some(refused(
@@ -165,6 +167,7 @@ fn plan(mount: &mut VoterMount, goal: GrowthGoal) -> Option<Result<(Layout, u64)
     let (store, SuperBlock { geometry, .. }) = serving(mount)?;
     Some(match plan_online(&store, geometry, goal.blocks, goal.options) {
         Ok(last) if last == store.layout => Err(GrowthResponse::Reached(describe(&last))),
+        // The plan of an interrupted growth must be completed before the final layout.
         Ok(last) => Ok((store.planned.unwrap_or(last), geometry.reserved.0 + last.blocks())),
         Err(why) => Err(refused(why)),
     })

@@ -87,9 +87,11 @@ impl HandoverTimer {
     /// Returns `successor` when an attempt is due.
     pub(super) fn poll(&mut self, now: Instant, successor: Option<Successor>) -> Option<Successor> {
         self.wanted_since = successor.map(|_| self.wanted_since.unwrap_or(now));
+        // The backoff is forgotten once no handover was wanted for twice the longest pause.
         if now.since(self.last_wanted_at) >= PAUSE_MAX.times(2) {
             self.last = None;
         }
+        // Without a successor, this returns early, and `last_wanted_at` keeps its value.
         self.last_wanted_at = successor.map(|_| now)?;
 
         let delay = match successor? {

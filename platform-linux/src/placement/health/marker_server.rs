@@ -64,6 +64,7 @@ impl MarkerServer {
         });
         stop.is_requested = true;
 
+        // Before the final marker has a number, `u64::MAX` makes every standby count as not having heard it.
         let number = match stop.stage {
             Stage::Writing { number } | Stage::Announcing { number, .. } => number,
             Stage::Due | Stage::Done => u64::MAX,
@@ -103,6 +104,7 @@ impl MarkerServer {
 
     /// Knocks once the final marker is durable. Returns when the event loop must next run.
     pub(in crate::placement) fn finish_turn(&mut self, now: Instant, roster: &Roster) -> Option<Instant> {
+        // Clear the request, and drop a stop that was not requested again in this iteration.
         self.final_marker
             .take_if(|stop| !std::mem::take(&mut stop.is_requested));
         let stop = self.final_marker.as_mut()?;

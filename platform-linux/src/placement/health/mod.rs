@@ -283,6 +283,7 @@ impl HealthMonitor {
             .gateway
             .fault()
             .or_else(|| gateway.as_ref()?.fault.as_deref());
+        // A fault that the gateway reports itself, while its process is fine, concerns its certificate.
         self.own.has_invalid_certificate = gateway_fault.is_some() && self.gateway.fault().is_none();
 
         let more = [
@@ -372,7 +373,8 @@ impl HealthMonitor {
             && !self.exchange.is_unsupported()
     }
 
-    /// Whether this host leads after a switchover, and no other voter can reach it.
+    /// Whether this host leads after a switchover, and no other voter can reach it. It must then give the
+    /// leadership up again, which is called a *handback*.
     fn must_hand_back(&mut self, now: Instant, mount: &mut VoterMount, member: Option<&Member>) -> bool {
         let id = mount.rid().value();
         let Some((leader, _)) = mount.connected_to() else {

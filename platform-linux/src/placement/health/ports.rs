@@ -79,6 +79,7 @@ impl ProbeListener {
         let has_knock = Arc::clone(&self.has_knock);
         let builder = thread::Builder::new().name("ostrakon-port".to_owned());
         builder.stack_size(STACK_BYTES).spawn(move || {
+            // The only other reference is the `ProbeListener`'s, so the thread ends once that is closed.
             while Arc::strong_count(&listener) > 1 {
                 if listener.accept().is_ok() {
                     was_reached.store(true, Ordering::Relaxed);
@@ -159,6 +160,7 @@ impl Probe {
             Some(Err(error)) => Err(error.kind()),
             Some(Ok(stream)) => match stream.take_error() {
                 Ok(Some(error)) | Err(error) => Err(error.kind()),
+                // A non-blocking connection has a peer address only once it is established.
                 Ok(None) if stream.peer_addr().is_ok() => Ok(()),
                 Ok(None) if now < self.due => return,
                 Ok(None) => Err(ErrorKind::TimedOut),
@@ -176,6 +178,7 @@ impl Probe {
             )
         } else {
             match result {
+                // The timeout was a pause already, so the next attempt begins at once.
                 Err(ErrorKind::TimedOut) => (self.failures.saturating_add(1), now),
                 _ => (self.failures.saturating_add(1), now + RETRY_INTERVAL),
             }

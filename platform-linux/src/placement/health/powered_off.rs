@@ -62,6 +62,7 @@ impl PoweredOff {
             if is_connected(client) {
                 return now < covered.silent_from;
             }
+            // The client was seen disconnected, so any later connection shows that it has survived.
             covered.silent_from = now;
             true
         });

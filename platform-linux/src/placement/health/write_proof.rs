@@ -178,6 +178,7 @@ impl WriteProof {
                 self.asked = None;
                 self.answered = (status == Status::Ok).then_some(id);
                 if status == Status::UnknownCommand {
+                    // This leader does not know the request, so stop asking.
                     self.ask_at = Instant::NEVER;
                 }
                 return true;
@@ -233,6 +234,7 @@ impl WriteProof {
         self.write_marker(now, mount, has_service);
         let stop_at = mount.service().board().announce_final_marker(now);
 
+        // A connection with an address is one to a leader on another node.
         let follows = matches!(mount.connected_to(), Some((_, Some(_))));
         if follows && self.asked.is_none() && now >= self.ask_at {
             self.asked = mount.submit_admin(LAST_MARKER, &[]);
@@ -253,6 +255,7 @@ impl WriteProof {
             Some(Some(marker)) => {
                 server.durable = Some(marker).filter(|marker| leader == Some(marker.leader))
             }
+            // The write has failed, but may still land. The next marker must wait for that, and is due then.
             Some(None) => {
                 self.covered_writes = None;
                 self.quiet_at = now + self.io_timeout;
