@@ -146,7 +146,9 @@ impl Poller {
     /// or from a leader without the service.
     pub(super) fn into_reply(self) -> Option<LeaderReply> {
         self.reply.filter(|reply| match &reply.roster {
+            // Without a roster, the reply is complete only if the leader is known to keep none.
             None => reply.lacks_admin || self.roster.is_unsupported(),
+            // A leader that runs the service owes a bulletin too, which `snapshot` holds.
             Some(_) => reply.snapshot.is_some() || reply.leader_role() != Some(Role::Service),
         })
     }
@@ -199,6 +201,7 @@ impl Poller {
         let snapshot = self.bulletin.receive(now, mount);
 
         // A reply describes one leader, so it starts empty with the next one.
+        // Only a node's own server has no address, and a command runs no server.
         if let Some((server, Some(addr))) = mount.connected_to() {
             self.reply.take_if(|reply| reply.server != server);
             let Some(superblock) = mount.super_view() else {
@@ -291,6 +294,7 @@ impl Poller {
             Progress::Wait => {}
             Progress::Done(done) => {
                 *result = Some(done);
+                // `turn` then finds the deadline expired, and unmounts the client.
                 self.until = now;
             }
         }

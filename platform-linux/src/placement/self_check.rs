@@ -64,7 +64,8 @@ impl From<String> for Reason {
     }
 }
 
-/// One line for all accepted hazards. `status` shows only a few risks, so they could hide a new one, or each other.
+/// Merges all accepted hazards into one line. `status` shows only a few risks, so separate lines could hide
+/// a new risk, or each other.
 fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<Reason> {
     let mut texts = BTreeMap::new();
     for reason in reasons {
@@ -190,7 +191,8 @@ impl PeriodicCheck {
             return Some(found);
         }
 
-        // The first result need not wait for a failure that would block nothing.
+        // The failure is not confirmed yet. If it could not block a takeover anyway, and there is no result
+        // so far, report a pass now, so that the self-check does not stay pending.
         let blocks_nothing = found.iter().all(|reason| reason.effect == Effect::WeakensFence);
         (self.found.is_none() && blocks_nothing).then(Vec::new)
     }
@@ -348,6 +350,8 @@ impl SelfCheck {
             return Some(vec!["a disk or a filesystem does not respond".to_owned()]);
         }
         match &self.host.found {
+            // A fault of the host decides at once. Otherwise the answer is unknown until the fence check has
+            // a result, which never happens on a host that only votes.
             Some(found) if !found.is_empty() => Some(blocker_texts(found)),
             _ => self.fence.found.as_deref().map(blocker_texts),
         }

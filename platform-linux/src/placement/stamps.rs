@@ -1,6 +1,9 @@
 //! Spreads and persists the newest stamp of the service's filesystems, against which the next start checks
 //! them (`program::service::stamp`).
 //!
+//! A *stamp* is a rising number that each start writes to the filesystems, so a clone or a restored copy
+//! lacks the newest one. With a *waiver* (`ostrakon trust-disk`), the operator accepts such a copy.
+//!
 //! Each host repeats the newest announcement in its report, and adopts a newer one from any other report.
 //! So a host that was down learns of it from whichever host is up.
 
@@ -163,6 +166,7 @@ impl Stamps {
             return;
         }
 
+        // A newer `restored` means that some host has started under a waiver, which lifts our refusal too.
         let before = self.announcement().map(|known| known.restored);
         if announcement.restored > before.unwrap_or_default() {
             self.accept_restore();
@@ -173,7 +177,8 @@ impl Stamps {
         self.record.directories.clear();
         for (index, directory) in self.directories.iter().enumerate() {
             let by_name = theirs.iter().find(|entry| entry.0 == own[index]);
-            // Hosts may mount the same filesystems at different directories.
+            // Hosts may mount the same filesystems at different directories. So match by position too, if
+            // the lists have the same length and that entry does not name another of our mount points.
             let by_position = theirs
                 .get(index)
                 .filter(|entry| theirs.len() == own.len() && !own.contains(&entry.0));
@@ -193,6 +198,8 @@ impl Stamps {
         self.forget_refusal();
 
         let restored = match self.announcement() {
+            // A start under a waiver announces the restore, even if it could stamp nothing. So this arm
+            // must come first.
             _ if self.is_waived() => stamp,
             // The filesystems still have the last stamp, which remains worth checking.
             _ if stamped.is_empty() => return,

@@ -116,8 +116,8 @@ impl StateDir {
         self.set(COPIED_DISK, record)
     }
 
-    /// Whether the operator has vouched for the disk with this superblock. That ends with the next election,
-    /// so a later clone of this machine does not inherit it.
+    /// Whether the operator has vouched for the disk whose superblock has the sequence number `seq`. The next
+    /// election changes that number, so a later clone of this machine does not inherit the trust.
     pub(super) fn is_trusted(volume: VolumeId, seq: u64) -> bool {
         inspect::read_to_string(Self::of(volume, "host").0.join(TRUSTED_DISK))
             .is_ok_and(|text| text.parse() == Ok(seq))
@@ -127,6 +127,7 @@ impl StateDir {
         Self::of(volume, "host").set(TRUSTED_DISK, seq)
     }
 
+    /// Stores the value as JSON. `None` removes the file, which need not exist.
     fn set(&self, name: &str, value: Option<impl serde::Serialize>) -> io::Result<()> {
         let is_removal = value.is_none();
         match value.map_or_else(

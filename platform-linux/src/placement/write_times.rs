@@ -46,6 +46,7 @@ impl WriteTimeTable {
         let (&address, time) = body.split_first_chunk()?;
         self.voters.insert(address, decode(time)?);
         if self.voters.len() > VOTERS_MAX {
+            // Only the maximum is ever used, so the shortest timeout is the safest one to forget.
             let (&least, _) = self.voters.iter().min_by_key(|&(_, time)| time)?;
             self.voters.remove(&least);
         }
@@ -141,8 +142,10 @@ impl LoopExtension<NodeService> for WriteTimes {
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NodeService>, _acts: bool) -> Steering {
+        // A wait for a fenced predecessor's writes that exceeds our own timeout must stem from `longer`.
         let awaits_drain = mount.settling_time(now) > self.own;
         let answer = self.answered.take().and_then(|id| decode(mount.answer(id)));
+        // A server without an address is this node's own.
         let serves = matches!(mount.connected_to(), Some((_, None)));
         // A stopping leader clears its table before its connection to itself ends.
         let knows_voters = serves && mount.service().board().bulletin().leader == mount.rid().value();
@@ -180,6 +183,7 @@ impl LoopExtension<NodeService> for WriteTimes {
                 );
                 self.next_at = now + ASK_INTERVAL;
             }
+            // A request that was just submitted needs another turn at once, in which the mount sends it.
             steering.next_turn = earliest(&[self.asked.map(|_| now), Some(self.next_at)]);
         }
         steering

@@ -112,6 +112,7 @@ pub(crate) fn name_covers(name: &str, host: &str) -> bool {
 }
 
 impl ClientAccess {
+    /// Why this gateway could reject a client that `peer` serves. `None` if no cause is known.
     pub(super) fn gap<'a>(&'a self, peer: &'a Self) -> Option<GapCause<'a>> {
         let transport = match (
             peer.schemes.difference(&self.schemes).next(),
@@ -127,6 +128,7 @@ impl ClientAccess {
     }
 
     fn admission_gap(&self, peer: &Self) -> Option<GapCause<'static>> {
+        // Only a gateway without authentication that has a URL limited to local users can fall short.
         let own = self.admitted.as_ref().filter(|own| own.is_auth_off)?;
         let own_users = own.local_users.as_ref()?;
         let Some(theirs) = &peer.admitted else {
@@ -159,6 +161,7 @@ impl TlsAccess {
                 None => true,
             }
         };
+        // Either this gateway asks for no client certificate, or it trusts every CA that the peer does.
         let admits_clients = self.client_cas.is_empty()
             || (!peer.client_cas.is_empty() && peer.client_cas.is_subset(&self.client_cas));
         let restriction = (self.restrictions.keys())
@@ -171,11 +174,13 @@ impl TlsAccess {
     }
 
     fn missing_name<'a>(&'a self, peer: &'a Self) -> Option<&'a str> {
+        // `Some(&None)` means that the peer has names of this kind, and its certificate covers them all.
         let own = (self.uncovered.iter())
             .filter(|(kind, _)| peer.uncovered.get(kind) == Some(&None))
             .find_map(|(_, name)| name.as_deref());
 
-        // If each has a name that the other lacks, those are taken for aliases of the hosts.
+        // Next, look for a shared name that only the peer's certificate has. If each certificate has an
+        // extra name of the same type (IP address or DNS name), those are taken for aliases of the hosts.
         let is_ip = |name: &str| -> bool { name.parse::<IpAddr>().is_ok() };
         own.or_else(|| {
             peer.extra_names(self).find(|name| {

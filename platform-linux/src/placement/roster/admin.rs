@@ -205,17 +205,20 @@ struct AdminSession<'a, T> {
     poller: Poller,
     decide: &'a mut dyn FnMut(&ClusterView<'_>) -> Progress<T>,
     result: Option<T>,
-    /// `None` until a leader has admitted this client.
+    /// The result of `has_record`, which runs once: the outer `None` lasts until a leader has admitted this
+    /// client. The inner `None` means that the check was inconclusive.
     shares_disk: Option<Option<bool>>,
 }
 
 /// Whether our disk shows our client record, which proves that it is the leader's disk: the leader admits
-/// a client only after the record is durable, and our rid is newer than any clone.
+/// a client only after the record is durable, and our rid (this session's random ID) is newer than any clone.
 fn has_record(device: &Path, own: MountId) -> Option<bool> {
     let volume = Volume::open(device, Access::Read).ok()?;
-    // A witness may lag, so it proves nothing. The voters verify it through their status records.
+    // In replicated mode, the device is the witness disk. It may lag, so it proves nothing. The voters
+    // verify it through their status records.
     let table = Table::read(Some(&volume).filter(|volume| volume.mirror().is_none())?);
     let is_there = table.records(0).any(|record| record.rid.value() == own);
+    // A missing record proves nothing if the table has a damaged block, which may have held it.
     (is_there || table.damaged().next().is_none()).then_some(is_there)
 }
 

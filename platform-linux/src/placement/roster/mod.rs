@@ -187,7 +187,8 @@ pub(crate) struct Voter {
     /// What this voter waits for, if it is stopping. The leader sets this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stopping: Option<String>,
-    /// This voter's `fence-param`, if it has fence agents, and so queries its standbys' devices when it leads.
+    /// This voter's `fence-param`, which identifies it to the fence device. It is set only if the voter has
+    /// fence agents, and so queries its standbys' devices when it leads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plug: Option<String>,
 }
@@ -291,6 +292,7 @@ impl Voter {
                 }))
                 .max_by_key(|text| text.len());
             match longest.filter(|text| !text.is_empty()) {
+                // Cut a quarter off the longest text, and measure the message again.
                 Some(text) => *text = shorten(text, text.chars().count() * 3 / 4),
                 // `access` cannot be shortened. Omit it, and start again with the full texts.
                 None if voter.access.is_some() => {

@@ -68,7 +68,8 @@ impl RosterServer {
         Some(self.roster.name_of(self.roster.voters.get(&target)?))
     }
 
-    /// `own` is the leader's report, once it can no longer send that as a request.
+    /// Records which nodes are stopping. `own` is the leader's report, once it can no longer send that as
+    /// a request.
     pub(in crate::placement) fn set_departures(
         &mut self,
         now: Instant,
@@ -119,10 +120,13 @@ impl RosterServer {
             *at = now;
             *version = self.published.confirmed_by(&request).or(*version);
         }
+        // A stopping voter's entry names the nodes that it waits for. A new poller may be a command such
+        // as `status`, which leaves by itself and so must be dropped from that text.
         if self.pollers.insert(from) && !self.departures.stopping.is_empty() {
             self.publish();
         }
 
+        // A stopping voter stays listed even if it no longer polls, so count it as having polled now.
         for id in self.departures.stopping.keys() {
             self.last_polls.entry(*id).and_modify(|(at, _)| *at = now);
         }
@@ -161,6 +165,7 @@ impl RosterServer {
     /// Drops a switchover target that cannot take over, and publishes the roster if it has changed.
     fn publish(&mut self) {
         let mut roster = self.departures.applied_to(&self.roster, &self.pollers);
+        // The quorum of 0 is a placeholder, because `host_blocker` does not use it.
         let view = ClusterView::new(0, Some(&roster), None);
         let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
         let target = target.filter(|&host| {

@@ -13,7 +13,8 @@ use crate::placement::{Blocker, ClusterView, HostView, LeaderReply, Message, Mou
 /// How long [`hand_over`] waits for the target to lead and be ready.
 const HAND_OVER_TIME: Duration = Duration::from_secs(30);
 
-/// A target that no other voter reaches tries to hand back until this long after its election.
+/// A target that no other voter can connect to tries to return the leadership until this long after its
+/// election.
 pub(crate) const HANDBACK_TIME: Duration = Duration::from_secs(20);
 
 /// The limit for connecting to the target's port. It allows for two retransmissions.
@@ -152,6 +153,7 @@ impl Tracker<'_> {
             // The switchover is still in progress.
             Progress::Wait
         } else if leader == request.from {
+            // The previous leader leads and no longer names the target, so the switchover was abandoned.
             Progress::Done(Err(failed(&view.why_handed_back(request.to, self.target_name))))
         } else {
             Progress::Done(Err(failed("another host has taken over")))

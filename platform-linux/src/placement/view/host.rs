@@ -13,8 +13,11 @@ use crate::placement::{HostReport, MountId, Obstacle, Profile};
 pub(crate) struct HostView<'a> {
     pub(crate) id: MountId,
     pub(crate) leads: bool,
+    /// Its health report, from the leader's list of voters (the *roster*).
     pub(crate) voter: Option<&'a Voter>,
+    /// Its service report, from the leader's service status (the *bulletin*).
     pub(crate) report: Option<&'a HostReport>,
+    /// The settings and health that it sends along with its service report.
     pub(crate) profile: Option<&'a Profile>,
 }
 
@@ -75,6 +78,7 @@ impl<'a> HostView<'a> {
     }
 
     pub(super) fn role(self) -> Role {
+        // A host without a health report is known from its service report, so it runs the service.
         self.voter.map_or(Role::Service, |voter| voter.role)
     }
 
@@ -108,6 +112,7 @@ impl<'a> HostView<'a> {
 
     /// A vote is a write to the shared disk.
     pub(crate) fn can_vote(self) -> bool {
+        // A profile does not say which component has failed, so assume that it is the disk.
         let has_unnamed_fault =
             self.voter.is_none() && self.profile.is_some_and(|profile| profile.impaired.is_some());
         !has_unnamed_fault
@@ -125,6 +130,7 @@ impl<'a> HostView<'a> {
     /// The most severe blocker among the host's own reports.
     pub(super) fn blocker(self) -> Option<Blocker<'a>> {
         let obstacle = self.report.and_then(|report| report.obstacle.as_ref());
+        // Each reason is a pair of its text and whether it also blocks a planned switchover.
         let faults = self
             .faults()
             .map(|(part, why)| Some((why, part != Part::Witness)));
@@ -141,6 +147,7 @@ impl<'a> HostView<'a> {
             .and_then(|profile| Some((profile.unfit.as_deref()?, profile.cannot_run)));
 
         let reasons = faults.chain([replica, of_voter, of_service]).flatten();
+        // `false` sorts first, so this picks the first reason that blocks a switchover, if there is one.
         match (obstacle, reasons.min_by_key(|&(_, blocks_move)| !blocks_move)) {
             (Some(obstacle), _) => Some(Blocker::Ineligible(obstacle)),
             (None, Some((why, true))) => Some(Blocker::Faulty(why)),

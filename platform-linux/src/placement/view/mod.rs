@@ -162,7 +162,8 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// A standby's own check of the state lags behind an upgrade.
+    /// Blocks a standby that neither runs the leader's version of the application, nor has found that it can
+    /// serve its state. This is compared here because a standby's own check lags behind an upgrade.
     fn version_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
         let leader = self
             .leader()?
@@ -185,6 +186,8 @@ impl<'a> ClusterView<'a> {
         let unreported = is_unreported.then_some(Blocker::Unreported);
         let too_old = host.unsupported_release().filter(|_| !host.leads);
 
+        // Only the first blocker is reported. Those that still allow a switchover come last, so that they
+        // cannot hide one that does not.
         (host.stopping().map(Blocker::Stopping))
             .or(self.role_blocker(host))
             .or(unreported)
