@@ -77,7 +77,7 @@ impl Holder {
         matches!(self.keeper.try_wait(), Ok(None))
     }
 
-    /// Starts the program, which is killed at `until`.
+    /// Starts the program, which is killed at `until`. It gets the fencing token in `OSTRAKON_LOCK_TOKEN`.
     pub(crate) fn start(&self, token: u64, until: Instant) {
         self.extend(until);
         send_command(&self.supervisor.0, SupervisorCommand::Token(token));
@@ -118,9 +118,11 @@ impl Holder {
 impl Drop for Holder {
     fn drop(&mut self) {
         let pause = || std::thread::sleep(clock::std_duration(KILL_PAUSE));
+        // The supervisor takes the end of its input as an order to kill the program at once.
         let _ = self.supervisor.0.shutdown(Shutdown::Write);
 
-        // The keeper exits when nothing is left below it. It and the supervisor may have been stopped.
+        // The keeper exits when nothing is left below it. It and the supervisor may have been suspended by
+        // SIGSTOP, so kill its descendants from here, and resume it.
         let keeper = Pid::from_child(&self.keeper);
         let status = loop {
             match self.keeper.try_wait() {
@@ -134,6 +136,7 @@ impl Drop for Holder {
             }
         };
 
+        // A keeper that was killed has left its descendants to this process, the next subreaper.
         if !status.is_some_and(|status| status.success()) {
             while self.kill_orphans() {
                 pause();

@@ -167,6 +167,7 @@ fn reenter_working_dir() -> Result<(), String> {
 /// Finds a program by its path or in PATH. `None` if there is none that this user may execute.
 pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
     let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
+    // As in a shell, a name with a slash is a path, and is not looked up in PATH.
     if program.components().count() > 1 || program.is_absolute() {
         return Some(program.to_owned()).filter(|path| executable(path));
     }

@@ -46,8 +46,8 @@ const THAW_INTERVAL: Timespec = Timespec {
 pub(super) struct RunMonitor {
     /// Set once the supervisor has exited.
     pub(super) is_over: Arc<AtomicBool>,
-    /// Whether the step-down leaves time to wait for `write_time_max` after a kill. Otherwise this host is
-    /// fenced anyway.
+    /// Whether this leader's deadline for stepping down leaves time to wait `write_time_max` after a kill, so
+    /// that writes in flight can land. Otherwise this host is fenced anyway.
     pub(super) may_wait_after_kill: Arc<AtomicBool>,
     pub(super) options: ProgramOptions,
     pub(super) stop_signal: Signal,
@@ -188,6 +188,7 @@ impl RunMonitor {
 
     /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
     fn is_expected_exit(&self, ending: Ending) -> bool {
+        // A steward passes on the program's death by a signal as the exit code 128 + signal, like a shell.
         let signals = [self.stop_signal, Signal::KILL].map(|signal| 128 + signal.as_raw() as u8);
         ending == Ending::Code(0) || signals.contains(&ending.exit_code())
     }
@@ -204,6 +205,8 @@ impl RunMonitor {
             match line.parse() {
                 Ok(Report::Failed(why)) => (self.emit)(RunnerEvent::Failed(why)),
                 Ok(Report::Prepared) => {
+                    // An open agent is an OCF agent whose resource can outlive the namespaces. It counts as
+                    // running from here on, until `Report::Stopped` confirms its stop.
                     summary.left = self
                         .options
                         .service
@@ -257,7 +260,8 @@ impl RunMonitor {
 
     /// The devices of the service's own filesystems, if their release proves that a killed program has left no
     /// writer. A container that it has started survives the kill, but would keep its filesystem mounted.
-    /// Writes to a share, or those of a service without filesystems, leave no such evidence.
+    /// Writes to a share (a network filesystem), or those of a service without filesystems, leave no such
+    /// evidence.
     fn devices_that_prove_a_kill(&self, code: Option<u8>) -> Option<BTreeSet<Device>> {
         let filesystems = self.options.service.private_filesystems();
         let is_provable = code == Some(supervisor::KILLED_WITHOUT_SHARES)
@@ -321,6 +325,7 @@ impl RunMonitor {
                     | supervisor::STILL_OPEN,
                 ) => MountTracking::Complete,
                 Some(supervisor::UNSEEN_MOUNTS) => MountTracking::Late,
+                // Any other code, or none, means that the supervisor itself has failed or was killed.
                 _ => MountTracking::Killed,
             },
             hook_follows: self.options.has_deposed_hook,

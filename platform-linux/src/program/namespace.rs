@@ -72,6 +72,8 @@ pub(super) fn enter_mount_namespace(block_devices: bool) -> io::Result<()> {
 }
 
 fn hide_block_devices() -> io::Result<()> {
+    // Make `/dev` and each harmless device a mount of its own. The remount below then forbids devices
+    // only on `/dev` itself, and the mounts inside it keep working.
     rustix::mount::mount_bind_recursive("/dev", "/dev")?;
     for name in HARMLESS {
         let path = format!("/dev/{name}");
@@ -98,6 +100,7 @@ fn hide_block_devices() -> io::Result<()> {
     for capability in TO_MOUNT {
         rustix::thread::remove_capability_from_bounding_set(capability)?;
     }
+    // The bounding set does not limit inheritable capabilities, through which `exec` could regain them.
     let inheritable = CapabilitySet::empty();
     let own = rustix::thread::capabilities(None)?;
     Ok(rustix::thread::set_capabilities(
@@ -120,6 +123,8 @@ pub(super) fn release_devices() -> bool {
     paths.sort();
 
     let mut has_locked = false;
+    // Reverse order unmounts children before their parents. Only EBUSY shows an open file, and a mount
+    // without disks is detached lazily, so that it never reports one.
     paths.iter().rev().all(|path| {
         let mut flags = UnmountFlags::NOFOLLOW;
         flags.set(
@@ -136,6 +141,7 @@ pub(super) fn release_devices() -> bool {
 
 fn is_in_user_namespace() -> bool {
     let map = inspect::read_to_string("/proc/self/uid_map");
+    // The initial user namespace maps all user IDs to themselves, which is this single line.
     map.is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
 }
 
@@ -193,6 +199,7 @@ impl Mounts {
     /// reports their changes.
     pub(super) fn scan_nested_namespaces(&mut self) -> io::Result<()> {
         let here: BTreeSet<Device> = self.all()?.into_iter().map(|mounted| mounted.device).collect();
+        // A device that this namespace has mounted too is the host's, or is already tracked by `scan`.
         self.seen.extend(mounted_anywhere().difference(&here));
         Ok(())
     }

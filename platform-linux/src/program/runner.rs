@@ -208,8 +208,8 @@ impl Runner {
         self.process = process;
     }
 
-    /// The next event of the program, with a reason if it is a failure. If `is_left_alone`, as in
-    /// maintenance, failed health checks do not stop the program.
+    /// The next event of the program, with a reason if it is a failure. `is_left_alone` is set during
+    /// maintenance, for example, and keeps failed health checks from stopping the program.
     pub(crate) fn next_event(
         &mut self,
         now: Instant,
@@ -301,6 +301,7 @@ impl Runner {
     pub(crate) fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
         let deadline = self.run_deadline(until);
         match &mut self.run {
+            // The run belongs to an earlier leadership of this host, so kill it at once.
             Some(run) if run.ballot != ballot => self.stop(now, now, StopKind::Unplanned),
             // The lease nearly expired, so the supervisor has already sent the stop signal. Let the
             // program exit, and then restart it.
@@ -309,6 +310,7 @@ impl Runner {
                 self.stop(now, Instant::NEVER, StopKind::Unplanned);
             }
             Some(_) => self.renew(until),
+            // Wait out the backoff, and do not start under a lease so short that the stop signal is due.
             None if now < self.restart_at || now >= deadline.warn_at() => {}
             None => {
                 if let Err(error) = self.start(now, ballot, deadline) {
@@ -347,10 +349,13 @@ impl Runner {
         let timeout_at = now + self.options.stop_time(kind);
         let Some(run) = &mut self.run else { return };
 
+        // A killed program's writes may land for another `write_time_max`. The monitor can only prove a
+        // clean stop after a kill if `by` leaves time to wait for them.
         let kill_at = run.stop_by.unwrap_or(timeout_at);
         let may_wait = by >= kill_at + self.write_time_max;
         run.may_wait_after_kill.store(may_wait, Ordering::SeqCst);
 
+        // A repeated request can only bring the kill forward.
         let by = match run.stop_by {
             Some(before) if by >= before => return,
             Some(_) => by,

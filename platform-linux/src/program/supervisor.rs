@@ -49,7 +49,7 @@ pub(super) const UNSEEN_MOUNTS: u8 = 4;
 /// Exit code: a device that the program opened is still open.
 pub(super) const STILL_OPEN: u8 = 5;
 
-/// Like `KILLED`, but the program's mounts were tracked, and it saw no writable share.
+/// Like `KILLED`, but the program's mounts were tracked, and it saw no writable share (network filesystem).
 pub(super) const KILLED_WITHOUT_SHARES: u8 = 6;
 
 /// Pause between two rounds of killing. A killed process needs about this long to end.
@@ -61,7 +61,7 @@ const KILL_CHECK: Duration = Duration::from_millis(200);
 /// Longest wait if nothing is due.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// The same for the program of a lock.
+/// The longest wait while the program of a lock runs. It is short, so that a resume from suspend is noticed.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Negative if the kernel is to kill other processes first when memory runs out.
@@ -128,7 +128,7 @@ pub(super) fn run(mode: Mode<'_>, command: Vec<OsString>) -> u8 {
     match Supervisor::start(mode, command).and_then(|mut supervisor| supervisor.supervise()) {
         Ok(code) => code,
         Err(error) => {
-            // The program may have filled the pipe that this process reports to.
+            // Kill before logging: the program shares stderr, and may have filled that pipe.
             kill_others();
             log_error(format_args!("the program's supervisor failed: {error}"));
             1
@@ -491,6 +491,7 @@ impl Supervisor {
     fn scan_nested_namespaces(&mut self) {
         if let Some(mounts) = &mut self.mounts {
             let scanned = mounts.scan_nested_namespaces();
+            // A scan that ends after the kill time may have missed the namespaces of killed processes.
             self.has_unseen_mounts |= scanned.is_err() || clock::now() >= self.kill_at();
         }
     }

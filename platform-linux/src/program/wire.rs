@@ -30,7 +30,9 @@ pub(super) enum SupervisorCommand {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RunDeadline {
     pub(super) until: Instant,
+    /// How long before `until` the program gets its stop signal.
     pub(super) warn: Duration,
+    /// How long before `until` the program is killed.
     pub(super) kill: Duration,
 }
 
@@ -124,6 +126,7 @@ impl fmt::Display for SupervisorCommand {
             Self::Start => f.write_str("start"),
             Self::Token(token) => write!(f, "token {token}"),
             Self::Deadline(deadline) => {
+                // The verb stands for the right to lead. All three numbers are in microseconds.
                 write!(
                     f,
                     "right {} {} {}",
@@ -164,6 +167,7 @@ impl FromStr for SupervisorCommand {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A message is one line, so a reason must not contain a line break.
         let mut with_reason = |verb, why: &str| write!(f, "{verb} {}", why.replace('\n', " "));
         match self {
             Self::Failed(why) => with_reason("failed", why),

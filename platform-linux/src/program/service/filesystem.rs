@@ -80,7 +80,8 @@ impl Filesystem {
     pub(super) fn hold(&self) -> Result<File, String> {
         let directory = &self.directory;
         let above = fs::metadata(Path::new(directory).join("..")).map(|above| above.dev());
-        // The mount table names only one disk of a btrfs.
+        // It is mounted if the device is in use, and the directory is on another filesystem than its parent.
+        // The mount table cannot decide this, because it names only one disk of a btrfs.
         if !claims::is_busy(Path::new(&self.device)) || above.ok() == self.device_at_mount_point() {
             return Err(self.lost_message());
         }
@@ -154,8 +155,9 @@ pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
 }
 
 /// Calls `lost` from a thread when one of these mounted filesystems is no longer at its directory.
-/// On the host the directory looks empty and unused. Unlike other mount points, it can be
-/// removed or renamed there.
+///
+/// The mount is private to the service, so on the host the directory looks empty and unused. Unlike other
+/// mount points, it can be removed or renamed there.
 pub(super) fn watch(
     filesystems: &[Filesystem],
     lost: impl FnOnce(String) + Send + 'static,
@@ -197,7 +199,8 @@ impl FromStr for Filesystem {
         let expected =
             "expected DEVICE=DIRECTORY with two absolute paths. DEVICE may also be UUID=... or LABEL=...";
         let paths = parts.next().unwrap_or_default();
-        // A label may begin with a slash.
+        // Split at the `=/` before the directory. In `LABEL=/data=/mnt`, the label itself begins with a
+        // slash, so a device that is not a path needs the last match.
         let paths = if paths.starts_with('/') {
             paths.split_once("=/")
         } else {

@@ -40,6 +40,7 @@ impl FilesystemErrors {
         interval: Duration,
     ) -> io::Result<Self> {
         let errors = Self::default();
+        // The thread has only a weak reference between checks, so it ends after this value is dropped.
         let latest = Arc::downgrade(&errors.0);
         thread::Builder::new().spawn(move || {
             while let Some(latest) = latest.upgrade() {
@@ -70,6 +71,7 @@ fn check(filesystems: &[Filesystem]) -> Result<(), String> {
 }
 
 fn stays_failed(directory: &str) -> bool {
+    // Check now and, only after a failure, once more when a remount would have ended.
     [Duration::ZERO, REMOUNT_TIME].into_iter().all(|pause| {
         thread::sleep(pause);
         has_failed(directory) == Some(true)

@@ -93,6 +93,9 @@ impl Head {
 
     /// The depth of the extent node at this offset, and the block that its first entry points to.
     fn first_entry(&self, node: usize) -> Option<(u64, u64)> {
+        // A node has a 12-byte header with `eh_depth` at offset 6, and its first entry follows. A leaf's
+        // entry has the block number's high 16 bits at 18 and its low 32 bits at 20. In an index node, they
+        // are at 20 and 16.
         let depth = self.number(node + 6, 2);
         let (high, low) = if depth == 0 { (18, 20) } else { (20, 16) };
         let block = (self.number(node + high, 2) << 32) | self.number(node + low, 4);
@@ -108,6 +111,8 @@ fn read_journal(device: &str, ext4: &Head) -> Option<Head> {
 
     let block_size = 1024_u64.checked_shl(ext4.number(BLOCK_SHIFT, 4).try_into().ok()?)?;
     let read = |block: u64| Head::read(device, block.checked_mul(block_size)?, OFlags::DIRECT).ok();
+    // Without an extent node, this is ext3's plain list of blocks. At depth 0 the root points to the
+    // journal itself, and at depth 1 to a leaf that does.
     match ext4.first_entry(JOURNAL_BLOCKS) {
         None => read(ext4.number(JOURNAL_BLOCKS, 4)),
         Some((0, first)) => read(first),
@@ -141,7 +146,8 @@ fn rescue(device: &str) -> Result<(), String> {
         };
     }
 
-    // The purge before a start cannot drop every page.
+    // Compare the disk with the page cache, which `mount` will use. The cache was purged before this start,
+    // but a purge cannot drop every page.
     if on_disk.superblock() != Head::read(device, 0, OFlags::empty())?.superblock() {
         return Err(
             "stop the processes that read it, which keep a stale superblock in the kernel's cache".to_owned(),

@@ -164,6 +164,7 @@ impl Service {
         if self.is_only_a_program() {
             return (program.to_vec(), stop_signal);
         }
+        // The steward always stops on SIGTERM, and sends the configured stop signal to the program itself.
         let steward = [SELF_EXE, STEWARD_ARGUMENT].map(OsString::from);
         ([&steward, program].concat(), StopSignal::Term.into())
     }

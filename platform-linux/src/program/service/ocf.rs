@@ -25,7 +25,8 @@ const META_DATA_TIME: Duration = Duration::from_secs(30);
 /// Cap on an advised timeout. The options have the same limit.
 const ADVICE_MAX: Duration = Duration::from_secs(86_400);
 
-/// Exit codes that show an active resource, apart from 0.
+/// The OCF exit codes that show an active resource, apart from 0. *Promoted* is the primary role of a
+/// resource with two roles, and *degraded* means that it runs but is more likely to fail.
 const PROMOTED: i32 = 8;
 const FAILED_PROMOTED: i32 = 9;
 const DEGRADED: i32 = 190;
@@ -101,6 +102,7 @@ impl Ocf {
 
     pub(super) fn command(&self, action: Action, time: Duration, volume: &str) -> Command {
         let mut command = self.call(action.verb(), time, volume);
+        // As under Pacemaker, only a recurring monitor has an interval. Other actions get 0.
         let mut interval = Duration::ZERO;
         if let Action::Monitor(pause) = action {
             interval = pause;

@@ -1,8 +1,8 @@
 //! Detects a filesystem that is a clone or an older copy of the one on which the service last ran.
 //!
-//! Before the program starts, the steward writes a *stamp* to an extended attribute of each filesystem's
-//! root directory. The hosts tell each other of the newest stamp (`placement::stamps`). Only a filesystem
-//! that demonstrably lacks it is refused.
+//! Before the program starts, the steward (the process that mounts a service's filesystems) writes a *stamp*
+//! to an extended attribute of each filesystem's root directory. The hosts tell each other of the newest
+//! stamp (`placement::stamps`). Only a filesystem that demonstrably lacks it is refused.
 
 use std::fs::File;
 use std::io;
@@ -75,12 +75,14 @@ impl StampCheck {
 
     /// Checks all of these mounted filesystems, and only then stamps them.
     pub(super) fn run(&self, term: u64, filesystems: &[Filesystem]) -> StampOutcome {
-        // The terms of a volume that was restored from a backup may be lower than those of its stamps.
+        // The new stamp must exceed every earlier one. The term alone does not ensure that: a volume that
+        // was restored from a backup may have lower terms than its stamps.
         let mut stamp = Stamp(term, 0).max(self.newest.next());
         let mut readable = Vec::new();
         for filesystem in filesystems {
             let directory = &filesystem.directory;
             match self.read(directory) {
+                // `None` sorts below every stamp, so this also refuses a filesystem without one.
                 Ok(found) if found < Some(self.newest) && self.directories.contains(directory) => {
                     return StampOutcome::Refused(refusal(directory, found));
                 }

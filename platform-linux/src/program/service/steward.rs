@@ -38,7 +38,8 @@ pub(crate) fn run(arguments: impl Iterator<Item = OsString>) -> u8 {
         .map_err(|error| error.to_string())
         .and_then(|service| serve(&service, arguments));
     if served == Ok(Ending::Signal(SIGKILL).exit_code()) {
-        // The log then names the signal, which may have come from the out-of-memory killer.
+        // The program died by SIGKILL, so die the same way. The node's log then names the signal, which may
+        // have come from the out-of-memory killer.
         let _ = signal_hook::low_level::raise(SIGKILL);
     }
     served.unwrap_or_else(|why| {
@@ -61,7 +62,8 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
     let mut signals = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
 
     let prepared = prepare(service);
-    // The signal has also reached `mount`, which then fails.
+    // Look for a stop request before the result: the SIGTERM has also reached `mount`, and the failure that
+    // it causes there is not the service's.
     if signals.pending().any(|signal| signal == SIGTERM) {
         report(&Report::Stopped);
         return Ok(0);
@@ -111,6 +113,7 @@ fn prepare(service: &Service) -> Result<(), String> {
     filesystem::mount_all(service.private_filesystems())?;
     crate::program::reenter_working_dir()?;
 
+    // A unit's filesystems were mounted on the host by a hook. Keeping them open makes `umount` fail.
     let launch = service.launch.clone();
     let mut held = Vec::new();
     if let Launch::Unit(_) = launch {
@@ -196,12 +199,14 @@ fn run_in_foreground(
 /// a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let mut stop_requested = false;
-    // An open agent may act outside the namespaces, where a kill would not undo its start.
+    // An open agent is an OCF agent that may act outside the namespaces, where a kill would not undo its
+    // start. So a stop request does not interrupt its start action.
     let may_escape = service.launch.is_open_agent();
     let start = run_action(service, Action::Start, || {
         stop_requested |= signals.pending().any(|signal| signal == SIGTERM);
         stop_requested && !may_escape
     });
+    // Only an action that has exited by itself has an exit code.
     let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
     let started = check_action(service, Action::Start, start).and_then(|()| {
         report(&Report::Condition(Condition::Launched));
