@@ -37,6 +37,7 @@ pub(crate) struct Metrics {
     newest: Arc<Mutex<String>>,
     changed: Option<SyncSender<()>>,
     done: Receiver<()>,
+    /// The labels that all series of a mount share. Empty until the volume is open.
     labels: String,
     events: BTreeMap<&'static str, u64>,
     errors: BTreeMap<&'static str, u64>,
@@ -102,6 +103,7 @@ impl Metrics {
 
         metrics.publish();
 
+        // The open file holds the lock that `is_in_use` tests, so keep it until its successor is in place.
         let mut _locked_file = match write(path, &metrics.text()) {
             Ok(file) => file,
             Err(error) => {
@@ -205,6 +207,7 @@ impl Metrics {
                 Notice::Store(store::Notice::Stuck { .. }, _) => self.is_store_stuck = true,
                 Notice::Store(store::Notice::Recovered { .. }, _) => self.is_store_stuck = false,
                 Notice::Fence(report) if report.was_skipped => self.fences[2] += 1,
+                // Index 0 counts failures, and index 1 successes, which are the reports that name a method.
                 Notice::Fence(report) => self.fences[usize::from(report.how.is_some())] += 1,
                 _ => {}
             },
@@ -359,6 +362,7 @@ impl Drop for Metrics {
         }
 
         self.publish();
+        // Dropping the sender makes the thread write once more and end.
         self.changed = None;
         let _ = self.done.recv_timeout(LAST_WRITE);
     }

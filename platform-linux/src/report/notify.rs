@@ -64,6 +64,7 @@ impl Notify {
         let status = format!("STATUS={} {text}", description.event.replace('_', " "));
 
         let (text, tries) = match event {
+            // These notices are background information, and must not replace the node's state in the status.
             Host(Notice::Silencing(_) | Notice::SetUp(_) | Notice::Host(..) | Notice::Successors(_)) => {
                 return;
             }
@@ -84,6 +85,7 @@ impl Notify {
 
 /// The interval for `WATCHDOG=1` messages: half the manager's timeout. `None` if its watchdog is off.
 pub(crate) fn heartbeat_interval() -> Option<Duration> {
+    // A watchdog that names another process was only inherited, and is not meant for this one.
     let pid = std::env::var("WATCHDOG_PID").ok();
     if pid.is_some_and(|pid| pid != std::process::id().to_string()) {
         return None;
@@ -95,6 +97,7 @@ pub(crate) fn heartbeat_interval() -> Option<Duration> {
 fn connect(name: OsString) -> Option<UnixDatagram> {
     let socket = UnixDatagram::unbound().ok()?;
     socket.set_nonblocking(true).ok()?;
+    // A leading `@` names a socket in Linux's abstract namespace.
     let address = match name.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name),
         None => SocketAddr::from_pathname(&name),

@@ -102,6 +102,7 @@ fn write_all(out: &mut impl Write, text: &str) -> io::Result<()> {
     let mut rest = text.as_bytes();
     loop {
         let written = match rest {
+            // Flushing is the last step of this loop, because it too may have to be retried.
             [] => out.flush().map(|()| 0),
             _ => out.write(rest),
         };
@@ -118,6 +119,7 @@ fn write_all(out: &mut impl Write, text: &str) -> io::Result<()> {
 
 impl Drop for Printer {
     fn drop(&mut self) {
+        // Dropping the sender lets the thread end once it has written the queued lines.
         self.lines = None;
         match self.done.recv_timeout(DRAIN_TIMEOUT) {
             Ok(()) | Err(RecvTimeoutError::Disconnected) => {}

@@ -117,6 +117,7 @@ impl Reporter {
             metrics.count(event, description.event);
         }
 
+        // The metrics get every update of the replicas, but the log only one that changes their rough state.
         if let HostEvent::Notice(Notice::Copies(copies)) = event {
             let coarse = Some(copies.coarse());
             if std::mem::replace(&mut self.logged_replicas, coarse.clone()) == coarse {
@@ -124,7 +125,8 @@ impl Reporter {
             }
         }
 
-        // A change of state is always logged, or the last line could show an outdated one.
+        // Limit only these repetitive events. A change of state is always logged, or the last line could
+        // show an outdated one.
         let may_repeat = matches!(
             event,
             HostEvent::Mount(Event::Asking { .. } | Event::Fault(Fault::Disk { .. }))
@@ -139,6 +141,7 @@ impl Reporter {
         } else {
             narrator.dated_line(&description, at_ms)
         };
+        // The systemd journal reads a line's priority from a prefix.
         let prefix = self
             .printer
             .is_journal

@@ -37,6 +37,8 @@ pub(crate) struct Description {
 }
 
 /// The event formatter: turns the events of one mount into text or JSON log lines.
+///
+/// A *mount* is one session of a node in the cluster, and its *rid* is the random ID of that session.
 #[doc(alias = "event formatter")]
 #[derive(Clone, Debug)]
 pub(crate) struct Narrator {
@@ -162,6 +164,7 @@ impl Narrator {
     fn describe_client(&self, event: &Event) -> Description {
         match event {
             Event::Connected { server, addr } => {
+                // Core gives no address for a connection to this node's own server.
                 let addr = addr.or(self.server_addr).map(|addr| addr.to_string());
                 let text = format!(
                     "leader {server}{}{}",
@@ -184,6 +187,7 @@ impl Narrator {
                 json!({}),
                 "a voter slot is free; this node is now a voter",
             ),
+            // Only `Event::PlainClient` remains of the events that `describe_mount` passes here.
             _ => new_description(
                 "plain_client",
                 json!({}),

@@ -46,6 +46,7 @@ fn released_events_keep_their_names_and_fields() {
         promises::record(&KINDS, facts, "").unwrap();
     }
 
+    // A release may add facts, so only a recorded fact that no longer holds is a failure.
     let promised = promises::promised(&KINDS).unwrap();
     let lost = promised
         .into_iter()
@@ -98,6 +99,7 @@ fn facts() -> BTreeSet<String> {
         let line: Value = serde_json::from_str(&narrator.json_line(&description, 1)).unwrap();
         add_fields(&mut facts, &format!("event {} ", description.event), &line);
         for field in CHOICES {
+            // A value with a space is free text, such as that of `words`, and not an enumerated value.
             if let Some(word) = line[field].as_str().filter(|word| !word.contains(' ')) {
                 facts.insert(format!("event {} .{field} = {word}", description.event));
             }

@@ -8,6 +8,7 @@ use super::{Description, new_description};
 use crate::host::{AwaitedRequest, CANDIDATE_REPORT_DELAY, Wait, Waiting};
 
 pub(super) fn describe(waiting: &Waiting) -> Description {
+    // Each arm gives the stable value of the `for` field, further JSON fields, and the message.
     let (kind, about, mut text) = match &waiting.wait {
         Wait::Device(error) => (
             "device",
@@ -106,6 +107,7 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
     description
 }
 
+/// The `waiting` event for a fence request of `predecessor` that may still take effect.
 pub(super) fn for_request(predecessor: Ballot, request: AwaitedRequest, text: &str) -> Description {
     let fields = json!({
         "for": match request {
