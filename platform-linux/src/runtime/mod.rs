@@ -225,6 +225,7 @@ impl RuntimeDir {
     pub(crate) fn has_confirmed_within(&self, volume: VolumeId, time: std::time::Duration) -> bool {
         let age = |note: &Path| inspect::metadata(note).ok()?.modified().ok()?.elapsed().ok();
         self.files(volume, "fenced")
+            // A confirmation whose age is unknown, for example after a clock step, counts as recent.
             .any(|note| age(&note).is_none_or(|age| age < time))
     }
 
@@ -483,7 +484,8 @@ fn probe_lock(path: &Path) -> Found {
         Ok(()) => match read_holders(&mut file) {
             // The file was created a moment ago, and is not locked yet.
             None => Found::Unknown,
-            // The kernel drops the lock before it unmounts the filesystems of the namespace.
+            // The node itself is gone, but its supervisor may not be. A free supervisor lock is not enough,
+            // because the kernel drops it before it unmounts the filesystems of the namespace.
             Some((_, Some(supervisor))) if is_held(&supervisor_lock(path)) || is_running(&supervisor) => {
                 Found::Alive(supervisor)
             }
@@ -499,7 +501,8 @@ fn probe_lock(path: &Path) -> Found {
 /// Whether the mount of this note has ended, and was confirmed to have left nothing.
 fn is_settled(note: &Path) -> bool {
     let written = |file: &Path| inspect::metadata(file).and_then(|file| file.modified()).ok();
-    // A mount may lead again after a confirmation.
+    // A mount may lead again after a confirmation, which therefore counts only if it is at least as new as
+    // the note. A missing confirmation is `None`, and so older than any note.
     written(&note.with_extension("fenced")) >= written(note)
         && !matches!(probe_lock(&note.with_extension("lock")), Found::Alive(_))
 }
@@ -545,6 +548,7 @@ pub(crate) fn hold_as_supervisor(path: &Path) -> io::Result<()> {
 fn read_holders(file: &mut File) -> Option<(Holder, Option<Holder>)> {
     let mut text = String::new();
     file.take(LOCK_FILE_BYTES_MAX).read_to_string(&mut text).ok()?;
+    // Only complete lines count, because the node may be writing the file right now.
     let mut lines = text
         .split_inclusive('\n')
         .filter_map(|line| line.strip_suffix('\n'));
