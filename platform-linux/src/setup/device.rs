@@ -51,6 +51,8 @@ impl Options {
         keep_waiting: impl Fn() -> bool,
         how_to_format: Option<String>,
     ) -> Result<Option<(Volume, Stack)>, Failure> {
+        // In replicated mode the device is the witness, a tie-breaker disk. `mirror` checks it, so
+        // these two cases return no block layers.
         if let Some(copy) = &self.replica {
             return super::mirror::open_either(self, copy).map(|volume| Some((volume, Stack::default())));
         }
@@ -102,6 +104,7 @@ impl Setup {
         if options.is_voter() {
             super::image_mode::examine(options, &mut findings);
         }
+        // `mirror::examine` returns `true` for a replicated volume, which needs none of the checks below.
         if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
             super::seat::examine(options, volume, &mut findings);
             store_format(volume, &mut findings);
@@ -120,7 +123,7 @@ impl Setup {
     }
 }
 
-/// This voter would win the election, and then leave a store of format 1 off.
+/// Refuses a store of format 1. This voter would win the election, and then be unable to serve that store.
 fn store_format(volume: &Volume, findings: &mut Findings) {
     let layout = StoreHead::quick_layout(volume).or_else(|| StoreHead::read(volume)?.layout());
     if layout.is_some_and(|layout| layout.version() == 1) {
@@ -316,8 +319,8 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     );
 
     if options.lacks_fence {
-        // With seats, no host waits for another's writes, and this one waits until the kernel finishes
-        // its own.
+        // A volume without fencing uses seats (fixed slots for the hosts that may lead). There, no host waits
+        // for another's writes, and this one waits until the kernel finishes its own.
         return;
     }
 

@@ -18,6 +18,7 @@ use crate::untrusted::shell_line;
 /// If the volume is unreadable, any local node may be that one.
 pub(super) fn runs_here(options: &Options, volume: Option<VolumeId>) -> bool {
     match volume {
+        // `neighbour` skips the caller's own ID. `check` has none, so it passes a fresh one.
         Some(volume) => options.runtime().neighbour(volume, entropy::rid()).is_some(),
         None => options.runtime().has_live_mount(),
     }
@@ -128,6 +129,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
 /// Why this user could not create the lock directory in `runtime`, whose nearest existing ancestor is given.
 fn why_unwritable(runtime: &Path, nearest: &Path) -> Option<String> {
     let error = may_write(nearest).err()?;
+    // The node only needs write access to the parent if it has to create the lock directory.
     if runtime.join("ostrakon").exists() {
         return None;
     }
@@ -185,6 +187,7 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
             host instead, to avoid stale writes";
         if options.is_scsi() {
             about.refuse(Cause::Unusable, text, remedy);
+        // While an --on-deposed hook is due, the mount may be an earlier leader's, which that hook removes.
         } else if options.has_workload() && !runtime.has_hooked() {
             about.no_failover(text, remedy);
         }

@@ -37,6 +37,7 @@ impl Setup {
     /// Checks everything except the volume. The setup is usable only if no finding is a refusal.
     pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
         let mut findings = Findings::default();
+        // The checks below depend on these two derived values, so they come first.
         options.lacks_fence = seat::runs_without_fence(&options);
         options.io_timeout = io_timeout::choose(&options);
 
@@ -81,6 +82,7 @@ impl Setup {
             findings.judge(options);
         }
 
+        // A trial is a test setup with an image file and a loopback address, where no hazard is refused.
         if options.is_voter() && Deployment::of(options) != Deployment::Trial {
             let mut probed = Findings::default();
             advice::hazards(options, &mut probed);
@@ -146,6 +148,7 @@ impl Setup {
         }
 
         let leader = volume.and_then(|(volume, _)| device::leader(volume));
+        // Without a leader, no host should have the floating IPs, so any answer is a conflict.
         if volume.is_some() && leader.is_none() {
             advice::address_conflicts(options, &mut findings);
         }

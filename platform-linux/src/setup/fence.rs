@@ -80,8 +80,10 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
     time
 }
 
-/// The map is reread for each fence, but the timeout that a voter has derived from it cannot follow: successors
-/// rely on all voters having the same.
+/// Reports a risk if the fence map now needs a longer timeout than this voter derived at its start.
+///
+/// The map is reread for each fence, but the timeout cannot follow, because successors rely on all voters
+/// having the same.
 pub(super) fn examine_derived_timeout(options: &Options, map: Option<&FenceMap>, findings: &mut Findings) {
     let needed = Chain::new(&options.agents(), map).time_needed();
     let running = clock::std_duration(options.fence_time());
@@ -143,7 +145,8 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
     report_reservations(volatile, findings);
 }
 
-/// `volatile` describes a disk that may forget a fence.
+/// Reports the result of the disk queries. `Ok(Some(_))` describes a disk that may forget a fence, `Ok(None)`
+/// means that all disks are suitable, and an error that a disk cannot be used or queried.
 fn report_reservations(volatile: Result<Option<String>, Problem>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Reservations);
     match volatile {

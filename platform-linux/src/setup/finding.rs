@@ -186,7 +186,7 @@ impl Findings {
         notices.collect()
     }
 
-    /// Decides what each hazard means for a start: a refusal, an accepted risk, or a warning in a trial.
+    /// Decides what each hazard means for a start: a refusal, an accepted risk, or a warning in a test setup.
     pub(super) fn judge(&mut self, options: &Options) {
         self.judge_as(Level::Refusal(Cause::Host), options);
     }
@@ -197,12 +197,14 @@ impl Findings {
     }
 
     fn judge_as(&mut self, refused: Level, options: &Options) {
-        // Only a hazard is worth a look at the device, which may be a hung witness.
+        // Classifying the deployment touches the device, which may hang. So do it only if there is a hazard.
         let deployment = LazyCell::new(|| Deployment::of(options));
 
         for finding in &mut self.0 {
             let Some(hazard) = finding.hazard else { continue };
             if !deployment.refuses(hazard, options) {
+                // In this deployment it is an ordinary finding. A hazard of the host is even harmless
+                // here, because all voters share one kernel.
                 finding.hazard = None;
                 if hazard.is_of_host() {
                     finding.level = Level::Warning;
@@ -286,7 +288,7 @@ impl TopicFindings<'_> {
         self.add(Level::Risk, text, Some(remedy.to_string()));
     }
 
-    /// Adds positive evidence of a hazardous setting. A passing state or a failed read is never one.
+    /// Adds positive evidence of a hazardous setting. A transient state or a failed read is not evidence.
     pub(super) fn hazard(&mut self, hazard: Hazard, text: impl Display, remedy: impl Display) {
         self.risk(text, remedy);
         self.tag(hazard);

@@ -44,6 +44,7 @@ fn access_gap(
     options: &Options,
     is_auth_enabled: impl Fn() -> bool,
 ) -> Option<Problem> {
+    // On a volume without fencing, only a host with a seat (a leader slot) can lead.
     let may_lead = !options.lacks_fence || options.seat.is_some();
     if !may_lead {
         return None;
@@ -52,7 +53,8 @@ fn access_gap(
     let addr = options.server_addr?;
     let roster = AdminClient::of(&options.device).query().ok()??.roster?;
 
-    // `is_auth_enabled` asks the leader, so call it only if the result depends on it.
+    // A gap that exists with authentication on counts in any case. One that exists only with it off needs
+    // `is_auth_enabled`, which asks the leader, so call that last.
     let gap = |is_auth_off| gap_to_peers(&roster, &report.access, addr, is_auth_off);
     gap(false).or_else(|| gap(true).filter(|_| !is_auth_enabled()))
 }
@@ -66,6 +68,7 @@ fn gap_to_peers(
 ) -> Option<Problem> {
     let mut access = access.clone();
     access.admitted.get_or_insert_default().is_auth_off = is_auth_off;
+    // The roster compares voters' reports, so build the report that this host would send.
     let own = Voter {
         access: Some(access),
         ..Voter::new(String::new(), addr, Role::Server)

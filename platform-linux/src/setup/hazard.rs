@@ -93,7 +93,8 @@ impl Deployment {
     pub(super) fn of(options: &Options) -> Self {
         let root = options.root.clone();
         let found = options.inspect_device(move |device| image_files(&root, device));
-        // Only its path tells where a hung witness is.
+        // `found` is `None` if the device hangs, and then only its path tells whether it is an image file.
+        // The inner `None` means that a real disk holds the volume.
         let Some(images) = found.unwrap_or_else(|| presumed_image(&options.device)) else {
             return Self::Cluster;
         };
@@ -144,6 +145,7 @@ fn image_files(root: &Root, device: &Path) -> Option<Vec<PathBuf>> {
 /// The same for a device that is missing or hangs.
 fn presumed_image(device: &Path) -> Option<Vec<PathBuf>> {
     let path = std::path::absolute(device).ok()?;
+    // A path in `/dev` is taken for a disk, except in `/dev/shm`, which holds ordinary files.
     (!path.starts_with("/dev") || path.starts_with("/dev/shm")).then(|| vec![path])
 }
 

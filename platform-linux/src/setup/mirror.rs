@@ -44,7 +44,9 @@ impl Options {
         self.replica.is_some() || (!self.is_voter() && self.runtime().replicas_of(&self.device).is_some())
     }
 
-    /// Calls `inspect` with the device's path. `None` if that hangs, and is a witness or has a timeout.
+    /// Calls `inspect` with the device's path. `None` if the call times out.
+    ///
+    /// It has a time limit only if the device is a witness, or if a device timeout is set.
     pub(crate) fn inspect_device<T: Send + 'static>(
         &self,
         inspect: impl FnOnce(&Path) -> T + Send + 'static,
@@ -114,7 +116,9 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 .flatten()
                 .map(|status_record| status_record.newest)
                 .max();
-            // The witness shows this replica as standalone, with the highest rank that either host has seen.
+            // Each host publishes its replica's state in a status record on the witness. A rank orders the
+            // replicas by how current they are. This one is the only current one if it has served alone,
+            // with the highest rank that either host has seen.
             let is_only_current = own
                 .and_then(|status_record| status_record.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest)
@@ -180,6 +184,7 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
 /// The address of another running voter with this seat.
 fn seat_conflict(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<SocketAddr> {
     let status_records = volume.status_records();
+    // These are the replication addresses that the last holders of this seat and the other one recorded.
     let [last, peer] = [seat, other(seat)]
         .map(|seat| status_records[seat.index() as usize].map(|status_record| status_record.addr));
     if last == own {
@@ -211,6 +216,7 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
     if !volume.is_witness() {
         let open_error = |path: &Path| Some(witness::explain(&DeviceFile::open(path, Access::Read).err()?));
         let impact = format!("the witness {path} cannot be read, so the store needs both hosts");
+        // The outer `None` is a timeout. The inner one means that the device opens, but holds no witness.
         let why = match options.inspect_device(open_error) {
             Some(Some(error)) => error.after(format_args!("{impact}: ")),
             Some(None) => impact.into(),

@@ -59,6 +59,7 @@ pub(crate) fn is_cut_off_from(addr: SocketAddr) -> bool {
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
+    // Connecting a UDP socket only selects a route, and its source address identifies the interface.
     let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect(addr).and(socket.local_addr()));
     match source {
         Ok(source) => {
@@ -105,14 +106,18 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
     let mut about = findings.about(Topic::SharedDisk);
     let device = options.device.display();
 
+    // A rival is a running leader that this host's disk does not show, which suggests a cloned disk.
     if let Some(addr) = rival(&options.device, options.server_addr) {
         let why = CloneRecord::Unidentified(addr)
             .problem()
             .after(format_args!("{device}: "));
+        // The problem has its own remedy, so the fallback is empty here and below.
         return about.refuse_error(Cause::Unusable, why, "");
     }
 
     let state = (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
+    // The voter has recorded earlier that its disk is a clone. Report that unless the leader that the
+    // disk names is answering, in which case the test below decides.
     if let Some(record) = state.and_then(|state| state.clone_record())
         && !volume.state().server_addr.is_some_and(sends_challenge)
     {

@@ -152,6 +152,7 @@ impl Options {
     pub(crate) fn is_on_image(&self) -> bool {
         let root = self.root.clone();
         self.inspect_device(move |device| root.disk(device).is_none())
+            // The device hangs, so judge by its path. `/dev/shm` holds ordinary files.
             .unwrap_or_else(|| !self.device.starts_with("/dev") || self.device.starts_with("/dev/shm"))
     }
 
@@ -243,6 +244,7 @@ impl Options {
         let may_write = self.on_elected.is_some()
             || self.on_deposed.is_some()
             || !self.service.as_ref().is_some_and(is_addresses_alone);
+        // If something may write and no disk is named, any disk could be affected.
         if may_write && self.named_disks.is_none() && self.filesystems().is_empty() {
             Disks::All
         } else {
@@ -256,6 +258,8 @@ impl Options {
         let mut deposed = self.on_deposed.clone();
         if let Some((name, service)) = self.unit().zip(self.service.as_ref()) {
             let (start, stop) = unit::hooks(name, &service.parts);
+            // A subshell on separate lines keeps an `exit` or a trailing comment in the operator's hook
+            // from cutting off the unit's command.
             let own = |hook: Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));
             elected = Some(format!("{} && {start}", own(elected)));
             deposed = Some(format!("{stop} && {}", own(deposed)));

@@ -182,7 +182,7 @@ fn by_replica(label: &CopyLabel) -> String {
 
 /// The advice on a host that can read the witness and exactly one replica.
 fn by_witness_and_replica(view: &WitnessView, label: &CopyLabel, is_current: bool) -> String {
-    // The pair is not new, although its witness is.
+    // The replicas have a history, but the witness is new and knows nothing of it. So only the label counts.
     if label.head.epoch > 0 && shows_no_rank(view) {
         return by_replica(label);
     }

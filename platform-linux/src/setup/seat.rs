@@ -131,6 +131,8 @@ fn refusal(
         seat_command(options, seat, holder)
     );
 
+    // The pair is the owner of the requested seat, and that of the other one. The order matters: a host
+    // that already has the other seat must not take a free one too.
     match (owners[index], owners[1 - index]) {
         (owner, _) if owner.name_of(holder).is_some() => None,
         (_, owner) if owner.name_of(holder).is_some() => Some((

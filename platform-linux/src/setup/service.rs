@@ -32,6 +32,7 @@ pub(super) fn examine(
         on_exit: service.on_exit,
         device: options.device.clone(),
         namespaces: false,
+        // With a lease and no watchdog, nothing could stop a disk write after the lease has expired.
         block_devices: !options.is_lease_alone(),
         disks: options.disks(),
         has_deposed_hook: options.hooks().deposed.is_some(),

@@ -61,6 +61,7 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
 
     let all_starters = units(&shown, &STARTERS);
     for starter in all_starters.split_whitespace().collect::<BTreeSet<_>>() {
+        // An enabled unit was refused above, so its starters need no finding of their own.
         if !is_enabled && may_run(&options.root, starter) {
             about.on("unit").hazard(
                 Hazard::UnitTrigger,
@@ -175,6 +176,7 @@ pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
     let unmounts = filesystems.iter().rev().map(|filesystem| {
         let directory = shell_line(&[&filesystem.directory]);
         // Killing the users of the filesystem does less harm than the fence that would follow.
+        // `fuser` silently kills all users of the filesystem, but only if the directory is a mount point.
         let by_force = format!("{{ fuser -skMm {directory}; sleep 1; umount {directory}; }}");
         // `mountpoint` does not see an XFS that has shut down.
         let is_gone = format!("{{ findmnt -M {directory} >/dev/null; [ $? = 1 ]; }}");

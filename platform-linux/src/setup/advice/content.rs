@@ -120,6 +120,8 @@ fn has_multipath_setting(root: &Root, key: &str, value: &str) -> bool {
 }
 
 fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
+    // A SCSI reservation fences a host by rejecting its writes, and a lease needs writes to fail in time.
+    // With either, no multipath setting can keep write errors from ext4.
     let is_fenced_by_errors = options.is_scsi() || options.lease().is_some();
     let remedy = if is_fenced_by_errors {
         "Use XFS, or a fence agent that powers the host off, without a lease"
@@ -218,6 +220,7 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings
         format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")
     };
     match answer.0.split_whitespace().collect::<Vec<_>>()[..] {
+        // The second column is `vg_autoactivation`. Even if it is 1, lvm.conf can still exclude the group.
         [group, "1"] if activation(root, group) != Activation::Forbidden => about.hazard_if(
             activation(root, group) == Activation::Allowed,
             Hazard::Autoactivation,
@@ -252,6 +255,7 @@ fn activation(root: &Root, group: &str) -> Activation {
         return Activation::Allowed;
     };
 
+    // The list has quoted entries of the forms `group`, `group/volume` and `@tag`.
     let mut words = list.0.split(['"', '/']);
     if words.clone().any(|word| word == group) {
         Activation::Allowed

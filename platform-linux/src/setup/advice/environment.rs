@@ -11,12 +11,15 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     const POWER: &str = "Use a fence agent that powers the host off";
     let service = options.service.as_ref();
     let mut about = findings.about(Topic::FenceAgent);
+    // A systemd unit, or an OCF resource that is not contained, runs outside ostrakon's namespaces. So it
+    // can outlive the node, and a fence that only cuts off the storage does not stop it.
     let outlives =
         options.unit().is_some() || service.is_some_and(|service| service.parts.launch.is_open_agent());
 
     for agent in options.agents() {
         if agent.is_kill() && !options.is_on_image() {
-            // No other host can have a loop device.
+            // `fence-kill` only kills local processes. That suffices if the volume is on loop devices, which
+            // no other host can have.
             let is_shared = super::paths::below(options, [options.device.clone()])
                 .iter()
                 .any(|disk| !disk.name().starts_with("loop"));
@@ -105,6 +108,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
             && first
                 .chars()
                 .all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
+        // A program on one of the service's filesystems is not visible until that is mounted.
         let is_shared = options
             .filesystems()
             .iter()

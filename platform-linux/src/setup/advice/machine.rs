@@ -89,8 +89,9 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     let mounts = root.mounts();
     let mount = mounts.holding(&locks);
     if is_container && !mount.is_some_and(|mount| mount.path == locks && mount.kind == "tmpfs") {
-        // Any other mount may come from the host. With a fence, private locks only cause a needless one,
-        // and a replica has a lock of its own.
+        // The locks are certainly private only on the container's own `/` or `/run`: any other mount may
+        // come from the host. Even then, only a seat holder on a shared disk is at risk. With a fence,
+        // private locks only cause a needless one, and a replica has a lock of its own.
         let is_private = mount.is_some_and(|mount| ["/", "/run"].map(Path::new).contains(&&*mount.path));
         about.hazard_if(
             is_private && options.seat.is_some() && options.replica.is_none(),
@@ -234,6 +235,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
     let Some(path) = &options.watchdog else { return };
     let root = &options.root;
     let mut about = findings.about(Topic::Watchdog);
+    // `/dev/watchdog`, which is also systemd's default, is an alias of the first watchdog.
     let device = |path: &Path| match name(path) {
         name if name.is_empty() || name == "watchdog" => "watchdog0".to_owned(),
         name => name,
@@ -264,7 +266,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
     }
 
     if name(path) == "watchdog" && root.has("/sys/module/ipmi_watchdog") {
-        // Every other driver registers a numbered device too.
+        // Every other driver registers a numbered device too, so without one this must be ipmi_watchdog.
         about.hazard_if(
             !root.has("/sys/class/watchdog/watchdog0"),
             Hazard::WeakWatchdog,

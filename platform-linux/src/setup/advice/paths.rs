@@ -96,6 +96,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
     for disk in &disks {
         let name = disk.name();
         let state = disk.text("device/state").unwrap_or_default();
+        // A healthy SCSI device is `running`, a healthy NVMe controller is `live`, and others show no state.
         let is_down = !["", "running", "live"].contains(&&*state);
         if is_down && options.lacks_fence {
             about.risk(
@@ -171,12 +172,14 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
         return;
     }
 
-    // With a watchdog, io-timeout must also outlast a path failover.
+    // `least` is how long multipath must wait before it retries on another path. With a watchdog, io-timeout
+    // must also outlast a path failover, so it cannot be the minimum for that wait.
     let least = if options.watchdog.is_some() {
         drop_time + 1
     } else {
         limit.max(drop_time + 1)
     };
+    // `recovery_tmo` is how long the initiator holds I/O on a lost session before multipath may retry it.
     let recovery = root.text(session.join("recovery_tmo")).parse::<u64>().ok();
     if let Some(time) = recovery.filter(|&time| time < least) {
         about.hazard(
@@ -294,6 +297,7 @@ pub(super) fn fails_without_path(options: &Options, node: &Path) -> bool {
                 .iter()
                 .flat_map(|configuration| multipath_values(configuration, uuid, "no_path_retry"))
                 .collect();
+            // Any setting other than `queue` fails the write eventually. An absent setting proves nothing.
             !retries.is_empty() && !retries.contains(&"queue")
         })
 }

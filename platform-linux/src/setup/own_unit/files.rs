@@ -45,10 +45,12 @@ pub(super) struct Resolved {
 
 /// `None` if the path hangs.
 pub(super) fn resolve(path: &Path) -> Option<Resolved> {
+    // `witness::call` puts a time limit on a call for any path, and not only for a witness.
     witness::call(path, PROBE_TIMEOUT, resolve_blocking).ok()
 }
 
 fn resolve_blocking(path: &Path) -> Resolved {
+    // The file may not exist yet, so resolve its nearest existing ancestor, and append the rest.
     let through = |ancestor: &Path| {
         let mut real = ancestor.canonicalize().ok()?;
         real.extend(path.strip_prefix(ancestor).ok()?);
@@ -66,6 +68,8 @@ fn resolve_blocking(path: &Path) -> Resolved {
 
 /// Whether systemd changes the owner of all files in this managed directory before the start.
 pub(super) fn gets_new_owner(directory: &Path, group: Gid) -> bool {
+    // systemd never changes the owner of a `ConfigurationDirectory=`, nor of one that already has the
+    // unit's user and group.
     !directory.starts_with("/etc")
         && !directory
             .metadata()

@@ -220,7 +220,7 @@ impl OwnUnit {
 
         // A failed dry run is blamed on the unit's capabilities, so skip it if it must fail anyway.
         let may_start = starts_by_hand && !problems.iter().any(|problem| problem.is_fatal);
-        // The unit of a service has no sandbox.
+        // The unit of a service has no sandbox, and so needs no dry run.
         if may_start
             && options.service.is_none()
             && !needs.iter().any(|need| awaits_owner(need, reassigned))
@@ -337,6 +337,7 @@ impl OwnUnit {
             _ => mounts.visibility(real),
         };
         match visibility {
+            // Nobody else needs to see scratch files, so a private directory serves as well.
             Visibility::Private(_) if need.usage == FileUsage::Scratch => None,
             Visibility::Private(setting) | Visibility::Empty(setting) | Visibility::Inaccessible(setting) => {
                 Some(Problem::new(

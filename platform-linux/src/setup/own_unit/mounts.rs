@@ -142,6 +142,7 @@ impl Mounts {
             _ => (Path::new(paths), Path::new(paths)),
         };
 
+        // A path that systemd creates before the start does not count as missing.
         let is_missing = resolve(source).is_some_and(|found: Resolved| !found.exists)
             && !managed.iter().any(|directory| directory.starts_with(source));
         let is_hidden = matches!(
