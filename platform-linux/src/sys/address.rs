@@ -66,6 +66,7 @@ impl HostAddress {
     fn parse(message: &[u8]) -> Option<Self> {
         let (&[_, prefix, flags, scope, ..], attributes) = message.split_first_chunk::<ADDRESS_BYTES>()?;
         let find = |kind| netlink::find_attribute(attributes, kind);
+        // `ifa_cacheinfo` begins with the preferred lifetime, and the valid lifetime follows at offset 4.
         let seconds = find(LIFETIMES).and_then(|lifetimes| u32_at(lifetimes, 4));
         Some(Self {
             interface: u32_at(message, 4)?,
@@ -73,6 +74,7 @@ impl HostAddress {
             lifetime: Duration::from_secs(seconds.unwrap_or(u32::MAX).into()),
             prefix,
             scope,
+            // The header has only the low 8 flag bits. The attribute, if present, has all 32.
             flags: find(FLAGS).map_or(Some(flags.into()), |all| u32_at(all, 0))?,
             protocol: find(PROTOCOL).and_then(|value| value.first().copied()),
         })

@@ -34,6 +34,8 @@ pub(crate) struct Mount {
 
 impl Mount {
     fn parse(line: &[u8]) -> Option<Self> {
+        // The fields are: ID, parent ID, device, root, mount point, mount options, optional tags, `-`,
+        // type, source and filesystem options.
         let mut fields = line.split(|&byte| byte == b' ');
         let (major, minor) = str::from_utf8(fields.nth(2)?).ok()?.split_once(':')?;
         let path = fields.nth(1)?;

@@ -95,6 +95,7 @@ impl Link {
             .split(|&byte| byte == 0)
             .next()?;
         let settings = IPV4_SETTINGS.into_iter().try_fold(attributes, find_attribute);
+        // The kernel reports the settings as an array of `u32`, in which setting 1 has index 0.
         let promotes = settings.and_then(|all| u32_at(all, 4 * usize::from(PROMOTE_SECONDARIES - 1)));
 
         Some(Self {
@@ -183,6 +184,7 @@ fn exchange(protocol: Option<Protocol>, kind: u16, flags: u16, body: &[u8]) -> R
     let mut bytes = vec![0; 64 * 1024];
     let mut replies = Vec::new();
     loop {
+        // With `TRUNC`, the kernel returns the datagram's full length, which reveals a truncated one.
         let receive = || rustix::net::recv(&socket, &mut bytes[..], RecvFlags::TRUNC);
         let (_, length) = rustix::io::retry_on_intr(receive)?;
         if parse_replies(bytes.get(..length).ok_or(Errno::MSGSIZE)?, &mut replies)? {
@@ -212,6 +214,7 @@ fn parse_replies(mut rest: &[u8], replies: &mut Replies) -> Result<bool, Errno> 
         }
 
         // A dump that fails half-way has its error in the last message.
+        // Both final messages begin with a negated errno. An `ERROR` with 0 is the acknowledgement.
         match (u16_at(rest, 4), u32_at(body, 0).map(u32::cast_signed)) {
             (Some(DONE | ERROR), Some(error @ ..0)) => return Err(Errno::from_raw_os_error(-error)),
             (Some(DONE | ERROR), _) => return Ok(true),

@@ -122,6 +122,7 @@ impl Root {
 
         // Only root can create device nodes, so tests use a regular file with the kernel's device name.
         match node.file_name() {
+            // Only a test's root has a parent directory.
             Some(name) if self.0.parent().is_some() => self.disk_named(name),
             _ => None,
         }
