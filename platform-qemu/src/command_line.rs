@@ -126,6 +126,7 @@ impl Settings {
             parsed.map_err(|expected| BadArgument { word, expected })?;
         }
 
+        // `lease-ms=` may come before or after `fence=lease`, so it is applied only now.
         if let FenceMode::Lease(time) = &mut settings.fence {
             *time = lease;
         }

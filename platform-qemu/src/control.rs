@@ -70,6 +70,7 @@ impl Control {
     pub(crate) fn start() -> Self {
         INTERRUPTS.write8(0);
         // 115200 baud, 8 bits, no parity. Clear and enable the FIFOs, and enable the interrupt output.
+        // While bit 7 of `LINE` is set, the first two registers hold the baud rate divisor, here 1.
         LINE.write8(0x80);
         PORT.write8(1);
         INTERRUPTS.write8(0);

@@ -199,6 +199,7 @@ pub struct TxPermit<'a>(&'a mut Nic);
 
 impl TxToken for TxPermit<'_> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, f: F) -> R {
+        // smoltcp needs the result of `f` even if `send` drops the frame, so fill a scratch buffer first.
         let mut scratch = [0; MTU];
         let result = f(&mut scratch[..length]);
         self.0

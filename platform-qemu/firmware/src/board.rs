@@ -145,6 +145,7 @@ fn end(how: Exit) -> ! {
 
 /// Exits QEMU with the node's result, or resets the board if the node should rejoin.
 pub fn exit_or_reset(outcome: Result<Unmounted, Exit>) -> ! {
+    // An error always exits. Otherwise `Exit::after` returns `None` if the node should rejoin.
     match outcome.map_or_else(Some, Exit::after) {
         Some(exit) => end(exit),
         None => finish(FINISHER_RESET),

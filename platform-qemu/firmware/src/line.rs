@@ -104,6 +104,7 @@ impl ControlLine {
                 if let Some(slot) = self.bytes.get_mut(self.length) {
                     *slot = byte;
                 }
+                // One past the buffer marks the line as too long, so that it is ignored below.
                 self.length = (self.length + 1).min(LINE_BYTES + 1);
                 continue;
             }

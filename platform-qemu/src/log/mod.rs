@@ -126,6 +126,7 @@ impl fmt::Display for Hex {
     }
 }
 
+// Defines one logging macro. A nested macro cannot spell its own `$`, so callers pass it as `$dollar`.
 macro_rules! at_level {
     ($name:ident, $level:ident, $defmt:ident, $dollar:tt) => {
         macro_rules! $name {

@@ -206,6 +206,7 @@ pub(crate) fn start() {
     apic(APIC_TIMER).write(u32::from(TIMER_VECTOR));
 
     for line in LINES {
+        // Each line has two redirection registers, from index 0x10. The second names the processor.
         let entry = 0x10 + 2 * u32::from(line);
         io_apic(entry + 1, 0);
         // Edge-triggered, active high, to processor 0.
@@ -234,6 +235,7 @@ fn load_tss() {
 
     let base = &raw mut *task as u64;
     let limit = size_of::<TaskState>() as u64 - 1;
+    // A TSS descriptor splits the base address over several fields. 0x89 means a present, available TSS.
     let low = limit | (base & 0xff_ffff) << 16 | 0x89 << 40 | (base >> 24 & 0xff) << 56;
     // SAFETY: the GDT reserves these two entries for the TSS, and the CPU has not read them yet.
     unsafe {

@@ -91,6 +91,7 @@ impl Job {
                     lease,
                     previous,
                 };
+                // Version 0 means that the key does not exist, so nobody holds the lock.
                 encode_only_if(keys, Field::Version(0), put, buffer)
             }
             Step::AwaitLock(from) => watch(keys, from).encode(buffer),

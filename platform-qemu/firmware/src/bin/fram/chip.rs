@@ -43,6 +43,7 @@ impl i2c::I2c for Bus {
         let result = operations.iter_mut().try_for_each(|operation| match operation {
             i2c::Operation::Read(bytes) => self.0.read(offset, bytes),
             i2c::Operation::Write(bytes) => {
+                // As on a real FRAM, a write begins with a 2-byte address, which a following read uses too.
                 let (address, data): (&[u8; 2], &[u8]) =
                     bytes.split_first_chunk().ok_or(DiskError::Failed)?;
                 offset = u16::from_be_bytes(*address).into();
@@ -154,6 +155,7 @@ impl HostFile {
         address: usize,
         length: usize,
     ) -> Result<(), DiskError> {
+        // A semihosting read or write returns the number of bytes that it did not transfer.
         // SAFETY: a seek takes no address, and the caller guarantees the other.
         let is_done = unsafe {
             call_host(HostCall::Seek, [self.0, offset as usize, 0]) == 0
