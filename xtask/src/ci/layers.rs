@@ -144,6 +144,7 @@ impl Hierarchy {
         let imported = paths
             .iter()
             .filter_map(|path| path.strip_prefix(self.within)?.first());
+        // `max(1)` lets the modules of layer 0 import one another.
         let too_high = imported.filter(|&&other| {
             other != own && self.layer_of(other).is_some_and(|other| other >= layer.max(1))
         });

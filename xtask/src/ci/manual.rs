@@ -66,6 +66,7 @@ fn violations(tree: &Tree) -> Vec<String> {
             complain(format!("the link {link} leads to no file or heading"));
         }
 
+        // A page named outside a link may be relative to this file, to the repository or to `docs/`.
         for name in page_names(text).filter(|name| !links.contains(name)) {
             let from_top = name
                 .rsplit(INSTALLED)

@@ -119,6 +119,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
             };
             let suite = Suite::new(&manifest, target, &selector, Some(program));
 
+            // The parts are selected by name filters, so verify that each test is in exactly one part.
             let whole = suite.count()?;
             let mut in_parts: usize = 0;
             for part in suite.split() {
