@@ -178,7 +178,6 @@ impl Elector {
 
             let buffer = platform.disk_buffer();
             self.lacks_buffer = buffer.is_none();
-            // to make up for that delay.
             self.heartbeat.has_awaited_check |= is_beat_due && self.lacks_buffer;
             let Some(request) = buffer.and_then(|buffer| self.poll_disk(now, buffer)) else {
                 return;

@@ -54,7 +54,7 @@ impl NewVolume {
         let geometry = &self.state.geometry;
         let table = u64::from(geometry.clients_blocks);
 
-        // and the superblocks. Each subtraction makes `step` an index into the next phase.
+        // Each subtraction makes `step` an index into the next phase.
         let mut step = step;
         if step < SUPERS {
             header::begin(block);

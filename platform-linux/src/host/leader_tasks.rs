@@ -245,7 +245,7 @@ impl LeaderTasks {
                 return false;
             }
             (Stage::Leading(ballot), _) => {
-                // the service stops, so core sets no deadline. Without this leadership, it must stop at once.
+                // Without this leadership, the service must stop at once.
                 let (by, until) = match leadership {
                     Leadership::StepDown { by, until, .. } => (by, until),
                     Leadership::Lead { ballot: leads, until } if leads == ballot => (Instant::NEVER, until),

@@ -237,7 +237,6 @@ impl Peers {
         if self.peers.len() >= self.limit
             && let Some((last, others)) = self.peers.split_last_mut()
         {
-            // sorts first.
             // `swap_remove` or an assignment would link 1.6 KB of `memmove` on a small target.
             if let Some(dropped) = least(others.iter_mut(), |peer| peer.advanced())
                 && dropped.advanced() <= last.advanced()

@@ -109,8 +109,8 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
 /// Converts a range of row keys to the user keys within it, if any. A `below` of `None` is unbounded.
 pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a [u8], Option<&'a [u8]>)> {
     // The key rows lie between this table's byte and the next table's. A bound outside them leaves that
+    // end of the user keys open.
     let overlaps =
-        // end of the user keys open.
         from < &[Table::Keys as u8 + 1][..] && below.is_none_or(|below| below > &[Table::Keys as u8][..]);
     overlaps.then(|| {
         (

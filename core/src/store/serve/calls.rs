@@ -206,9 +206,10 @@ impl CallsState {
     pub(super) fn new(slots: &mut [CallSlot], clients: &mut [SeatSlot], long_bytes: usize) -> Self {
         clients.fill(SeatSlot {
             first: NONE,
-            ..SeatSlot::EMPTY // The other lists are empty too. The internal call starts out idle, which is `Queue::Paused`.
+            ..SeatSlot::EMPTY
         });
 
+        // The internal call starts out idle, which is `Queue::Paused`.
         let internal = &mut slots[INTERNAL_CALL as usize];
         *internal = CallSlot::EMPTY;
         internal.queue = Queue::Paused;

@@ -199,7 +199,6 @@ impl Inspection {
 
     pub(in crate::store) const fn drop_finding(&mut self) {
         self.report = None;
-        // placeholder
     }
 
     /// Whether the inspection has succeeded, once it has ended.

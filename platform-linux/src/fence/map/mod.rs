@@ -272,7 +272,6 @@ impl Section {
 
     fn add_line(&mut self, line: Line) -> Result<(), Problem> {
         // All lines of one host have the same pairs, so its first line stands for them.
-        // one.
         // The first match wins, so an earlier line for this host, or for its address with any port,
         // hides this one.
         let hiding = (line.selector.keys().into_iter())

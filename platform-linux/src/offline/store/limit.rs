@@ -129,7 +129,6 @@ impl Limit {
         let allowed = self.of(layout);
         let needed = self.needed_for(asked, layout);
         (needed > allowed).then(|| {
-            // that no store allows more.
             // If the limit can still rise, advise at most the ceiling. Otherwise the remedy says that no
             // store allows more.
             let reachable = if allowed < self.ceiling() {

@@ -282,7 +282,7 @@ impl<'a> Pass<'a> {
 
         self.found.stored = Some(checkpoint);
         self.found.checkpoint = checkpoint;
-        // A lost record whose content is known is only a flaw of its first copy. Otherwise the scan uses an
+        // A lost record whose content is known loses no changes. Otherwise the scan uses an
         // older checkpoint, and changes may be missing.
         // The content is known if it was a generation's first record, which repeats the previous checkpoint.
         match lost.map(|lost| (lost.at, lost.content)) {
