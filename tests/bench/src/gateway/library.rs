@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_harness::cluster::{Cluster, Options};
 use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::processes::output;
 use ostrakon_linux::disk::AlignedBuffer;
 use ostrakon_linux::durable::{self, Application, Buffer, Error, Request, Rid, Spec, run_voter};
 use ostrakon_linux::kv;
@@ -139,7 +140,8 @@ fn store_rows(bench: &Bench, disk: &Disk) -> Result<Vec<Vec<String>>> {
     let replicas = System::start(bench, Setup::Replicas, Duration::ZERO)?;
     let mut fenced = bench.sandbox("fenced")?;
     fill(fenced.image(), STORE_MIB)?;
-    fenced.tool().format_store(&format!("{STORE_MIB}M"))?;
+    let mut format = fenced.tool().command(&["format", "--store", "--quorum-count=1"]);
+    output(format.arg(fenced.image()))?;
     let voters = [fenced.voter("a")?, fenced.voter("b")?];
     fenced.wait_connected(&voters, ostrakon_harness::cluster::log::Mark::START)?;
 
@@ -167,7 +169,10 @@ fn store_rows(bench: &Bench, disk: &Disk) -> Result<Vec<Vec<String>>> {
 fn application_row(bench: &Bench, disk: &Disk, state_bytes: usize) -> Result<Vec<String>> {
     let mut cluster = bench.sandbox("counter")?;
     fill(cluster.image(), 8)?;
-    cluster.tool().format_for(1, "8M", 8)?;
+    let mut format = cluster
+        .tool()
+        .command(&["format", "--quorum-count=1", "--clients-max=8"]);
+    output(format.arg(cluster.image()))?;
 
     let addr = cluster.free_addr()?;
     let mut voter = Command::new(std::env::current_exe().during("finding this program")?);
