@@ -8,7 +8,7 @@
 //! 2. Copy the second superblock copy to its new place. That overwrites only one vote block, and the
 //!    election tolerates the loss of several.
 //! 3. Replace the last label, which decides the layout. While it is torn, the first one does.
-//! 4. In layout 2, write the first copy, its header, unused doorbells and that vote block, and the first label.
+//! 4. In layout 2, write both copies and the unused frames. Zero the old parts, and write the first label.
 
 use core::pin::pin;
 
@@ -111,7 +111,7 @@ struct Conversion<'a, M, R: ResetPeer> {
     peer: R,
     /// The conversion has driven the reset line, if only in a failed attempt.
     must_release: bool,
-    /// In the current pass.
+    /// The current pass has written to the chip.
     has_written: bool,
 }
 

@@ -6,7 +6,7 @@
 //!
 //! A generation announces itself in an *epoch record*, which its predecessor's *leadership checks* read.
 //! In a store without a fence, only two hosts may lead, and each holds a *seat*. Labels such as S7 and F3
-//! name the rules in `docs/internals/store.md` and `store-without-fence.md`.
+//! name the rules in `docs/internals/store.md` and `docs/internals/store-without-fence.md`.
 //!
 //! - `layout`, `blocks`, `retired`, `new_store`: block addresses, encodings and formatting.
 //! - `opening`, `recovery`, `replay`: starting a generation.
