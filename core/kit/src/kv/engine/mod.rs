@@ -385,7 +385,7 @@ impl Engine {
         }
 
         // A standby may leave only if this node can carry on alone. The service cannot see the mount, so it
-        // is told before the turn.
+        // is notified before the turn.
         let can_work_alone = has_store && mount.keeps_leading(self.polled_at);
         mount.service().permits.grantor = can_work_alone.then_some(self.config.rid);
         let polled = kit.poll_mount(mount);

@@ -27,7 +27,7 @@ const REFUSED: u8 = 0;
 /// a faulty leader from handing over.
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 
-/// A call that the engine carries out, without the store. It is a function pointer, so that the linker drops
+/// A call that the engine executes, without the store. It is a function pointer, so that the linker drops
 /// the code unless the firmware makes the call. The function returns whether a turn is due at once.
 #[derive(Clone, Copy)]
 pub struct Procedure(fn(&mut Engine) -> Result<bool, Error>);
