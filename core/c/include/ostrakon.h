@@ -149,10 +149,10 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #define OSTRAKON_VERSION_MAJOR 0
 
 // See `OSTRAKON_VERSION_MAJOR`.
-#define OSTRAKON_VERSION_MINOR 9
+#define OSTRAKON_VERSION_MINOR 10
 
 // See `OSTRAKON_VERSION_MAJOR`.
-#define OSTRAKON_VERSION_PATCH 1
+#define OSTRAKON_VERSION_PATCH 0
 
 // Block size in bytes: the unit of all disk I/O.
 #define OSTRAKON_BLOCK_BYTES 4096

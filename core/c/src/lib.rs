@@ -105,10 +105,10 @@ use ostrakon_core::bounds;
 pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
-pub const OSTRAKON_VERSION_MINOR: u32 = 9;
+pub const OSTRAKON_VERSION_MINOR: u32 = 10;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
-pub const OSTRAKON_VERSION_PATCH: u32 = 1;
+pub const OSTRAKON_VERSION_PATCH: u32 = 0;
 
 /// Block size in bytes: the unit of all disk I/O.
 pub const OSTRAKON_BLOCK_BYTES: usize = 4096;
