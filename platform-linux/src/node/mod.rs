@@ -24,11 +24,12 @@ use std::time::Duration;
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::time;
 use rustix::process::Resource;
+use signal_hook::iterator::Signals;
 
 pub(crate) use application::{OwnApplication, applying_for};
 pub(crate) use disk_wait::DiskWait;
 pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
-pub(crate) use signals::{NOT_CLEAN, explain_blocked_exit, handle_signals, ignores_hangups};
+pub(crate) use signals::{NOT_CLEAN, catch_signals, explain_blocked_exit, handle_signals, ignores_hangups};
 
 use crate::clock;
 use crate::fence::Victims;
@@ -156,6 +157,8 @@ pub(crate) fn run(
         exempt_own_address(addr.ip());
     }
 
+    // Signals come first: if one ended the process while its watchdog runs, the host would be reset.
+    let signals = catch_signals().map_err(failed("cannot install signal handlers"))?;
     let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(&error))?;
     let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);
     let guard = options
@@ -165,8 +168,16 @@ pub(crate) fn run(
         .transpose()
         .map_err(failed("cannot create the lease guard thread"))?;
 
-    let outcome =
-        Node::new(prepared, printer, guard.clone(), linger, gateway, application).and_then(Node::run);
+    let outcome = Node::new(
+        prepared,
+        printer,
+        signals,
+        guard.clone(),
+        linger,
+        gateway,
+        application,
+    )
+    .and_then(Node::run);
     drop(guard.as_ref().map(Guard::release_watchdog));
     outcome
 }
@@ -177,7 +188,8 @@ pub(crate) fn run_gateway_only(gateway: GatewayProcess) -> Result<Outcome, Failu
     let notify = Notify::from_environment();
     let waiter = std::thread::current();
     orders.set_wake(Arc::new(move || waiter.unpark()));
-    handle_signals(orders.clone(), false, None, Some(gateway))
+    catch_signals()
+        .and_then(|signals| handle_signals(signals, orders.clone(), false, None, Some(gateway)))
         .map_err(failed("cannot install signal handlers"))?;
 
     notify.send("READY=1\nSTATUS=the etcd gateway is running without a voter");
@@ -192,6 +204,7 @@ impl Node {
     fn new(
         prepared: Prepared,
         printer: Printer,
+        signals: Signals,
         guard: Option<Guard>,
         linger: time::Duration,
         gateway: Option<GatewayProcess>,
@@ -218,7 +231,8 @@ impl Node {
         }
 
         let gateway_health = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
-        handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)
+        let has_program = options.service.is_some();
+        handle_signals(signals, orders.clone(), has_program, guard.clone(), gateway)
             .map_err(failed("cannot install signal handlers"))?;
         raise_file_limit();
 

@@ -27,19 +27,25 @@ pub(crate) fn explain_blocked_exit() {
     }
 }
 
+/// Catches the signals that would end the process, and queues them for [`handle_signals`].
+pub(crate) fn catch_signals() -> std::io::Result<Signals> {
+    let signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
+    if !ignores_hangups()? {
+        signals.add_signal(SIGHUP)?;
+    }
+    Ok(signals)
+}
+
 /// Starts the signal thread. The first SIGTERM or SIGINT requests a clean unmount, the second forces it,
 /// and the third exits immediately. Other signals are forwarded to the program; without one, SIGHUP and
 /// SIGQUIT also unmount. The gateway and the node stop together.
 pub(crate) fn handle_signals(
+    mut signals: Signals,
     orders: Orders,
     has_program: bool,
     guard: Option<Guard>,
     gateway: Option<GatewayProcess>,
 ) -> std::io::Result<()> {
-    let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
-    if !ignores_hangups()? {
-        signals.add_signal(SIGHUP)?;
-    }
     if gateway.is_some() {
         signals.add_signal(SIGCHLD)?;
         // The gateway may have died before the handler was installed.

@@ -55,8 +55,8 @@ impl Cluster {
             });
 
         let orders = Orders::default();
-        let listens = node::handle_signals(orders.clone(), false, None, None);
-        listens
+        node::catch_signals()
+            .and_then(|signals| node::handle_signals(signals, orders.clone(), false, None, None))
             .map_err(|error| Exit::Failed.because(format_args!("cannot install signal handlers: {error}")))?;
 
         Ok(Self {

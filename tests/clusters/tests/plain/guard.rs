@@ -1,10 +1,13 @@
 //! Tests of the lease and its watchdog with a real node.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
+use ostrakon_harness::wait;
+use rustix::fs::{CWD, Mode, OFlags};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -66,6 +69,37 @@ fn rejects_invalid_or_slow_watchdog() {
     let agent = ["--fence", "agent:true", "--watchdog", "/dev/null"];
     let (_, error) = fixture.expect(2, &[&own, &agent[..]].concat());
     assert!(error.contains("only with lease"), "{error}");
+}
+
+#[test]
+fn stop_during_the_start_disarms_the_watchdog() {
+    let fixture = Fixture::formatted("1");
+    let path = fixture.image().with_file_name("watchdog");
+
+    // A full pipe holds the voter in its first feeding.
+    rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
+    let pipe = rustix::fs::open(
+        &path,
+        OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC,
+        Mode::empty(),
+    );
+    let mut pipe = fs::File::from(pipe.unwrap());
+    while pipe.write(b".").is_ok() {}
+
+    let device = path.to_str().unwrap();
+    let mut host = voter(&fixture, &["--watchdog", device, "--watchdog-pretend-ms", "600"]);
+    let descriptors = format!("/proc/{}/fd", host.pid().as_raw_nonzero());
+    wait::until("the start of the watchdog", || {
+        let mut files = fs::read_dir(&descriptors).unwrap().flatten();
+        files.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == path))
+    });
+
+    host.signal(Signal::TERM);
+    let mut fed = Vec::new();
+    pipe.read_to_end(&mut fed).unwrap_err();
+    assert_eq!(host.wait_exit().code(), Some(0));
+    pipe.read_to_end(&mut fed).unwrap_err();
+    assert_eq!(fed.last(), Some(&b'V'));
 }
 
 /// These leaders must renew a short lease in time.
