@@ -372,6 +372,8 @@ fn stop_of_the_voters_keeps_a_frozen_clients_lock_and_frees_their_own() {
     let fixture = Fixture::formatted("1");
     let mut voters = ["0", "1"].map(|lock| {
         let mut voter = Process::start(trial(&fixture, "both", &[], &PATIENT));
+        // The leader could serve this process's client before its own voter has started, and catches SIGTERM.
+        voter.wait("connected");
         assert_eq!(voter.call(lock), "granted");
         voter
     });
