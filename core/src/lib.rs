@@ -46,6 +46,8 @@
 
 #![no_std]
 #![forbid(unsafe_code)]
+// On docs.rs, each item shows the features that it needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 // The election, formats and bounds have parts that only voting mounts use. The default build finds dead code.
 #![cfg_attr(not(feature = "voter"), allow(dead_code))]
 

@@ -24,6 +24,8 @@
 //! Pointers to undersized memory and concurrent calls from two threads cannot be detected.
 
 #![no_std]
+// On docs.rs, each item shows the features that it needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(unsafe_code, reason = "C passes raw pointers")]
 #![allow(non_camel_case_types, reason = "the names are C's")]
 
