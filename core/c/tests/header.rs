@@ -139,14 +139,22 @@ fn header_compiles_with_short_enums() {
 #[test]
 #[ignore = "needs C and C++ compilers"]
 fn porting_guide_c_code_compiles() {
-    let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
-    let blocks: Vec<_> = guide
-        .split("\n```")
+    const INCLUDE: &str = "#include \"ostrakon.h\"\n";
+    let guide = concat!(
+        include_str!("../../../docs/firmware/c.md"),
+        include_str!("../../../docs/firmware/c-reference.md")
+    );
+    let code: String = guide
+        .split("```")
         .filter_map(|block| block.strip_prefix("c\n"))
         .collect();
-    assert_eq!(blocks.len(), 6, "four with the kit, and two without it");
-    for code in blocks {
-        compiles(&format!("{code}\n"), "gcc", &["-std=c99", "-DOSTRAKON_KIT"]);
+
+    // A block without the header continues the previous one.
+    let programs: Vec<_> = code.split(INCLUDE).skip(1).collect();
+    assert_eq!(programs.len(), 6, "four with the kit, and two without it");
+    for program in programs {
+        let program = format!("{INCLUDE}{program}");
+        compiles(&program, "gcc", &["-std=c99", "-DOSTRAKON_KIT"]);
     }
 }
 

@@ -34,7 +34,7 @@
 //!
 //! # Features
 //!
-//! No feature is enabled by default. `docs/firmware/kit.md` in the repository describes each.
+//! No feature is enabled by default. `docs/firmware/kit-reference.md` in the repository describes each.
 //!
 //! | for | features |
 //! |---|---|
@@ -45,6 +45,8 @@
 //! | the board | `counter`, `embedded-hal`, `rand_core`, `defmt` |
 
 #![no_std]
+// On docs.rs, each item shows the features that it needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 /// Whether a rule of `ostrakon_core::safety` holds. Only test builds name the kit's rules, and can disable them.
 #[cfg(any(feature = "shared-memory", feature = "embedded-hal"))]
@@ -159,6 +161,14 @@ pub use ostrakon_core::{durable, store};
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/kit.md")]
 struct Guide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/firmware/kit-reference.md")]
+struct KitReference;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/firmware/voters.md")]
+struct Voters;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/shared-memory.md")]

@@ -40,9 +40,11 @@ pub(crate) fn cargo_folder() -> String {
     format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_dir().display())
 }
 
-/// The guide's first block of code in this language that has these words.
+/// The first block of code in this language that has these words, in the guide or its reference.
 pub(crate) fn from_guide(language: &str, words: &str) -> String {
-    let guide = fs::read_to_string(workspace().join("docs/firmware/c.md")).unwrap();
+    let pages = ["docs/firmware/c.md", "docs/firmware/c-reference.md"];
+    let read = |page| fs::read_to_string(workspace().join(page)).unwrap();
+    let guide = pages.map(read).concat();
     let start = format!("{language}\n");
     let mut blocks = guide
         .split("\n```")

@@ -192,9 +192,12 @@ fn c_blocks(page: &str) -> String {
         .collect()
 }
 
-/// All C blocks of the guide.
+/// All C blocks of the guide and its reference.
 fn guide_code() -> String {
-    c_blocks(include_str!("../../../../docs/firmware/store.md"))
+    c_blocks(concat!(
+        include_str!("../../../../docs/firmware/store.md"),
+        include_str!("../../../../docs/firmware/store-reference.md")
+    ))
 }
 
 #[test]

@@ -44,3 +44,24 @@ fn manual_shows_the_tested_programs() {
         }
     }
 }
+
+/// These guides explain their program in excerpts, which are marked `rs` so that no doctest compiles them.
+#[test]
+fn excerpts_quote_the_tested_program() {
+    for page in [
+        include_str!("../../../../docs/firmware/kit.md"),
+        include_str!("../../../../docs/firmware/store.md"),
+    ] {
+        let blocks = |language: &'static str| {
+            let parts = page.split("```");
+            parts.filter_map(move |part| part.strip_prefix(language))
+        };
+        let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+        let program = unindented(blocks("rust\n").next().unwrap());
+
+        assert!(blocks("rs\n").next().is_some());
+        for excerpt in blocks("rs\n").map(unindented) {
+            assert!(program.contains(&excerpt), "the program lacks:\n{excerpt}");
+        }
+    }
+}
