@@ -63,6 +63,8 @@ use target::{Configured, advice};
 #[doc(hidden)]
 pub use etcd::gateway as front;
 pub use exit::Exit;
+#[doc(hidden)]
+pub use service::file::{ConfigKey, config_keys};
 
 /// Exit codes, at the end of each help text that has no list of its own.
 const EXIT_CODES: &str = "\

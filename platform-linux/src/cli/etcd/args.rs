@@ -113,40 +113,56 @@ pub struct Settings {
     /// Report "no leader" to clients after this long. Set it above the failover time
     #[arg(long, help_heading = help::CLIENTS, value_name = "TIME", default_value = "15s", value_parser = parse_time)]
     pub no_leader_timeout: Duration,
+    /// URLs that serve the JSON API. --listen-client-urls then serves only gRPC
     #[arg(long, hide = true, value_name = "URLS", value_delimiter = ',')]
     pub listen_client_http_urls: Vec<Url>,
+    /// Certificate revocation lists: one in DER, or any number in PEM
     #[arg(long, hide = true, value_name = "FILE")]
     pub client_crl_file: Option<PathBuf>,
+    /// A client certificate must be valid for one of these names or addresses
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     pub client_cert_allowed_hostname: Vec<String>,
     // etcd accepts this only in its configuration file.
+    /// A client certificate must have one of these common names
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     pub client_cert_allowed_cn: Vec<String>,
+    /// The allowed cipher suites, by Go's names
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     pub cipher_suites: Vec<String>,
+    /// The oldest allowed TLS version
     #[arg(long, hide = true, value_name = "VERSION", default_value = "TLS1.2")]
     pub tls_min_version: TlsVersion,
+    /// The newest allowed TLS version
     #[arg(long, hide = true, value_name = "VERSION", default_value = "TLS1.3")]
     pub tls_max_version: TlsVersion,
+    /// The only allowed hosts for JSON requests and probes over plain HTTP/1
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     pub host_whitelist: Vec<String>,
+    /// The origins from which a browser may call the JSON API [default: none]
     #[arg(long, hide = true, value_name = "ORIGINS", value_delimiter = ',')]
     pub cors: Vec<String>,
+    /// Serve the JSON API
     #[arg(long, hide = true, value_name = "BOOL", default_value = "true")]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = parse_switch)]
     pub enable_grpc_gateway: bool,
+    /// The most operations in one list of a transaction
     #[arg(long, hide = true, value_name = "N", default_value_t = LIST_LENGTH_MAX)]
     pub max_txn_ops: usize,
+    /// The maximum size of a request
     #[arg(long, hide = true, value_name = "N", default_value_t = REQUEST_BYTES_MAX)]
     pub max_request_bytes: usize,
+    /// A lower limit for the concurrent calls of one connection
     #[arg(long, hide = true, value_name = "N")]
     pub max_concurrent_streams: Option<u32>,
+    /// How long an authentication token is valid
     #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 300, value_parser = parse_seconds)]
     pub auth_token_ttl: u32,
+    /// The cost of hashing a password, from 4 to 31
     #[arg(long, hide = true, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     pub bcrypt_cost: u32,
     // Plain text, because 0.6.0 accepted any value. An invalid one gets a warning, and does not stop a host.
+    /// How --auto-compaction-retention is counted: periodic (a time) or revision (a number of revisions)
     #[arg(
         long,
         hide = true,
@@ -155,6 +171,7 @@ pub struct Settings {
         alias = "experimental-auto-compaction-mode"
     )]
     auto_compaction_mode: String,
+    /// How much history automatic compaction keeps. 0 turns it off
     #[arg(
         long,
         hide = true,

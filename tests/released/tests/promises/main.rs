@@ -4,4 +4,5 @@ mod cards;
 mod firmware_stores;
 mod interface;
 mod promoted_pair;
+mod reference;
 mod stored;

@@ -20,6 +20,7 @@ use crate::runtime::RuntimeDir;
 use crate::stderr_log::log_error;
 use crate::sys::device_tag;
 use parser::parse;
+pub use parser::{ConfigKey, config_keys};
 
 /// The directory in which a configuration NAME is looked up.
 pub(in crate::cli) const CONFIG_DIR: &str = "/etc/ostrakon";

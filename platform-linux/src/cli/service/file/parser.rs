@@ -33,6 +33,17 @@ const TABLES: [(&str, &str, &str); 17] = [
     ("check", "fall", "check-fall"),
 ];
 
+/// The keys of `[[filesystem]]` and `[[address]]`, which together make one option. Each row has the table, the
+/// key, what comes before its value in the option, and whether it is required.
+const PARTS: [(&str, &str, &str, bool); 6] = [
+    ("filesystem", "device", "", true),
+    ("filesystem", "directory", "=", true),
+    ("filesystem", "type", ",type=", false),
+    ("filesystem", "options", ",", false),
+    ("address", "ip", "", true),
+    ("address", "nic", "@", true),
+];
+
 /// A valid key is suggested for an unknown one from this similarity on, where 1 means equal.
 const SIMILARITY_MIN: f64 = 0.6;
 
@@ -307,29 +318,20 @@ impl Parser<'_> {
 
     /// Parses one `[[filesystem]]` or `[[address]]` table.
     fn part(&mut self, kind: &str, part: &Value<'_>) -> Result<(), String> {
-        // Each key, what comes before its value in the option, and whether it is required.
-        let keys: &[(&str, &str, bool)] = match kind {
-            "address" => &[("ip", "", true), ("nic", "@", true)],
-            _ => &[
-                ("device", "", true),
-                ("directory", "=", true),
-                ("type", ",type=", false),
-                ("options", ",", false),
-            ],
-        };
+        let keys = PARTS.iter().filter(|row| row.0 == kind);
 
         let DeValue::Table(table) = part.get_ref() else {
             return Err(self.error(part, format!("expected a table [[{kind}]]")));
         };
         if let Some((key, value)) = table
             .iter()
-            .find(|(key, _)| keys.iter().all(|row| row.0 != key.get_ref()))
+            .find(|(key, _)| keys.clone().all(|row| row.1 != key.get_ref()))
         {
-            return Err(self.unknown(key.get_ref(), value, keys.iter().map(|row| row.0)));
+            return Err(self.unknown(key.get_ref(), value, keys.map(|row| row.1)));
         }
 
         let mut text = String::new();
-        for &(key, before, is_required) in keys {
+        for &(_, key, before, is_required) in keys {
             match table.get(key) {
                 Some(value) if is_required && self.text_of(value)?.contains(',') => {
                     return Err(self.error(value, format!("expected a {key} without a comma")));
@@ -382,4 +384,40 @@ fn plain_options() -> Vec<String> {
         .chain(options.filter(is_plain))
         .map(str::to_owned)
         .collect()
+}
+
+/// A key of the configuration files.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ConfigKey {
+    /// The header of its table, such as `[program]`. Empty at the top level.
+    pub table: String,
+    /// The key within that table.
+    pub name: String,
+    /// The command-line option that it sets, without the dashes.
+    pub option: String,
+}
+
+/// Every key that has an effect. A test generates docs/configuration-keys.md from them.
+pub fn config_keys() -> Vec<ConfigKey> {
+    let key = |table: String, name: &str, option: &str| ConfigKey {
+        table,
+        name: name.to_owned(),
+        option: option.to_owned(),
+    };
+
+    let mut keys = Vec::new();
+    for option in plain_options() {
+        keys.push(key(String::new(), key_of(&option), &option));
+    }
+    for option in etcd::gateway_options() {
+        keys.push(key(String::new(), option, option));
+    }
+    for (table, name, option) in TABLES {
+        keys.push(key(format!("[{table}]"), name, option));
+    }
+    for (table, name, ..) in PARTS {
+        keys.push(key(format!("[[{table}]]"), name, table));
+    }
+    keys
 }
