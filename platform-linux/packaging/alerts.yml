@@ -1,4 +1,5 @@
-# Alert rules for Prometheus. Add this file to rule_files.
+# Alert rules for Prometheus. Add this file to rule_files: see docs/monitoring.md.
+# Each runbook annotation is the path at which the Debian package installs that section of the manual.
 # OstrakonMetricsStale needs node_exporter, and "ostrakon" in the name of each metrics-file.
 # With a scrape and an evaluation every 5 s, a host failure raises its alert within 30 s.
 # The rules work with scrape intervals of up to 60 s. OstrakonNoLeader and OstrakonOneCopy wait for
@@ -26,6 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The service is not ready on any host. Run `ostrakon status`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#ostrakonservicedown
       - alert: OstrakonOutage
         expr: >
           max by (volume) (ostrakon_outage) == 1
@@ -33,6 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A host leads, but its store, its application or all gateways refuse clients. Run `ostrakon status`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/gateway.md#ostrakonoutage
       - alert: OstrakonServiceUnhealthy
         expr: >
           max by (volume) (ostrakon_service_ready - ostrakon_service_healthy) == 1
@@ -41,6 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The service is failing its health checks. Run `ostrakon status`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#ostrakonserviceunhealthy
       - alert: OstrakonNoSuccessor
         expr: >
           min by (volume) (ostrakon_successors and ostrakon_leads == 1) == 0
@@ -49,6 +53,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No standby can take over. Run `ostrakon status` for the reason.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakonnosuccessor
       # A successor shows only in its next scrape. So this waits until each host was scraped 5 s after the
       # leader was last seen. It compares times, because a restarted host has new series, with a new rid.
       # The alert does not resolve if the hosts then lose the disk or vanish.
@@ -62,6 +67,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader. Run `ostrakon status`, and read the log of each host.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#ostrakonnoleader
       - alert: OstrakonHostsVanished
         expr: >
           volume:ostrakon_unreported:bool
@@ -69,6 +75,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No host reports this volume any more. Check the hosts, their shared disk and node_exporter.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/monitoring.md#ostrakonhostsvanished
       # These hosts do not know their volume, so any leader may be theirs. In the second part, several hosts
       # of one service wait, and only other services run.
       - alert: OstrakonNoVolume
@@ -80,6 +87,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No host can start. Check the shared disk, and read the log of each host.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/lost-disk.md#ostrakonnovolume
       - alert: OstrakonHostImpaired
         expr: >
           max by (volume, instance, part) (max_over_time(ostrakon_impaired{part!="room"}[1m])) == 1
@@ -87,6 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A component of this host is impaired. See the `impaired` event for the cause and fix.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakonhostimpaired
       - alert: OstrakonHostUnfit
         expr: >
           max by (volume, instance) (ostrakon_unfit) == 1
@@ -94,6 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: This host is unable to take over. Run `ostrakon check` there.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakonhostunfit
       - alert: OstrakonStoreNearlyFull
         expr: >
           max by (volume) (ostrakon_impaired{part="room"}) == 1
@@ -102,6 +112,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The store is 80% full. Delete keys and compact, or run `ostrakon grow`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#ostrakonstorenearlyfull
       - alert: OstrakonStoreFull
         expr: >
           max by (volume) (ostrakon_store_full) == 1
@@ -109,6 +120,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The store is full and rejects writes. Delete keys and compact, or run `ostrakon grow`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#ostrakonstorefull
       - alert: OstrakonLongMaintenance
         expr: >
           max by (volume) (ostrakon_maintenance) == 1
@@ -116,6 +128,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The service is still in maintenance, so no host would take over.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#ostrakonlongmaintenance
       - alert: OstrakonFenceFails
         expr: >
           sum by (volume) (increase(ostrakon_fences_total{result="failed"}[10m])) > 0
@@ -123,6 +136,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Fencing has failed. See the `fence_report` event in the log.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#ostrakonfencefails
       - alert: OstrakonDisconnected
         expr: >
           max by (volume, instance) (ostrakon_connected) == 0
@@ -131,6 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: This host cannot reach a leader, or ostrakon was stopped there.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakondisconnected
       - alert: OstrakonMetricsStale
         expr: >
           label_replace(
@@ -141,6 +156,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: ostrakon was killed or hangs on this host, and its metrics are out of date.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/monitoring.md#ostrakonmetricsstale
       - alert: OstrakonStoreDamaged
         expr: >
           max by (volume) (ostrakon_store_damaged) == 1
@@ -148,6 +164,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The store has a corrupt block. Run `ostrakon kv verify` to see which data is affected.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#ostrakonstoredamaged
       - alert: OstrakonOneCopy
         expr: >
           min by (volume) (
@@ -157,6 +174,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Only one replica is up to date, and no resync is making progress. Run `ostrakon status`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/replicas.md#ostrakononecopy
       - alert: OstrakonCopyHealed
         expr: >
           max by (volume) (delta(ostrakon_healed_blocks[1h])) > 0
@@ -164,3 +182,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A corrupt block was repaired from the other replica. Check the disks of both hosts.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/replicas.md#ostrakoncopyhealed
