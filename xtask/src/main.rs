@@ -2,10 +2,12 @@
 
 #![forbid(unsafe_code)]
 
+mod book;
 mod ci;
 mod cross;
 mod pico;
 mod test;
+mod tree;
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
@@ -49,8 +51,9 @@ Try on other platforms:
   guests    the Debian package and the manual's setups, on guests with systemd, NFS and iSCSI
 
 Ship:
+  book      the manual as HTML, with a sidebar and search. Needs mdBook
   package   a Debian package
-  release   upgrades from the previous release, and each way to install
+  release   the book, upgrades from the previous release, and each way to install
 
 Exit codes: 0 success, 1 failure, 2 usage error. A command that runs another program passes its exit code on.
 ";
@@ -65,6 +68,8 @@ fn run(words: &[&str]) -> Result<()> {
         [] => return Err(Failure::usage(format!("expected a command\n\n{HELP}"))),
         ["--help" | "-h", ..] => print!("{HELP}"),
         ["help", ..] => print!("{HELP}\n{MORE_HELP}"),
+        ["book", .., "--help" | "-h"] => print!("{}", book::HELP),
+        ["book", arguments @ ..] => book::command(arguments)?,
         ["ci", .., "--help" | "-h"] => print!("{}", ci::help()),
         ["ci", arguments @ ..] => ci::run(arguments)?,
         ["cross", .., "--help" | "-h"] => print!("{}", cross::HELP),

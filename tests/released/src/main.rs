@@ -30,6 +30,8 @@ enum Check {
     Api,
     /// The format commands of the previous release's guides make volumes that its firmware leads. CI runs this one too
     Guides,
+    /// cargo xtask book: the manual builds as HTML, and its links work. Needs mdBook
+    Book,
     /// Builds the previous release, and upgrades its clusters
     Mixed,
     /// cargo install --git
@@ -60,6 +62,7 @@ fn run(check: Check) -> Result<()> {
     match check {
         Check::Api => programs::check(),
         Check::Guides => guides::check(),
+        Check::Book => succeed(&mut cargo("xtask book")),
         Check::Mixed => mixed::check(),
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),

@@ -1,22 +1,22 @@
-//! Checks the manual: links resolve, sources refer only to existing pages, and guides stay short.
+//! Checks the manual: links resolve, sources refer only to existing pages, each page is listed, and guides stay short.
 
-use std::collections::BTreeMap;
+mod figures;
+mod monitoring;
+mod summary;
+
 use std::path::Path;
 
 use ostrakon_harness::cargo::workspace;
-use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::failure::{Result, ensure};
+
+use crate::tree::{self, Tree, resolve};
+use summary::{Kind, SUMMARY};
 
 /// The README's word limit, excluding code and tables.
 const README_WORDS_MAX: usize = 1_000;
 
-/// A guide's word limit, as counted by `wc -w`.
+/// The word limit of a guide or runbook, as counted by `wc -w`.
 const GUIDE_WORDS_MAX: usize = 3_000;
-
-/// Prefixes of the reference pages, which have no word limit.
-const REFERENCES: [&str; 3] = ["CHANGELOG.md", "docs/benchmarks.md", "docs/internals/"];
-
-/// One of these must link each page below `docs/`.
-const INDEXES: [&str; 2] = ["docs/README.md", "README.md"];
 
 /// Generated files, which are not manual pages.
 const GENERATED: [&str; 2] = ["bench.md", "target/bench.md"];
@@ -24,40 +24,30 @@ const GENERATED: [&str; 2] = ["bench.md", "target/bench.md"];
 /// Where the Debian package has the manual.
 const INSTALLED: &str = "usr/share/doc/ostrakon/";
 
-/// Each file and directory by its path in the repository, with its text if it has one.
-type Tree = BTreeMap<String, String>;
-
 pub(super) fn check() -> Result<Vec<String>> {
-    let mut tree = Tree::new();
-    read(&workspace(), "", &mut tree)?;
-    // The tests below name pages that do not exist.
-    tree.insert(file!().to_owned(), String::new());
+    let mut tree = tree::read(&workspace(), "")?;
 
-    let violations = violations(&tree);
+    // The tests of these checks name pages that do not exist.
+    for (file, text) in &mut tree {
+        if file.starts_with("xtask/src/")
+            && let Some(start) = text.find("#[cfg(test)]")
+        {
+            text.truncate(start);
+        }
+    }
+
+    let violations = [
+        violations(&tree),
+        figures::violations(&tree),
+        monitoring::violations(&tree),
+    ]
+    .concat();
     ensure(violations.is_empty(), || violations.join("\n")).map(|()| Vec::new())
 }
 
-fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> Result<()> {
-    for entry in std::fs::read_dir(folder).during(folder.display())? {
-        let path = entry.during(folder.display())?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let hidden = name.starts_with('.') && ![".ci", ".cargo"].contains(&&*name);
-        if hidden || name == "target" || path.join("CACHEDIR.TAG").exists() {
-            continue;
-        }
-
-        if path.is_dir() {
-            read(&path, &format!("{prefix}{name}/"), tree)?;
-        }
-        tree.insert(
-            format!("{prefix}{name}"),
-            std::fs::read_to_string(&path).unwrap_or_default(),
-        );
-    }
-    Ok(())
-}
-
 fn violations(tree: &Tree) -> Vec<String> {
+    let kinds = summary::kinds(text_of(tree, SUMMARY));
+
     let mut violations = Vec::new();
     for (file, text) in tree {
         let mut complain = |what: String| violations.push(format!("{file}: {what}"));
@@ -81,17 +71,18 @@ fn violations(tree: &Tree) -> Vec<String> {
         if !is_page(file) {
             continue;
         }
-        if let Some((words, most)) = words_and_limit(file, text).filter(|(words, most)| words > most) {
+        let kind = kinds.get(file).copied();
+        if let Some((words, most)) = words_and_limit(file, kind, text).filter(|(words, most)| words > most) {
             complain(format!("{words} words, at most {most} are allowed"));
         }
-        if file.starts_with("docs/") && !is_indexed(tree, file) {
-            complain(format!("no link to this page in {}", INDEXES.join(" or ")));
+        if file.starts_with("docs/") && file != SUMMARY && kind.is_none() {
+            complain(format!("no link to this page in {SUMMARY}"));
         }
     }
     violations
 }
 
-fn words_and_limit(file: &str, text: &str) -> Option<(usize, usize)> {
+fn words_and_limit(file: &str, kind: Option<Kind>, text: &str) -> Option<(usize, usize)> {
     if file == "README.md" {
         let lines = prose(text).filter(|line| !line.trim_start().starts_with('|'));
         let words = lines.flat_map(str::split_whitespace);
@@ -99,15 +90,12 @@ fn words_and_limit(file: &str, text: &str) -> Option<(usize, usize)> {
         return Some((count, README_WORDS_MAX));
     }
 
-    let is_guide = !REFERENCES.iter().any(|prefix| file.starts_with(prefix));
-    is_guide.then(|| (text.split_whitespace().count(), GUIDE_WORDS_MAX))
+    (kind == Some(Kind::Guide)).then(|| (text.split_whitespace().count(), GUIDE_WORDS_MAX))
 }
 
-fn is_indexed(tree: &Tree, page: &str) -> bool {
-    INDEXES.iter().any(|&index| {
-        let mut targets = tree.get(index).into_iter().flat_map(|text| links(text));
-        targets.any(|target| resolve(index, target).as_deref() == Some(page))
-    })
+/// Empty for a missing file.
+fn text_of<'a>(tree: &'a Tree, file: &str) -> &'a str {
+    tree.get(file).map_or("", String::as_str)
 }
 
 fn is_page(path: &str) -> bool {
@@ -130,7 +118,7 @@ fn links(page: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The words that look like `PAGE.md` or `PAGE.md#ANCHOR`, except those on the web.
+/// The words that look like the path of a page, with or without an anchor, except those on the web.
 fn page_names(text: &str) -> impl Iterator<Item = &str> {
     text.split(|letter: char| !letter.is_alphanumeric() && !"_-./#".contains(letter))
         .map(|word| word.trim_end_matches('.'))
@@ -143,21 +131,6 @@ fn exists(tree: &Tree, from: &str, target: &str) -> bool {
     let (path, wanted) = target.split_once('#').unwrap_or((target, ""));
     let text = resolve(from, path).and_then(|path| tree.get(&path));
     text.is_some_and(|text| wanted.is_empty() || prose(text).filter_map(anchor).any(|found| found == wanted))
-}
-
-fn resolve(from: &str, path: &str) -> Option<String> {
-    let mut parts: Vec<_> = from.split('/').collect();
-    if !path.is_empty() {
-        parts.pop();
-    }
-    for part in path.split('/').filter(|part| !["", "."].contains(part)) {
-        if part == ".." {
-            parts.pop()?;
-        } else {
-            parts.push(part);
-        }
-    }
-    Some(parts.join("/"))
 }
 
 /// The GitHub-style anchor of this line, if it is a heading.
@@ -177,19 +150,17 @@ mod tests {
 
     const README: &str = "[a](docs/a.md) [index](docs/README.md)\n";
 
+    const CONTENTS: &str = "[index](README.md)\n# Runbooks\n- [b](b.md)\n# Reference\n- [a](a.md)\n";
+
     fn with(file: &str, text: &str) -> Vec<String> {
-        let files = [
+        violations(&tree::of(&[
             ("README.md", README),
+            (SUMMARY, CONTENTS),
             ("docs/README.md", "[b](b.md)"),
             ("docs/a.md", "## Store: `fsync`\n```sh\n# comment\n```\n"),
             ("docs/b.md", ""),
             (file, text),
-        ];
-        violations(
-            &files
-                .map(|(file, text)| (file.to_owned(), text.to_owned()))
-                .into(),
-        )
+        ]))
     }
 
     #[test]
@@ -230,12 +201,13 @@ mod tests {
         assert!(with("docs/b.md", &"word ".repeat(3_000)).is_empty());
         assert!(with("docs/b.md", &"word ".repeat(3_001))[0].contains("3001 words"));
         assert!(with("docs/c.md", "")[0].contains("no link"));
-        assert!(with("docs/README.md", "")[0].starts_with("docs/b.md: no link"));
+        assert!(with(SUMMARY, &CONTENTS.replace("[b](b.md)", ""))[0].starts_with("docs/b.md: no link"));
     }
 
     #[test]
-    fn word_limit_excludes_changelog_and_readme_code_and_tables() {
+    fn word_limit_excludes_reference_changelog_and_readme_code_and_tables() {
         let long = "word ".repeat(5_000);
+        assert!(with("docs/a.md", &long).is_empty());
         assert!(with("CHANGELOG.md", &long).is_empty());
         assert!(with("README.md", &format!("{README}```\n{long}\n```\n| {long} |\n")).is_empty());
         assert!(with("README.md", &format!("{README}- {long}"))[0].contains("5002 words"));
