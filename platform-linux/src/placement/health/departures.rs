@@ -33,7 +33,7 @@ impl DepartureWatch {
             }
             self.scanned_at = Some(now);
             mount.visit_members(|record, has_said_farewell| match record.addr {
-                _ if record.rid.value() == id => {}
+                _ if record.rid.value() == id && is_unmounting => {}
                 Some(addr) if has_said_farewell => drop(departures.stopping.insert(record.rid.value(), addr)),
                 _ if has_said_farewell => {}
                 _ => departures.staying.push(record.rid.value()),

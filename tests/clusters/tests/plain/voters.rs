@@ -189,6 +189,21 @@ fn mismatched_settings_degrade_health_but_allow_move() {
 }
 
 #[test]
+fn stopping_standby_of_the_last_quorum_names_the_leader() {
+    let fixture = Fixture::formatted("2");
+    let mut voters = [fixture.voter(&[]), fixture.voter(&[])];
+    let [leader, _] = voters
+        .each_mut()
+        .map(|voter| voter.wait("connected")["server_rid"].take());
+    let standby = usize::from(leader == voters[0].rid());
+
+    voters[standby].signal(Signal::TERM);
+    until("the reason for the wait", || {
+        String::from_utf8_lossy(&fixture.run(&["status", "IMAGE"]).stdout).contains("waits for voter ")
+    });
+}
+
+#[test]
 fn status_distinguishes_frozen_from_live_leader() {
     let seats = Seats::new();
     let leader = seats.leader();
