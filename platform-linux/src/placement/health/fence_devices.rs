@@ -80,6 +80,9 @@ impl FenceDevices {
     fn follow(&mut self, view: &ClusterView<'_>, own: MountId) {
         let Some(leader) = view.leader() else { return };
         if leader.id != own {
+            // Just after this voter's stop as the leader, an old roster may have filled these again.
+            self.standbys.clear();
+
             // A leader without fence agents publishes no plug, and queries no fence device.
             let has_service =
                 |host: HostView<'_>| host.voter.is_some_and(|voter| voter.role == Role::Service);
