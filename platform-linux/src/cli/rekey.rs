@@ -63,7 +63,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     };
 
     Ok(print_line(&format!(
-        "{name}: the cluster key is replaced, and any etcd auth tokens are revoked. {next_step}.\n\
+        "{name}: the cluster key is replaced, and any etcd auth tokens are revoked. {next_step}. \
          If you have etcd users, change their passwords too: old copies of the store contain the hashes."
     )))
 }
