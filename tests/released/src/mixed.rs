@@ -203,7 +203,7 @@ fn has_acknowledged_puts(writers: &[Writer; 2]) -> Result<usize> {
 }
 
 /// Upgrades one host at a time, while clients write at both. In between, each release takes over from a killed
-/// leader of the other. Returns the number of acknowledged puts.
+/// leader of the other. Then rolls both hosts back. Returns the number of acknowledged puts.
 fn rolling_upgrade(mode: Mode, old: &Path, new: &Path) -> Result<usize> {
     let mut hosts = Hosts::format(mode, old)?;
     let gateways = [hosts.trial.cluster.free_addr()?, hosts.trial.cluster.free_addr()?];
@@ -227,7 +227,9 @@ fn rolling_upgrade(mode: Mode, old: &Path, new: &Path) -> Result<usize> {
         });
 
         // Host 0 leads first, so each step but the first restarts the leader.
-        for (host, is_killed, next) in [(1, false, new), (0, true, old), (1, true, new), (0, false, new)] {
+        let upgrade = [(1, false, new), (0, true, old), (1, true, new), (0, false, new)];
+        let rollback = [(1, false, old), (0, false, old)];
+        for (host, is_killed, next) in upgrade.into_iter().chain(rollback) {
             writers.iter().try_for_each(Writer::wait_for_progress)?;
             hosts.wait_for_successor(old)?;
             hosts.wait_for_successor(new)?;
