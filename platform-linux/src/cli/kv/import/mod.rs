@@ -45,8 +45,8 @@ use input::Content;
 /// may lack keys.
 ///
 /// Gateways, `lock` and the commands that use keys or leases refuse the store until an import into an
-/// empty store has finished. With --offline, the keys are committed together instead. If the command is
-/// interrupted, run it again with --force.
+/// empty store has finished. If it is interrupted, run the same command again. With --offline, the keys are
+/// committed together instead.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
