@@ -3,6 +3,7 @@
 mod cards;
 mod firmware_stores;
 mod interface;
+mod interrupted;
 mod promoted_pair;
 mod reference;
 mod stored;

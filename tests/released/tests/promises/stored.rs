@@ -169,7 +169,7 @@ fn volumes_of_format_1_open_unchanged() {
     }
 }
 
-fn assert_keys_and_history(trial: &Trial, release: &str) {
+pub(super) fn assert_keys_and_history(trial: &Trial, release: &str) {
     for (options, expected) in [("", "keys"), ("--revision 5", "keys-at-5")] {
         let found = trial
             .run(&format!("kv get IMAGE '' --prefix --json {options}"))
