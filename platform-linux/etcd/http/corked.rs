@@ -8,13 +8,21 @@ use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
 
 use super::Transport;
 use crate::limits::{Account, Claim, Direction, Resource};
 
 const UNSENT_BYTES_MAX: usize = 64 << 10;
+
+/// How long output that is not urgent may wait for a response. See `Corked::expect_response`.
+const DELAY_MAX: Duration = Duration::from_millis(10);
+
+/// Whether this output can wait.
+type CanWait = fn(&[u8]) -> bool;
 
 /// A stream that ignores flushes. `Corked::drive`, called on a clone, sends the bytes.
 #[derive(Clone)]
@@ -32,6 +40,10 @@ struct Inner {
     needs_flush: bool,
     /// While this is set, a read at the end of the input stays pending. See `Corked::defer_eof`.
     defers_eof: bool,
+    /// Set from a request until the next write.
+    can_wait: Option<CanWait>,
+    /// Ends the wait. A busy connection lets it run on, because a new timer for each request costs more.
+    delay: Option<Pin<Box<Sleep>>>,
 }
 
 impl Corked {
@@ -44,6 +56,8 @@ impl Corked {
             claim: None,
             needs_flush: false,
             defers_eof: false,
+            can_wait: None,
+            delay: None,
         })))
     }
 
@@ -55,6 +69,11 @@ impl Corked {
     /// after this ends.
     pub(super) fn defer_eof(&self, defers: bool) {
         self.inner().defers_eof = defers;
+    }
+
+    /// Lets output that `can_wait` share a write with the response to a request that has just arrived.
+    pub(super) fn expect_response(&self, can_wait: CanWait) {
+        self.inner().can_wait = Some(can_wait);
     }
 
     /// Whether the input starts with `prefix`. Consumes nothing.
@@ -83,17 +102,39 @@ impl Corked {
         writer: impl Future<Output = Result<(), E>>,
     ) -> Result<(), E> {
         let mut writer = pin!(writer);
-        poll_fn(
-            |context| match (writer.as_mut().poll(context), self.inner().flush(context)) {
+        poll_fn(|context| {
+            let ended = writer.as_mut().poll(context);
+            let mut inner = self.inner();
+            if ended.is_pending() && inner.awaits_response(context) {
+                return Poll::Pending;
+            }
+
+            match (ended, inner.flush(context)) {
                 (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
                 (ended, _) => ended,
-            },
-        )
+            }
+        })
         .await
     }
 }
 
 impl Inner {
+    /// Whether the unsent bytes should wait. If so, the task is woken when their time is up.
+    fn awaits_response(&mut self, context: &mut Context<'_>) -> bool {
+        if self.needs_flush || !self.can_wait.is_some_and(|can_wait| can_wait(&self.unsent)) {
+            return false;
+        }
+
+        let delay = self
+            .delay
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(DELAY_MAX)));
+        if delay.as_mut().poll(context).is_pending() {
+            return true;
+        }
+        self.delay = None;
+        false
+    }
+
     fn send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))? {
@@ -104,6 +145,7 @@ impl Inner {
                 }
             }
             self.needs_flush = true;
+            self.can_wait = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -268,6 +310,51 @@ mod tests {
     fn responses_of_one_poll_are_coalesced() {
         let answers: Vec<_> = (0..100).map(|number| vec![number; 300]).collect();
         assert_eq!(writes(&answers, usize::MAX), [answers.concat()]);
+    }
+
+    /// Lets a single byte wait after a request. Writes each part in a poll of its own, and returns the socket's
+    /// writes once it has all bytes.
+    async fn writes_after_request(parts: &[&[u8]]) -> Vec<Vec<u8>> {
+        let socket = Socket::default();
+        socket.0.lock().unwrap().0 = usize::MAX;
+        let cork = Corked::new(Box::new(socket.clone()), Account::new(Arc::default()));
+        cork.expect_response(|output| output.len() == 1);
+
+        let mut sent = pin!(cork.drive(std::future::pending::<io::Result<()>>()));
+        for part in parts {
+            cork.inner().unsent.extend_from_slice(part);
+            assert!(
+                sent.as_mut()
+                    .poll(&mut Context::from_waker(Waker::noop()))
+                    .is_pending()
+            );
+        }
+
+        let all_sent = poll_fn(|context| {
+            assert!(sent.as_mut().poll(context).is_pending());
+            if cork.inner().unsent.is_empty() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        all_sent.await;
+        std::mem::take(&mut socket.0.lock().unwrap().1)
+    }
+
+    #[tokio::test]
+    async fn only_output_that_can_wait_joins_the_first_response() {
+        // The runtime's timers advance only while this task waits, so a slow machine changes nothing.
+        assert_eq!(
+            writes_after_request(&[b"a", b"bc", b"d"]).await,
+            [&b"abc"[..], b"d"]
+        );
+        assert_eq!(writes_after_request(&[b"ab", b"c"]).await, [&b"ab"[..], b"c"]);
+    }
+
+    #[tokio::test]
+    async fn waiting_output_is_sent_without_a_response() {
+        assert_eq!(writes_after_request(&[b"a"]).await, [b"a"]);
     }
 
     #[test]

@@ -44,6 +44,16 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_BYTES_PER_CONNECTION as u32;
 /// because each stream's task then takes its frames.
 const UNREAD_FRAME_BYTES_MAX: usize = 128 << 20;
 
+/// The header of a frame that acknowledges a ping, and the length of that frame.
+const PING_ACK: [u8; 9] = [0, 0, 8, 6, 1, 0, 0, 0, 0];
+const PING_BYTES: usize = PING_ACK.len() + 8;
+
+/// A gRPC client follows each response with a ping, to estimate the bandwidth. A separate acknowledgement
+/// would delay the next request by a system call, and wake the client in vain.
+fn is_lone_ping_ack(output: &[u8]) -> bool {
+    output.len() == PING_BYTES && output.starts_with(&PING_ACK)
+}
+
 fn builder(streams_max: u32) -> Builder {
     let mut builder = Builder::new();
     builder
@@ -70,7 +80,8 @@ pub(super) async fn serve(
     handle: impl Fn(Request) -> BoxFuture<'static, Response>,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), h2::Error> {
-    let mut connection = builder(streams_max).handshake(AnyAuthority::new(stream)).await?;
+    let filtered = AnyAuthority::new(stream.clone());
+    let mut connection = builder(streams_max).handshake(filtered).await?;
     let mut stopping = pin!(stopping);
     let mut is_stopping = false;
 
@@ -80,6 +91,7 @@ pub(super) async fn serve(
             accepted = connection.accept() => {
                 let Some(accepted) = accepted else { return Ok(()) };
                 let (request, reply): (hyper::Request<RecvStream>, SendResponse<Bytes>) = accepted?;
+                stream.expect_response(is_lone_ping_ack);
                 let is_head = request.method() == Method::HEAD;
                 tokio::spawn(respond(handle(request.map(RequestBody::Http2)), reply, is_head));
             }
