@@ -76,6 +76,8 @@ pub(crate) struct Store {
     /// Recent revisions that the leader has dropped for lack of space, as last reported.
     pub(crate) young_revisions_dropped: AtomicU64,
     usage: Mutex<Option<Usage>>,
+    /// The last version of the private values that marked no unfinished import.
+    without_import: Mutex<Option<MetadataStamp>>,
 }
 
 /// The client on whose behalf a request is sent.
@@ -164,6 +166,7 @@ impl Store {
             revision: AtomicU64::new(0),
             young_revisions_dropped: AtomicU64::new(0),
             usage: Mutex::new(None),
+            without_import: Mutex::new(None),
         }
     }
 

@@ -6,7 +6,7 @@
 //! They also hold the mark of an unfinished import. Every call needs current private values, so refusing to
 //! read them keeps all clients from a partial store.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use ostrakon_linux::kv::{Extension, IMPORT_SLOT, LeaseId, TOKENS_SLOT, USERS_SLOT};
@@ -106,10 +106,18 @@ impl Store {
     }
 
     async fn require_finished_import(&self, requester: Requester<'_>) -> Result<()> {
-        match self.value(requester, Slot::Import).await? {
-            Some(mark) if !mark.is_empty() => Err(Error::UnfinishedImport),
-            _ => Ok(()),
+        // The mark cannot change without the stamp, so a health check usually needs no second round trip.
+        let known = || self.without_import.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known() == requester.stamp {
+            return Ok(());
         }
+
+        match self.value(requester, Slot::Import).await? {
+            Some(mark) if mark.is_empty() => *known() = requester.stamp,
+            Some(_) => return Err(Error::UnfinishedImport),
+            None => {}
+        }
+        Ok(())
     }
 
     async fn value(&self, requester: Requester<'_>, slot: Slot) -> Result<Option<Bytes>> {
