@@ -226,6 +226,16 @@ const fn next_random(random: u32) -> u32 {
 }
 
 impl Client {
+    /// See [`Mount::expect_server`](crate::Mount::expect_server).
+    pub(crate) fn expect_server(&mut self, now: Instant) {
+        // A server that was found, but has failed or refused, keeps its backoff.
+        let reconnect = &mut self.reconnect;
+        if reconnect.tried.is_none() {
+            reconnect.next_try = reconnect.next_try.min(now + LOST_WAIT_MIN);
+            reconnect.wait = reconnect.wait.min(RECONNECT_WAIT_MIN);
+        }
+    }
+
     /// Checks for a successor while the welcome is late. The server may be busy, or deposed.
     pub(super) fn check_for_successor(&mut self, now: Instant, to: Target, checks: u8) {
         let until = now + self.welcome_check_interval();

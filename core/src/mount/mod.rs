@@ -587,6 +587,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.supers.view()
     }
 
+    /// Shortens the wait for the next read of a superblock that names no server. A platform calls this in
+    /// each turn while a server is likely to appear.
+    #[doc(hidden)]
+    pub fn expect_server(&mut self, now: Instant) {
+        self.client.expect_server(now);
+    }
+
     /// The number of clients that are mounted at this node's server, or 0 without a server.
     pub fn clients_mounted(&mut self) -> u32 {
         if self.served.is_some() {

@@ -14,10 +14,11 @@ use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Extension, Lane, LeaseId, Request, precondition};
 
-use super::dispatcher::{Call, Dispatcher, TimeoutScope, caller};
+use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, TimeoutScope, caller};
 use super::lock::EVICTION_TIME_MIN;
 use super::mailbox::Mailbox;
 use super::{Answer, Error, PolledMount};
+use crate::clock;
 use crate::disk::Access;
 use crate::host::{Host, HostOptions, Order, Orders};
 use crate::offline::Volume;
@@ -153,6 +154,7 @@ impl Connection {
             timeout: Duration(timeout.as_micros().clamp(TIMEOUT_MIN_MICROS, TIMEOUT_MAX_MICROS) as u64),
             timeout_scope,
             leaderless_since: None,
+            expects_leader_until: clock::now() + FIRST_ELECTION_TIME,
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
             next_lane: Lane(0),

@@ -194,6 +194,9 @@ pub(super) enum TimeoutScope {
 /// Idle watches trigger a probe after the timeout divided by this.
 const PROBES_PER_TIMEOUT: u64 = 8;
 
+/// A connection often starts together with the voters, as the gateway does. They need this long to elect a leader.
+pub(super) const FIRST_ELECTION_TIME: Duration = Duration::from_secs(1);
+
 /// Assigns calls to free lanes, and ends the connection when it times out.
 pub(super) struct Dispatcher {
     pub(super) waiting: Receiver<Call>,
@@ -202,6 +205,8 @@ pub(super) struct Dispatcher {
     pub(super) timeout_scope: TimeoutScope,
     /// Since when no leader has been connected.
     pub(super) leaderless_since: Option<Instant>,
+    /// Until when the first leader is sought at short intervals.
+    pub(super) expects_leader_until: Instant,
     /// The path for the free space check. `None` for a replicated volume, whose witness holds no store
     /// and may hang.
     pub(super) device: Option<PathBuf>,
@@ -356,6 +361,9 @@ impl LoopExtension<Caller> for Dispatcher {
         let leader = mount.connected_to().map(|(ballot, _)| ballot);
         self.shared.begin_turn(leader);
         self.leaderless_since = leader.is_none().then(|| self.leaderless_since.unwrap_or(now));
+        if leader.is_none() && now < self.expects_leader_until {
+            mount.expect_server(now);
+        }
 
         let client = &mut mount.service().caller;
         let mut is_due = deliver_to_readers(client);

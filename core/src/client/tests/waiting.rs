@@ -150,6 +150,31 @@ fn server_discovery_backs_off_exponentially() {
     }
 }
 
+#[test]
+fn expected_server_is_sought_often_and_the_backoff_starts_afterwards() {
+    let mut world = World::new(1);
+    let plain = world.plain();
+    world.settle();
+    let mut next_wait = |is_expected: bool| {
+        let client = &mut world.nodes[plain].client;
+        if is_expected {
+            client.expect_server(world.now);
+        }
+        let wait = client.next_deadline().unwrap().since(world.now);
+        world.pass(wait);
+        wait
+    };
+
+    for _ in 0..30 {
+        assert_eq!(next_wait(true), crate::bounds::LOST_WAIT_MIN);
+    }
+    let wait = next_wait(false);
+    assert!(
+        wait > RECONNECT_WAIT_MIN.divided(2) && wait <= RECONNECT_WAIT_MIN,
+        "{wait:?}"
+    );
+}
+
 /// A flooded server makes room once a second. A client with the same period could always miss that.
 #[test]
 fn retry_intervals_are_jittered() {
