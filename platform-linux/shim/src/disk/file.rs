@@ -5,8 +5,8 @@
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -127,6 +127,8 @@ pub struct DeviceFile {
     read_timeout: Option<Duration>,
     /// Runs the reads that have a timeout.
     reader: bounded::Caller,
+    /// The buffer of the last such read. A new one would cost more than a read from a fast disk.
+    spare_buffer: Mutex<Option<AlignedBuffer>>,
     path: PathBuf,
     kind: DeviceKind,
     caching: Caching,
@@ -259,6 +261,7 @@ impl DeviceFile {
             file: Arc::new(file),
             read_timeout: None,
             reader: bounded::Caller::default(),
+            spare_buffer: Mutex::default(),
             path: path.to_owned(),
             kind,
             caching,
@@ -480,11 +483,15 @@ impl DeviceFile {
         }
 
         // Use a separate buffer, because a read that has timed out may still fill it later.
+        let spare = || self.spare_buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        let reusable = spare().take().filter(|buffer| buffer.bytes().len() >= length);
+        let mut buffer = reusable.unwrap_or_else(|| AlignedBuffer::blocks(length.div_ceil(BLOCK_BYTES)));
         let buffer = self.within_timeout(move |file| {
-            let mut buffer = AlignedBuffer::blocks(length.div_ceil(BLOCK_BYTES));
             read_uncached(file, caching, offset, &mut buffer.bytes_mut()[..length]).map(|()| buffer)
         })?;
+
         bytes.copy_from_slice(&buffer.bytes()[..length]);
+        *spare() = Some(buffer);
         Ok(())
     }
 
