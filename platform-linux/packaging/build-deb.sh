@@ -28,7 +28,8 @@ install -s -m 755 "$(dirname "$program")/ostrakon-etcd" "$root/usr/bin/"
 "$program" generate "$root"
 install -D -m 644 -t "$root/usr/share/doc/ostrakon/examples" platform-linux/examples/*.toml platform-linux/examples/smb.conf \
     platform-linux/packaging/alerts.yml platform-linux/packaging/Containerfile platform-linux/packaging/ostrakon-etcd.yaml
-install -m 644 README.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/ostrakon/"
+install -m 644 README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE-APACHE LICENSE-MIT \
+    "$root/usr/share/doc/ostrakon/"
 # The manual keeps its paths, because links and messages name them.
 find docs -type f \( -name '*.md' -o -name '*.svg' \) | while read -r page; do
     install -D -m 644 "$page" "$root/usr/share/doc/ostrakon/$page"
