@@ -45,8 +45,10 @@ use input::Content;
 /// may lack keys.
 ///
 /// Gateways, `lock` and the commands that use keys or leases refuse the store until an import into an
-/// empty store has finished. If it is interrupted, run the same command again. With --offline, the keys are
-/// committed together instead.
+/// empty store has finished. A rerun completes such an import, and needs no --force.
+///
+/// With --offline, the keys are committed together instead, and no unfinished import is recorded. If the command
+/// is interrupted, run it again with --force, because the keys may already be in the store.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
