@@ -83,7 +83,7 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn open(device: PathBuf, term: u64, layout: Layout) -> Result<Self, kv::Error> {
-        let (connection, mount) = Connection::open_polled(&device)?;
+        let (connection, mount) = Connection::open_for_gateway(&device)?;
         Ok(Self {
             connection: watch::Sender::new(Arc::new(connection)),
             driver: Some(tokio::spawn(driver::run(mount))).into(),
@@ -301,7 +301,7 @@ impl Link {
         self.close().await;
 
         let device = self.device.clone();
-        let opened = tokio::task::spawn_blocking(move || Connection::open_polled(&device));
+        let opened = tokio::task::spawn_blocking(move || Connection::open_for_gateway(&device));
         let (new, mount) = opened.await.unwrap_or(Err(kv::Error::Closed))?;
         *self.driver.lock().await = Some(tokio::spawn(driver::run(mount)));
         self.connection.send_replace(Arc::new(new));

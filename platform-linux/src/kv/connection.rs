@@ -15,6 +15,7 @@ use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Extension, Lane, LeaseId, Request, precondition};
 
 use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, TimeoutScope, caller};
+use super::import_check::ImportCheck;
 use super::lock::EVICTION_TIME_MIN;
 use super::mailbox::Mailbox;
 use super::{Answer, Error, PolledMount};
@@ -102,20 +103,25 @@ impl Connection {
     /// Joins the cluster of the volume on `device`, without waiting for a leader. The connection ends
     /// after `timeout` without a leader. A shorter timeout than one second is raised to that.
     ///
+    /// If the store has an unfinished import when the first leader responds, the connection ends, and each
+    /// request fails with [`Error::UnfinishedImport`].
+    ///
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
     pub fn open(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(TimeoutScope::Leader, device, timeout)
+        Self::open_for(TimeoutScope::Leader, ImportCheck::Due, device, timeout)
     }
 
     /// Like [`open`](Self::open), but the connection also ends when a response makes no progress for
     /// `timeout`. A watch may stay idle indefinitely, as long as the leader responds to other requests.
     ///
+    /// It accepts a store with an unfinished import, because the commands must be able to complete one.
+    ///
     /// # Errors
     /// As [`open`](Self::open).
     #[doc(hidden)]
     pub fn open_with_timeout(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(TimeoutScope::Responses, device, timeout)
+        Self::open_for(TimeoutScope::Responses, ImportCheck::Passed, device, timeout)
     }
 
     /// Like [`open`](Self::open), but without a thread or a timeout. An async program drives the
@@ -125,15 +131,36 @@ impl Connection {
     /// # Errors
     /// As [`open`](Self::open).
     pub fn open_polled(device: &Path) -> Result<(Self, PolledMount), Error> {
-        Self::start(TimeoutScope::Leader, device, std::time::Duration::MAX)
+        Self::start(
+            TimeoutScope::Leader,
+            ImportCheck::Due,
+            device,
+            std::time::Duration::MAX,
+        )
+    }
+
+    /// Like [`open_polled`](Self::open_polled), but accepts a store with an unfinished import. The gateway
+    /// outlasts an import, and checks for one at each call.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    #[doc(hidden)]
+    pub fn open_for_gateway(device: &Path) -> Result<(Self, PolledMount), Error> {
+        Self::start(
+            TimeoutScope::Leader,
+            ImportCheck::Passed,
+            device,
+            std::time::Duration::MAX,
+        )
     }
 
     fn open_for(
         timeout_scope: TimeoutScope,
+        import_check: ImportCheck,
         device: &Path,
         timeout: std::time::Duration,
     ) -> Result<Self, Error> {
-        let (mut connection, mount) = Self::start(timeout_scope, device, timeout)?;
+        let (mut connection, mount) = Self::start(timeout_scope, import_check, device, timeout)?;
         let thread = std::thread::Builder::new().name("ostrakon-kv".to_owned());
         connection.thread = Mutex::new(Some(thread.spawn(|| mount.run()).map_err(Error::system)?));
         Ok(connection)
@@ -141,6 +168,7 @@ impl Connection {
 
     fn start(
         timeout_scope: TimeoutScope,
+        import_check: ImportCheck,
         device: &Path,
         timeout: std::time::Duration,
     ) -> Result<(Self, PolledMount), Error> {
@@ -158,6 +186,7 @@ impl Connection {
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
             next_lane: Lane(0),
+            import_check,
         };
 
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;

@@ -18,6 +18,7 @@ use ostrakon_core::store::{
 };
 
 use super::connection::SharedState;
+use super::import_check::ImportCheck;
 use super::mailbox::{Mailbox, ResponseEnd};
 use super::{Entry, Error, Lease, Part};
 use crate::clock;
@@ -213,9 +214,25 @@ pub(super) struct Dispatcher {
     pub(super) space_check: Option<JoinHandle<()>>,
     /// The lane after that of the latest call.
     pub(super) next_lane: Lane,
+    pub(super) import_check: ImportCheck,
 }
 
 impl Dispatcher {
+    /// Starts the import check, and after it the queued calls. Returns whether it started any call.
+    fn begin_calls(&mut self, client: &mut Client<Calls, LANES_MAX>) -> bool {
+        let check = self.import_check.advance();
+        match self.import_check {
+            ImportCheck::Due | ImportCheck::Reading(_) => {
+                begin_in_order(client, check.into_iter(), &mut self.next_lane)
+            }
+            ImportCheck::Passed => begin_queued(client, &self.waiting, &mut self.next_lane),
+            ImportCheck::Failed => {
+                self.shared.end(Error::UnfinishedImport);
+                false
+            }
+        }
+    }
+
     /// Ends the connection if the image's filesystem is full. Runs in a thread, because that may hang.
     fn check_free_space(&mut self) {
         if self.space_check.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -367,8 +384,7 @@ impl LoopExtension<Caller> for Dispatcher {
 
         let client = &mut mount.service().caller;
         let mut is_due = deliver_to_readers(client);
-        is_due |= self.shared.orders.standing() == Order::Stay
-            && begin_queued(client, &self.waiting, &mut self.next_lane);
+        is_due |= self.shared.orders.standing() == Order::Stay && self.begin_calls(client);
 
         let mut idle_since = None;
         let mut probe_at = None;

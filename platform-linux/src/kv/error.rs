@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use ostrakon_core::store::Failure;
 
+use super::UNFINISHED_IMPORT;
 use crate::offline::OfflineError;
 
 /// Why a connection or a request has failed.
 ///
-/// After `NoServer`, `NoRoom`, `Evicted` and `Closed` the connection has ended. An unacknowledged request
-/// may or may not have been applied.
+/// After `NoServer`, `NoRoom`, `Evicted`, `UnfinishedImport` and `Closed` the connection has ended. An
+/// unacknowledged request may or may not have been applied.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -32,6 +33,8 @@ pub enum Error {
     /// Out of space: no leader can write, because the image is sparse and its filesystem is full.
     #[doc(alias = "ENOSPC")]
     NoRoom,
+    /// An import into the store is running or was interrupted. No request of this connection was sent.
+    UnfinishedImport,
 }
 
 impl Error {
@@ -66,6 +69,7 @@ impl fmt::Display for Error {
                 "the image's filesystem is full, so no leader can write; {UNKNOWN}. Free some space, and \
                  preallocate the whole image with `fallocate`"
             ),
+            Self::UnfinishedImport => f.write_str(UNFINISHED_IMPORT),
             Self::Closed => write!(f, "the connection was closed; {UNKNOWN}"),
             Self::BadAnswer => f.write_str("the leader's response does not match the request"),
         }

@@ -41,6 +41,7 @@ mod answer;
 mod connection;
 mod dispatcher;
 mod error;
+mod import_check;
 mod lists;
 mod local;
 mod lock;

@@ -19,7 +19,7 @@ use crate::cli::Exit;
 use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
-use crate::kv::{Connection, Control, Error, Failure, Keys, Op, Request, UNFINISHED_IMPORT};
+use crate::kv::{Connection, Control, Error, Failure, Keys, Op, Request};
 use crate::node;
 use crate::offline::store::StoreError;
 use crate::offline::{self, StoreHead};
@@ -84,7 +84,7 @@ fn require_finished_import(store: &Connection) -> Result<(), CommandError> {
     // The mark is a private value (stored outside the key space) that `kv import` clears when it finishes.
     match store.import_mark() {
         Ok(mark) if mark.is_empty() => Ok(()),
-        Ok(_) => Err(CommandError::Because(Exit::Refused, UNFINISHED_IMPORT.to_owned())),
+        Ok(_) => Err(Error::UnfinishedImport.into()),
         // A corrupt page of private values must not make the intact keys unreadable.
         Err(Error::Store(Failure::Damaged(_) | Failure::Stuck { .. })) => Ok(()),
         Err(error) => Err(error.into()),
@@ -328,7 +328,7 @@ fn exit_of(error: &Error) -> Exit {
         Error::NoServer(_) | Error::Evicted => Exit::NoServer,
         Error::Store(Failure::Malformed) => Exit::Usage,
         Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }) => Exit::Failed,
-        Error::Store(_) => Exit::Refused,
+        Error::Store(_) | Error::UnfinishedImport => Exit::Refused,
         Error::System(_) | Error::NoRoom | Error::Closed | Error::BadAnswer => Exit::Failed,
     }
 }

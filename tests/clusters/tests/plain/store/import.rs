@@ -3,12 +3,17 @@
 use std::fs;
 use std::process::Stdio;
 
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::wait::until;
-use ostrakon_linux::kv::{Connection, LeaseId, Op};
+use ostrakon_linux::kv::{Connection, Error, LeaseId, Op};
 use serde_json::json;
 
 use super::maintenance::lines;
 use super::{Running, Site, words};
+
+fn connect_despite_import(site: &Site) -> Connection {
+    Connection::open_with_timeout(&site.fixture.image(), TEST_TIMEOUT).unwrap()
+}
 
 /// A store whose import of the returned file was killed after its first keys.
 fn interrupted_import() -> (Site, String) {
@@ -19,7 +24,7 @@ fn interrupted_import() -> (Site, String) {
     fs::write(&file, lines(20_000, 10)).unwrap();
     let import = format!("kv import IMAGE {}", file.display());
 
-    let store = site.connect();
+    let store = connect_despite_import(&site);
     let running = Running::start(&mut site.fixture.command(&words(&import)));
     until("the first key", || store.get(b"k000000").unwrap().is_some());
     drop(running);
@@ -87,7 +92,7 @@ fn repair_names_an_unfinished_import() {
 #[test]
 fn commands_refuse_the_keys_of_an_unfinished_import() {
     let (site, _) = interrupted_import();
-    let store = site.connect();
+    let store = connect_despite_import(&site);
     let before = store.txn(&[], &[], &[]).unwrap().revision;
 
     for line in [
@@ -109,13 +114,29 @@ fn commands_refuse_the_keys_of_an_unfinished_import() {
 }
 
 #[test]
+fn library_refuses_the_keys_of_an_unfinished_import() {
+    let (site, import) = interrupted_import();
+
+    let store = site.connect();
+    let results = [store.put(b"a", b"b").map(drop), store.get(b"k019999").map(drop)];
+    for result in results {
+        assert!(matches!(result, Err(Error::UnfinishedImport)), "{result:?}");
+    }
+
+    site.stdout(0, &import);
+    let store = site.connect();
+    assert!(store.get(b"k019999").unwrap().is_some());
+    assert_eq!(store.get(b"a").unwrap(), None);
+}
+
+#[test]
 fn operator_replaces_an_unfinished_import() {
     let (site, _) = interrupted_import();
 
     site.stdout(0, "kv usage IMAGE");
     site.stdout(0, "kv disable-auth IMAGE");
     site.fixture.expect(0, &["kv", "del", "IMAGE", "", "--prefix"]);
-    let revision = site.connect().txn(&[], &[], &[]).unwrap().revision;
+    let revision = connect_despite_import(&site).txn(&[], &[], &[]).unwrap().revision;
     site.stdout(0, &format!("kv compact IMAGE {revision}"));
     site.expect_error(3, "kv get IMAGE k000000", "kv accept-import");
 
@@ -141,7 +162,7 @@ fn import_reports_the_export_of_an_out_of_date_replica() {
 #[test]
 fn export_of_a_past_revision_has_a_lease_that_has_ended_since() {
     let site = Site::of_size("4M");
-    let store = site.connect();
+    let store = connect_despite_import(&site);
     let unleased = store.put(b"a", b"").unwrap();
     let lease = store.grant(3_600_000).unwrap().id;
     let put = Op::Put {
@@ -181,7 +202,7 @@ fn import_lease(ttl_ms: u64, meanwhile: impl FnOnce(&Connection)) -> (Site, Opti
     let file = site.fixture.image().with_file_name("keys");
     fs::write(&file, json!(export).to_string()).unwrap();
 
-    let store = site.connect();
+    let store = connect_despite_import(&site);
     let line = format!("kv import IMAGE {} --edited --json", file.display());
     let mut import = site.fixture.command(&words(&line));
     let import = import.stdout(Stdio::piped()).spawn().unwrap();
