@@ -15,7 +15,7 @@ cargo xtask run-pico [--seed NUMBER]
 Runs core/kit/examples/pico on two emulated Raspberry Pi Picos that share an FRAM: from a blank chip through
 a save, a stuck data line, a power failure and a hung bus. Time is emulated, so each seed repeats exactly.
 
-Needs Node.js 18 or later, npm, and Rust's target thumbv6m-none-eabi. The first run downloads rp2040js.
+Needs Node.js 26 or later, npm, and Rust's target thumbv6m-none-eabi. The first run downloads rp2040js.
 ";
 
 /// A separate cargo workspace.
@@ -54,7 +54,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
 fn missing_tools() -> Result<Vec<String>> {
     let mut missing: Vec<String> = without_target(TARGET)?.into_iter().collect();
     if !is_installed("node") || !is_installed("npm") {
-        missing.push("Node.js or npm is not installed (Debian: apt-get install nodejs npm)".to_owned());
+        missing.push("Node.js or npm is not installed (https://nodejs.org has both)".to_owned());
     }
     Ok(missing)
 }

@@ -156,8 +156,7 @@ impl Tunnel {
     pub fn send(&mut self, message: &Message) {
         let begin = self.outgoing.len();
         self.outgoing.extend([0; PREFIX_BYTES]);
-        self.outgoing = postcard::to_extend(message, core::mem::take(&mut self.outgoing))
-            .expect("a vector takes each message");
+        postcard::to_extend(message, &mut self.outgoing).expect("a vector takes each message");
         let length = (self.outgoing.len() - begin - PREFIX_BYTES) as u32;
         self.outgoing[begin..][..PREFIX_BYTES].copy_from_slice(&length.to_le_bytes());
     }
@@ -266,7 +265,7 @@ mod tests {
     fn messages_of_each_length_arrive_in_order_and_encrypted() {
         let (mut listener, mut caller) = open(&settings(1, 1)).unwrap();
         for length in [0, 1, PAYLOAD_BYTES_MAX - 9, PAYLOAD_BYTES_MAX, 128 << 12] {
-            let sent = [b'a', b'b'].map(|letter| vec![letter; length]);
+            let sent = b"ab".map(|letter| vec![letter; length]);
             for bytes in sent.clone() {
                 caller.send(&Message(Body::ShadowWrite(ShadowWrite {
                     ticket: None,

@@ -123,8 +123,9 @@ impl<'a> View<'a> {
             .bytes
             .get(entry_start(0)..self.state_start())
             .unwrap_or_default();
-        table
-            .chunks_exact(ENTRY_BYTES)
+        let (entries, _) = table.as_chunks::<ENTRY_BYTES>();
+        entries
+            .iter()
             .filter_map(|bytes| Entry::ref_from_bytes(bytes).ok()?.decode())
     }
 

@@ -148,10 +148,10 @@ impl Conformance {
         self.ids += 1;
         let id = IoId(self.ids);
         if self.phase == Phase::Write {
-            let blocks = buffer.chunks_exact_mut(BLOCK_BYTES).take(self.count() as usize);
-            for (index, block) in blocks.enumerate() {
-                for (word, bytes) in self.pattern(index as u64).zip(block.chunks_exact_mut(8)) {
-                    bytes.copy_from_slice(&word.to_le_bytes());
+            let (blocks, _) = buffer.as_chunks_mut::<BLOCK_BYTES>();
+            for (index, block) in blocks.iter_mut().take(self.count() as usize).enumerate() {
+                for (word, bytes) in self.pattern(index as u64).zip(block.as_chunks_mut().0) {
+                    *bytes = word.to_le_bytes();
                 }
             }
         }
@@ -209,9 +209,10 @@ impl Conformance {
             return Ok(());
         }
 
-        for (index, block) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
-            let words = block.chunks_exact(8);
-            if !self.pattern(index as u64).map(u64::to_le_bytes).eq(words) {
+        let (blocks, _) = bytes.as_chunks::<BLOCK_BYTES>();
+        for (index, block) in blocks.iter().enumerate() {
+            let words = block.as_chunks().0.iter().copied().map(u64::from_le_bytes);
+            if !self.pattern(index as u64).eq(words) {
                 return Err(Violation::Stale {
                     side: self.side(),
                     written_by_other: self.phase == Phase::ReadByOther,
@@ -408,7 +409,8 @@ mod tests {
                     ..
                 } => {
                     let written = if fault == Fault::Short { 1 } else { count as usize };
-                    for (index, block) in buffer.chunks_exact(BLOCK_BYTES).take(written).enumerate() {
+                    let (blocks, _) = buffer.as_chunks::<BLOCK_BYTES>();
+                    for (index, block) in blocks.iter().take(written).enumerate() {
                         let index = if fault == Fault::Misplaced {
                             0
                         } else {

@@ -237,11 +237,10 @@ impl Rules {
 
     /// Whether this rule holds.
     pub fn hold(self, _rule: Rule) -> bool {
-        #[cfg(any(test, feature = "testing"))]
-        if self.left_out == Some(_rule) {
-            return false;
+        cfg_select! {
+            any(test, feature = "testing") => self.left_out != Some(_rule),
+            _ => true,
         }
-        true
     }
 
     /// The block set whose checkpoint slots, log ring and allocation zone a generation uses (S1).

@@ -244,7 +244,7 @@ fn any_message(u: &mut Unstructured<'_>) -> Result<Option<Message>> {
             6 => u64::MAX - u.int_in_range(0..=2)?,
             _ => u.arbitrary()?,
         };
-        bytes = postcard::to_extend(&number, bytes).expect("a vector takes each number");
+        postcard::to_extend(&number, &mut bytes).expect("a vector takes each number");
     }
     bytes.resize(bytes.len() + 3 * BLOCK_BYTES, 0);
     Ok(postcard::from_bytes(&bytes).ok())

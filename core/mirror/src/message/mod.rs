@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -31,7 +32,7 @@ pub struct Message(pub(crate) Body);
 impl Message {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         postcard::from_bytes(bytes).map_err(|error| match error {
-            postcard::Error::DeserializeUnexpectedEnd => Refusal::OlderRelease,
+            DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd { .. })) => Refusal::OlderRelease,
             _ => Refusal::UnknownMessage,
         })
     }

@@ -39,7 +39,7 @@ fn status(update: HistoryUpdate, policy: UndoPolicy) -> Body {
 
 #[track_caller]
 fn assert_bytes(body: Body, expected: &[u8]) {
-    let encode = |message: &Message| postcard::to_extend(message, Vec::new()).unwrap();
+    let encode = |message: &Message| postcard::to_vec(message).unwrap();
     assert_eq!(encode(&Message(body)), expected);
     assert_eq!(encode(&Message::decode(expected).unwrap()), expected);
 }

@@ -189,8 +189,8 @@ fn claim_after_failed_checks(before: Duration) {
     let dead = 0;
     let successor = 1;
     let fences = 2;
-    for n in successor..=fences {
-        world.nodes[n].election.set_wanted(Instant(0), false, None);
+    for node in &mut world.nodes[successor..=fences] {
+        node.election.set_wanted(Instant(0), false, None);
     }
     assert_eq!(world.expect_leader(SECOND.times(5)), dead);
     world.pass(SECOND);

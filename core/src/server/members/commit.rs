@@ -259,7 +259,8 @@ impl Committer {
         buffer: &mut [u8],
     ) -> DiskRequest {
         let layout = &self.layout;
-        for (block, bytes) in (first..first + count).zip(buffer.chunks_exact_mut(BLOCK_BYTES)) {
+        let (blocks, _) = buffer.as_chunks_mut::<BLOCK_BYTES>();
+        for (block, bytes) in (first..first + count).zip(blocks) {
             let records = layout.slots(clients, block).iter().map(ClientSlot::durable);
             let at = layout.at(block, copy);
             encode_table_block(self.seq, records, at, layout.volume, layout.checksum, bytes);

@@ -86,8 +86,8 @@ fn unannounced_stop_just_closes_connections() {
     let now = world.now;
     world.server(0).stop(now, false);
     world.settle();
-    for node in 1..3 {
-        let link = world.nodes[node].client.link();
+    for node in &world.nodes[1..3] {
+        let link = node.client.link();
         let Link::Seeking { lost, parting, .. } = link else {
             panic!("it lost its server: {link:?}");
         };

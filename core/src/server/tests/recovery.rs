@@ -341,13 +341,13 @@ fn suspended_leadership_does_not_count_toward_eviction() {
     world.pass(world.nodes[0].config.recovery_time.times(2));
     assert!((1..=3).all(|node| !world.is_connected(node)), "they gave it up");
     // The clients return only after the server's next timeout scan.
-    for node in 1..=3 {
-        world.hosts[node].frozen = true;
+    for host in &mut world.hosts[1..=3] {
+        host.frozen = true;
     }
     world.nodes[0].may_act = true;
     world.pass(Duration::from_secs(2));
-    for node in 1..=3 {
-        world.hosts[node].frozen = false;
+    for host in &mut world.hosts[1..=3] {
+        host.frozen = false;
     }
     world.pass(Duration::from_secs(8));
     assert!((1..=3).all(|node| world.is_connected(node)));

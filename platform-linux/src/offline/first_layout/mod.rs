@@ -55,7 +55,7 @@ pub(super) fn closed_superblock(bytes: &[u8]) -> Vec<u8> {
 /// Translates a client table block to format 1, with empty fingerprints.
 pub(super) fn translate_table(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| {
-        for record in block[RECORDS_FROM..].chunks_exact_mut(RECORD_BYTES) {
+        for record in block[RECORDS_FROM..].as_chunks_mut::<RECORD_BYTES>().0 {
             record[FENCE_PARAM_FROM..].fill(0);
         }
     })

@@ -481,7 +481,7 @@ fn victim_can_supply_only_plug_to_agent() {
     first.wait_exit();
     let hostile = b"port=7,ip=6.6.6.6,debug=/x\nssl=0,\x1b[2J";
     let mut image = fs::read(fixture.image()).unwrap();
-    for block in image.chunks_exact_mut(BLOCK_BYTES) {
+    for block in image.as_chunks_mut::<BLOCK_BYTES>().0 {
         while let Some(at) = block.windows(6).position(|text| text == b"node-1") {
             block[at..at + hostile.len()].copy_from_slice(hostile);
             let crc = checksum::portable(&block[4..]);

@@ -490,9 +490,9 @@ impl World {
     pub(crate) fn wake_pipes(&mut self) {
         let mut resent = Vec::new();
         for (&key, conn) in &mut self.net.conns {
-            for end in 0..2 {
-                if std::mem::take(&mut conn.pipes[end].parked) && !conn.pipes[end].segments.is_empty() {
-                    conn.pipes[end].scheduled = true;
+            for (end, pipe) in conn.pipes.iter_mut().enumerate() {
+                if std::mem::take(&mut pipe.parked) && !pipe.segments.is_empty() {
+                    pipe.scheduled = true;
                     resent.push((key, end));
                 }
             }

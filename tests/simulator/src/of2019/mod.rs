@@ -253,8 +253,9 @@ impl Mount {
                 }
             }
             (Step::Region(first), DiskOutcome::Read(bytes)) => {
+                let (blocks, _) = bytes.as_chunks::<BLOCK_BYTES>();
                 call.votes
-                    .extend(bytes.chunks_exact(BLOCK_BYTES).filter_map(Vote::decode));
+                    .extend(blocks.iter().filter_map(|block| Vote::decode(block)));
                 let next = first + bytes.len() / BLOCK_BYTES;
                 let step = if next < REGION_BLOCKS {
                     Step::Region(next)

@@ -398,9 +398,9 @@ fn claim(oracle: &Oracle, planned: &PlannedRequest<'_>, succeeded: bool, call: &
 
 fn check_that_no_page_leaks(world: &mut World) {
     delete_all(world);
-    for node in 0..NODE_COUNT {
+    for node in &mut world.nodes[..NODE_COUNT] {
         for lane in 0..3 {
-            world.nodes[node].client.cancel(Lane(lane));
+            node.client.cancel(Lane(lane));
         }
     }
     for _ in 0..2 {
