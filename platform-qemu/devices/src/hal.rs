@@ -1,5 +1,5 @@
-//! The `Hal` that `virtio-drivers` needs for DMA. Memory is identity-mapped, so buffers need no
-//! translation, and virtqueue pages come from a static bump allocator.
+//! The `Hal` that `virtio-drivers` needs for DMA. Memory is identity-mapped, and there is no IOMMU, so
+//! buffers need no translation. Virtqueue pages come from a static bump allocator.
 
 use core::cell::UnsafeCell;
 use core::ptr::NonNull;
@@ -27,7 +27,11 @@ pub struct IdentityMapped;
 // SAFETY: pages are aligned, zeroed at the start, and handed out only once. All memory of the
 // program lies below 4 GiB, where physical and virtual addresses are equal.
 unsafe impl Hal for IdentityMapped {
-    fn dma_alloc(pages: usize, _direction: BufferDirection) -> (PhysAddr, NonNull<u8>) {
+    fn dma_alloc(
+        pages: usize,
+        _direction: BufferDirection,
+        _access_platform: bool,
+    ) -> (PhysAddr, NonNull<u8>) {
         let first = USED.fetch_add(pages, Ordering::Relaxed);
         assert!(
             first + pages <= PAGES,
@@ -38,7 +42,7 @@ unsafe impl Hal for IdentityMapped {
         (at as PhysAddr, page)
     }
 
-    unsafe fn dma_dealloc(_at: PhysAddr, _page: NonNull<u8>, _pages: usize) -> i32 {
+    unsafe fn dma_dealloc(_at: PhysAddr, _page: NonNull<u8>, _pages: usize, _access_platform: bool) -> i32 {
         // Pages are never reused. Devices live as long as the program.
         0
     }
@@ -47,9 +51,15 @@ unsafe impl Hal for IdentityMapped {
         NonNull::new(at as *mut u8).expect("no device lies at 0")
     }
 
-    unsafe fn share(buffer: NonNull<[u8]>, _direction: BufferDirection) -> PhysAddr {
+    unsafe fn share(buffer: NonNull<[u8]>, _direction: BufferDirection, _access_platform: bool) -> PhysAddr {
         buffer.cast::<u8>().as_ptr() as PhysAddr
     }
 
-    unsafe fn unshare(_at: PhysAddr, _buffer: NonNull<[u8]>, _direction: BufferDirection) {}
+    unsafe fn unshare(
+        _at: PhysAddr,
+        _buffer: NonNull<[u8]>,
+        _direction: BufferDirection,
+        _access_platform: bool,
+    ) {
+    }
 }
