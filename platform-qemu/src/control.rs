@@ -96,7 +96,7 @@ impl Control {
             return;
         }
 
-        for byte in line.bytes().chain([b'\n']) {
+        for byte in line.bytes().chain(*b"\n") {
             let queued = self.outgoing.push_back(byte);
             assert!(queued.is_ok(), "there was room for the whole line");
         }
