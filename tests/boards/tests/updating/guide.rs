@@ -14,7 +14,7 @@ pub(crate) fn serve_until_update(
 
         if is_update_staged() {
             match store.leave_for_update() {
-                Err(Error::PeerNotReady | Error::Unavailable) => {}
+                Err(Error::PeerNotReady | Error::PeerTooOld | Error::Unavailable) => {}
                 left => return left,
             }
         }
@@ -32,7 +32,7 @@ pub(crate) async fn wait_for_update(
 
         if is_update_staged() {
             match store.leave_for_update().await {
-                Err(Error::PeerNotReady | Error::Unavailable) => {}
+                Err(Error::PeerNotReady | Error::PeerTooOld | Error::Unavailable) => {}
                 left => return left,
             }
         }
