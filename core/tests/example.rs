@@ -3,10 +3,11 @@
 #![forbid(unsafe_code)]
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
+
+use ostrakon_harness::cargo::example;
 
 #[expect(dead_code, reason = "only the fence is tested by itself")]
 #[path = "../examples/common/mod.rs"]
@@ -14,13 +15,6 @@ mod common;
 
 /// This timeout only catches hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Cargo builds the examples of a package with its tests, in a directory beside them.
-fn example(name: &str) -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let folder = test.parent().and_then(|deps| deps.parent()).unwrap();
-    folder.join("examples").join(name)
-}
 
 struct Controller {
     process: Child,

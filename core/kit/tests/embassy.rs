@@ -7,19 +7,18 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use ostrakon_harness::cargo::example;
+
 /// This timeout only catches hangs. A run takes about 20 s.
 const TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Runs an example to its end, and returns its output.
 fn run(name: &str, arguments: &[&str]) -> String {
-    // Cargo builds the examples of a package with its tests, in a directory beside them.
-    let test = std::env::current_exe().unwrap();
-    let example = test.ancestors().nth(2).unwrap().join("examples").join(name);
-    let process = Command::new(example)
+    let process = Command::new(example(name))
         .args(arguments)
         .stdout(Stdio::piped())
         .spawn();
-    let mut process = process.expect("no example: run `cargo build -p ostrakon-kit --examples`");
+    let mut process = process.unwrap();
     let mut output = process.stdout.take().unwrap();
     let (ended, end) = channel();
     let reader = std::thread::spawn(move || {
@@ -73,10 +72,8 @@ fn store_over_udp_survives_a_cable_pull_and_a_reset() {
 
 #[test]
 fn setting_survives_a_failover() {
-    let test = std::env::current_exe().unwrap();
-    let example = test.ancestors().nth(2).unwrap().join("examples/settings");
     let board = |slot: &str| {
-        let mut command = Command::new(&example);
+        let mut command = Command::new(example("settings"));
         command.arg(slot);
         command
     };

@@ -8,13 +8,8 @@ use ostrakon_harness::fixture::free_addr;
 use ostrakon_harness::wait;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// Cargo builds a package's examples with its tests, unless `--test` selects a single one.
 fn example(directory: &Path) -> Command {
-    let path = std::env::current_exe()
-        .unwrap()
-        .with_file_name("../examples/voter");
-    assert!(path.exists(), "run cargo build -p ostrakon-linux-shim --examples");
-    let mut command = Command::new(path);
+    let mut command = Command::new(ostrakon_harness::cargo::example("voter"));
     command.current_dir(directory).env("TMPDIR", directory);
     command
 }

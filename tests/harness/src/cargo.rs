@@ -83,6 +83,20 @@ pub fn binary_under_test() -> &'static Path {
     })
 }
 
+/// An example of the running test's package. Cargo builds it with the tests, unless `--test` selects a single one.
+///
+/// # Panics
+/// If the example is not built.
+pub fn example(name: &str) -> PathBuf {
+    let test = std::env::current_exe().expect("the test has a path");
+
+    // How deep a test lies in its profile's directory is cargo's private matter.
+    test.ancestors()
+        .map(|directory| directory.join("examples").join(name))
+        .find(|path| path.is_file())
+        .unwrap_or_else(|| panic!("the example {name} is missing: run `cargo build --workspace --examples`"))
+}
+
 /// Why the crate etcd-client cannot be built here. It needs `protoc` with Google's standard files.
 pub fn without_protoc() -> Option<&'static str> {
     let arguments = ["-o", "/dev/null", "google/protobuf/descriptor.proto"];
