@@ -22,7 +22,7 @@ Builds docs/ with mdBook into target/book, and checks each link and anchor of th
 ";
 
 /// Pinned, because anchors, the search and the HTML that `links` reads differ between versions.
-const MDBOOK_VERSION: &str = "0.5.2";
+const MDBOOK_VERSION: &str = "0.5.4";
 
 /// The directory with mdBook's configuration.
 const CONFIGURATION: &str = "xtask/book";
