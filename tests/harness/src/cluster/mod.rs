@@ -213,9 +213,39 @@ impl Cluster {
     /// newest server. The first server may have yielded to another. Returns the newest server's
     /// `serving` event, and when the last mount connected.
     pub fn wait_settled(&self, ids: &[NodeId], from: Mark) -> Result<(Record, Instant)> {
+        self.wait_settled_among(|| ids.to_vec(), from)
+    }
+
+    /// Like [`wait_connected`](Self::wait_connected), for a quorum that is no majority. Several candidates can then
+    /// seal their ballots, and the highest must fence the others. Returns the nodes that survive this.
+    pub fn wait_survivors(&self, ids: &[NodeId], from: Mark) -> Result<Vec<NodeId>> {
+        let survivors = || {
+            ids.iter()
+                .copied()
+                .filter(|&id| !self.is_fenced_candidate(id))
+                .collect()
+        };
+        self.wait_settled_among(survivors, from)?;
+        Ok(survivors())
+    }
+
+    fn is_fenced_candidate(&self, id: NodeId) -> bool {
+        let records = self.log.since(Mark::START);
+        let of_kind = |kind: Kind| records.iter().filter(move |record| record.event.kind == kind);
+        let Some(seal) = of_kind(Kind::Sealed).find(|record| record.node == id) else {
+            return false;
+        };
+
+        let rid = &seal.event.object["rid"];
+        let is_fenced = of_kind(Kind::Fenced).any(|record| record.event.object["victim_rid"] == *rid);
+        is_fenced && !self.get(id).is_running()
+    }
+
+    fn wait_settled_among(&self, nodes: impl Fn() -> Vec<NodeId>, from: Mark) -> Result<(Record, Instant)> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
-            if let Some(found) = settled(&self.log.since(Mark::START), &self.log.since(from), ids) {
+            let ids = nodes();
+            if let Some(found) = settled(&self.log.since(Mark::START), &self.log.since(from), &ids) {
                 return Ok(found);
             }
             if Instant::now() > deadline {

@@ -26,17 +26,20 @@ fn four_voters_with_quorum_two_never_have_two_leaders() -> Result<()> {
     for (number, &port) in ports.iter().enumerate() {
         ids.push(cluster.mount(&format!("four{number}"), Options::voter(port))?);
     }
-    cluster.wait_connected(&ids, Mark::START)?;
+    let mut survivors = cluster.wait_survivors(&ids, Mark::START)?;
     for round in 0..4 {
         let old = leader(&cluster)?;
-        let port = cluster.get(old).options().server_addr.unwrap_or(ports[0]);
         let from = cluster.log().mark();
         cluster.kill(old)?;
-        // The voter restarts during the election that its death has caused.
-        ids = without(&ids, old);
-        ids.push(cluster.mount(&format!("again{round}"), Options::voter(port))?);
+
+        // The voter restarts during the election that its death has caused, and so does a rival that it had fenced.
+        for (number, id) in ids.iter_mut().enumerate() {
+            if *id == old || !survivors.contains(id) {
+                *id = cluster.mount(&format!("again{round}-{number}"), Options::voter(ports[number]))?;
+            }
+        }
         watch.await_polls(3);
-        cluster.wait_connected(&ids, from)?;
+        survivors = cluster.wait_survivors(&ids, from)?;
     }
     watch.finish()?;
     // The nodes' own events are counted, because the watch may miss a server that was killed soon.
@@ -101,19 +104,18 @@ mod timed {
         let mut ids = (0..VOTERS_MAX + 4)
             .map(|number| cluster.voter(&format!("crowd{number}")))
             .collect::<Result<Vec<_>>>()?;
-        cluster.wait_connected(&ids, Mark::START)?;
+        ids = cluster.wait_survivors(&ids, Mark::START)?;
         let status = cluster.wait_status(TEST_TIMEOUT, "all records", |status| {
             status.clients.len() == ids.len()
         })?;
-        ensure(status.voters() == VOTERS_MAX, || {
+        ensure(status.voters() == VOTERS_MAX.min(ids.len()), || {
             format!("expected {VOTERS_MAX} admitted voters: {status:?}")
         })?;
         for _ in 0..2 {
             let old = leader(&cluster)?;
             let from = cluster.log().mark();
             cluster.get_mut(old).freeze()?;
-            ids = without(&ids, old);
-            cluster.wait_connected(&ids, from)?;
+            ids = cluster.wait_survivors(&without(&ids, old), from)?;
             ensure(!cluster.get(old).is_running(), || {
                 cluster.failed("the frozen leader was not fenced").to_string()
             })?;
