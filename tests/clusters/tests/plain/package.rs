@@ -11,7 +11,7 @@ use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages and the manual.
-const FILES: [&str; 25] = [
+const FILES: [&str; 27] = [
     "-rw-r--r-- ./usr/lib/udev/rules.d/61-ostrakon.rules",
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
