@@ -81,7 +81,16 @@ fn attempt(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str)
 
 /// Checks the exit code of a line, and that its output has the expected text.
 fn expect_output(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
-    hosts.with_logs(attempt(hosts, host, code, line, expected))
+    // `status` waits only half a second for the witness, which a busy machine can exceed.
+    let has_missed_witness =
+        |output: &str| line.starts_with("status") && output.contains("hangs or cannot be read");
+    let result = retry("a status that has read the witness", || {
+        match attempt(hosts, host, code, line, expected) {
+            Err(failure) if has_missed_witness(&failure.to_string()) => Err(failure),
+            result => Ok(result),
+        }
+    });
+    hosts.with_logs(result.flatten())
 }
 
 /// The same, but waits for the state.
