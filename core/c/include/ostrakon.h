@@ -892,6 +892,8 @@ enum ostrakon_store_end
     // The store is stalled on the corrupt block `number`. The request may still be executed if the block
     // becomes readable.
     OSTRAKON_STORE_END_STUCK = 10,
+    // `ostrakon kv import` is running or was interrupted, so the store may lack keys.
+    OSTRAKON_STORE_END_UNFINISHED_IMPORT = 11,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1268,6 +1270,8 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_NOT_ACTIVE = 238,
     // This controller has stopped its work, but the standby did not take over. It leads again.
     OSTRAKON_KV_ERROR_SWITCHOVER_FAILED = 239,
+    // `ostrakon kv import` is running or was interrupted, so the store may lack keys.
+    OSTRAKON_KV_ERROR_UNFINISHED_IMPORT = 240,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L

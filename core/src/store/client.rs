@@ -7,7 +7,8 @@
 use super::limits::{LANES_MAX, SERVES_LARGE};
 use super::protocol::bytes::Input;
 use super::protocol::frames::{
-    ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_BARE_ITEMS, TAKES_LONG_KEYS,
+    ACCEPTS_UNFINISHED_IMPORT, ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_BARE_ITEMS,
+    TAKES_LONG_KEYS,
 };
 use super::protocol::parsed::{OPEN, Parsed};
 use super::protocol::response::{Failure, Item, KeyPart, Piece};
@@ -34,6 +35,12 @@ pub trait Application {
     /// Whether the application needs only the keys and values that a range finds. The leader may then leave
     /// out their revisions, versions and leases, which arrive as 0. That saves 33 bytes per key.
     fn takes_bare_items(&self) -> bool {
+        false
+    }
+    /// Whether the application completes or salvages imports. The requests of any other fail as
+    /// [`Failure::UNFINISHED_IMPORT`], so that it never takes a part of the keys for all of them.
+    #[doc(hidden)]
+    fn accepts_unfinished_import(&self) -> bool {
         false
     }
     /// Whether the application implements [`key_part`](Self::key_part). If not, a response fails as
@@ -67,6 +74,8 @@ pub struct Client<A, const LANES: usize> {
     announces_long_keys: bool,
     /// The same for bare items.
     announces_bare_items: bool,
+    /// The next frame announces that the application accepts an unfinished import.
+    announces_unfinished_import: bool,
     /// See `renewing_sessions`.
     renews_sessions: bool,
     /// A session was opened, so saved results under this node's ID may be its own.
@@ -125,6 +134,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             has_greeted: false,
             announces_long_keys: false,
             announces_bare_items: false,
+            announces_unfinished_import: false,
             renews_sessions: false,
             had_session: false,
             has_reused_rid: false,
@@ -319,6 +329,11 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         if self.application.takes_bare_items() && core::mem::take(&mut self.announces_bare_items) {
             return Some(TAKES_BARE_ITEMS.encode(0, frame));
         }
+        if self.application.accepts_unfinished_import()
+            && core::mem::take(&mut self.announces_unfinished_import)
+        {
+            return Some(ACCEPTS_UNFINISHED_IMPORT.encode(0, frame));
+        }
 
         while self.due != 0 {
             // The first due lane from `next` on, wrapping around.
@@ -326,6 +341,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
                 self.announces_long_keys = self.application.takes_long_keys();
                 self.announces_bare_items = self.application.takes_bare_items();
+                self.announces_unfinished_import = self.application.accepts_unfinished_import();
                 return Some(ClientFrame::Greeting.encode(0, frame));
             }
 

@@ -87,6 +87,11 @@ pub const LIST_LENGTH_MAX: usize = 128;
 /// The number of slots for private values, which lie outside the key space. Slots count from 0.
 pub const PRIVATE_SLOTS: u8 = 8;
 
+/// The private value that is not empty while an import into an empty store is unfinished. Requests for keys and
+/// leases then fail as [`UNFINISHED_IMPORT`](super::Failure::UNFINISHED_IMPORT).
+#[doc(hidden)]
+pub const IMPORT_SLOT: u8 = 3;
+
 /// The most requests that one mount can have in flight. Each takes a request slot, called a *lane*.
 pub const LANES_MAX: usize = 64;
 

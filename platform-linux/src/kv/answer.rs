@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::store::{LeaseId, Role, Usage};
+use ostrakon_core::store::{Failure, LeaseId, Role, Usage};
 
 use super::Error;
 use super::connection::SharedState;
@@ -130,6 +130,7 @@ impl Answer {
                 return Poll::Ready(Some(Ok(part)));
             }
             Delivery::End(ResponseEnd::Complete) => None,
+            Delivery::End(ResponseEnd::Failed(Failure::UNFINISHED_IMPORT)) => Some(Error::UnfinishedImport),
             Delivery::End(ResponseEnd::Failed(failure)) => Some(Error::Store(failure)),
             Delivery::End(ResponseEnd::Abandoned) => Some(self.shared.end_reason()),
         };

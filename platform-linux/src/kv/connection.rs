@@ -14,8 +14,7 @@ use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Extension, Lane, LeaseId, Request, precondition};
 
-use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, TimeoutScope, caller};
-use super::import_check::ImportCheck;
+use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, PartialKeys, TimeoutScope, caller};
 use super::lock::EVICTION_TIME_MIN;
 use super::mailbox::Mailbox;
 use super::{Answer, Error, PolledMount};
@@ -103,25 +102,35 @@ impl Connection {
     /// Joins the cluster of the volume on `device`, without waiting for a leader. The connection ends
     /// after `timeout` without a leader. A shorter timeout than one second is raised to that.
     ///
-    /// If the store has an unfinished import when the first leader responds, the connection ends, and each
-    /// request fails with [`Error::UnfinishedImport`].
+    /// While the store has an unfinished import, requests for keys and leases fail with
+    /// [`Error::UnfinishedImport`].
     ///
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
     pub fn open(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(TimeoutScope::Leader, ImportCheck::Due, device, timeout)
+        Self::open_for(TimeoutScope::Leader, PartialKeys::Refused, device, timeout)
     }
 
     /// Like [`open`](Self::open), but the connection also ends when a response makes no progress for
     /// `timeout`. A watch may stay idle indefinitely, as long as the leader responds to other requests.
     ///
-    /// It accepts a store with an unfinished import, because the commands must be able to complete one.
+    /// It also serves the keys of an unfinished import.
     ///
     /// # Errors
     /// As [`open`](Self::open).
     #[doc(hidden)]
     pub fn open_with_timeout(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(TimeoutScope::Responses, ImportCheck::Passed, device, timeout)
+        Self::open_for_command(device, timeout, PartialKeys::Accepted)
+    }
+
+    /// Like [`open_with_timeout`](Self::open_with_timeout), but the caller says whether it may use the keys of
+    /// an unfinished import.
+    pub(crate) fn open_for_command(
+        device: &Path,
+        timeout: std::time::Duration,
+        partial_keys: PartialKeys,
+    ) -> Result<Self, Error> {
+        Self::open_for(TimeoutScope::Responses, partial_keys, device, timeout)
     }
 
     /// Like [`open`](Self::open), but without a thread or a timeout. An async program drives the
@@ -133,14 +142,14 @@ impl Connection {
     pub fn open_polled(device: &Path) -> Result<(Self, PolledMount), Error> {
         Self::start(
             TimeoutScope::Leader,
-            ImportCheck::Due,
+            PartialKeys::Refused,
             device,
             std::time::Duration::MAX,
         )
     }
 
-    /// Like [`open_polled`](Self::open_polled), but accepts a store with an unfinished import. The gateway
-    /// outlasts an import, and checks for one at each call.
+    /// Like [`open_polled`](Self::open_polled), but serves the keys of an unfinished import. The gateway
+    /// checks for one itself, because it also refuses its own metadata then.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -148,7 +157,7 @@ impl Connection {
     pub fn open_for_gateway(device: &Path) -> Result<(Self, PolledMount), Error> {
         Self::start(
             TimeoutScope::Leader,
-            ImportCheck::Passed,
+            PartialKeys::Accepted,
             device,
             std::time::Duration::MAX,
         )
@@ -156,11 +165,11 @@ impl Connection {
 
     fn open_for(
         timeout_scope: TimeoutScope,
-        import_check: ImportCheck,
+        partial_keys: PartialKeys,
         device: &Path,
         timeout: std::time::Duration,
     ) -> Result<Self, Error> {
-        let (mut connection, mount) = Self::start(timeout_scope, import_check, device, timeout)?;
+        let (mut connection, mount) = Self::start(timeout_scope, partial_keys, device, timeout)?;
         let thread = std::thread::Builder::new().name("ostrakon-kv".to_owned());
         connection.thread = Mutex::new(Some(thread.spawn(|| mount.run()).map_err(Error::system)?));
         Ok(connection)
@@ -168,7 +177,7 @@ impl Connection {
 
     fn start(
         timeout_scope: TimeoutScope,
-        import_check: ImportCheck,
+        partial_keys: PartialKeys,
         device: &Path,
         timeout: std::time::Duration,
     ) -> Result<(Self, PolledMount), Error> {
@@ -186,13 +195,12 @@ impl Connection {
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
             next_lane: Lane(0),
-            import_check,
         };
 
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let connection = Self::new(options.config.rid, calls, shared);
-        let host = Host::start(options, caller()).map_err(Error::system)?;
+        let host = Host::start(options, caller(partial_keys)).map_err(Error::system)?;
         Ok((connection, PolledMount::new(host.into_embedded(), dispatcher)))
     }
 

@@ -18,7 +18,6 @@ use ostrakon_core::store::{
 };
 
 use super::connection::SharedState;
-use super::import_check::ImportCheck;
 use super::mailbox::{Mailbox, ResponseEnd};
 use super::{Entry, Error, Lease, Part};
 use crate::clock;
@@ -28,11 +27,24 @@ use crate::offline::allocation::lacks_space;
 /// The service of a node that is only a store client, and never leads.
 pub(super) type Caller = WithStreams<NoService, (), Client<Calls, LANES_MAX>>;
 
-pub(super) fn caller() -> Caller {
+/// Whether a connection may use the keys and leases of an unfinished import.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PartialKeys {
+    /// The leader fails its requests for them.
+    Refused,
+    /// It completes, replaces or salvages an import, or checks for one itself.
+    Accepted,
+}
+
+pub(super) fn caller(partial_keys: PartialKeys) -> Caller {
+    let calls = Calls {
+        lanes: [const { None }; LANES_MAX],
+        partial_keys,
+    };
     WithStreams {
         service: NoService,
         backend: (),
-        caller: Client::new(Calls([const { None }; LANES_MAX])),
+        caller: Client::new(calls),
     }
 }
 
@@ -136,23 +148,27 @@ fn entry(item: &Item<'_>, long_key: Vec<u8>) -> Entry {
     }
 }
 
-/// The call of each busy lane.
-pub(super) struct Calls([Option<Call>; LANES_MAX]);
+/// The application of core's store client.
+pub(super) struct Calls {
+    /// The call of each busy lane.
+    lanes: [Option<Call>; LANES_MAX],
+    partial_keys: PartialKeys,
+}
 
 impl Calls {
     fn on(&mut self, lane: Lane) -> &mut Option<Call> {
-        &mut self.0[usize::from(lane.0)]
+        &mut self.lanes[usize::from(lane.0)]
     }
 
     /// Whether any call waits for the leader, rather than for its reader.
     pub(super) fn await_leader(&self) -> bool {
-        self.0.iter().flatten().any(|call| !call.is_paused)
+        self.lanes.iter().flatten().any(|call| !call.is_paused)
     }
 }
 
 impl Application for Calls {
     fn request(&self, lane: Lane) -> &[u8] {
-        self.0[usize::from(lane.0)]
+        self.lanes[usize::from(lane.0)]
             .as_ref()
             .map_or(&[], |call| &call.request)
     }
@@ -163,6 +179,10 @@ impl Application for Calls {
         {
             call.parts.push(part);
         }
+    }
+
+    fn accepts_unfinished_import(&self) -> bool {
+        self.partial_keys == PartialKeys::Accepted
     }
 
     fn takes_long_keys(&self) -> bool {
@@ -214,25 +234,9 @@ pub(super) struct Dispatcher {
     pub(super) space_check: Option<JoinHandle<()>>,
     /// The lane after that of the latest call.
     pub(super) next_lane: Lane,
-    pub(super) import_check: ImportCheck,
 }
 
 impl Dispatcher {
-    /// Starts the import check, and after it the queued calls. Returns whether it started any call.
-    fn begin_calls(&mut self, client: &mut Client<Calls, LANES_MAX>) -> bool {
-        let check = self.import_check.advance();
-        match self.import_check {
-            ImportCheck::Due | ImportCheck::Reading(_) => {
-                begin_in_order(client, check.into_iter(), &mut self.next_lane)
-            }
-            ImportCheck::Passed => begin_queued(client, &self.waiting, &mut self.next_lane),
-            ImportCheck::Failed => {
-                self.shared.end(Error::UnfinishedImport);
-                false
-            }
-        }
-    }
-
     /// Ends the connection if the image's filesystem is full. Runs in a thread, because that may hang.
     fn check_free_space(&mut self) {
         if self.space_check.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -249,7 +253,7 @@ impl Dispatcher {
 
     /// Updates each call's idle time, and returns the earliest among those that are not watches.
     fn oldest_idle_since(now: Instant, calls: &mut Calls) -> Option<Instant> {
-        let waiting = calls.0.iter_mut().flatten().filter_map(|call| {
+        let waiting = calls.lanes.iter_mut().flatten().filter_map(|call| {
             call.idle_since = (!call.is_paused).then(|| call.idle_since.unwrap_or(now));
             if call.is_watch { None } else { call.idle_since }
         });
@@ -259,7 +263,7 @@ impl Dispatcher {
     /// Sends an empty transaction when all watches are idle, to distinguish a quiet store from a hung
     /// leader. Returns when to run again.
     fn probe(&self, now: Instant, client: &mut Client<Calls, LANES_MAX>) -> Option<Instant> {
-        let watches = client.application.0.iter().flatten();
+        let watches = client.application.lanes.iter().flatten();
         let due =
             watches.filter_map(|call| call.idle_since).max()? + Duration(self.timeout.0 / PROBES_PER_TIMEOUT);
         if now < due {
@@ -267,7 +271,7 @@ impl Dispatcher {
         }
 
         let lane = client.free_lane()?;
-        let watches = client.application.0.iter_mut().flatten();
+        let watches = client.application.lanes.iter_mut().flatten();
         for call in watches {
             call.idle_since = None;
         }
@@ -384,7 +388,8 @@ impl LoopExtension<Caller> for Dispatcher {
 
         let client = &mut mount.service().caller;
         let mut is_due = deliver_to_readers(client);
-        is_due |= self.shared.orders.standing() == Order::Stay && self.begin_calls(client);
+        is_due |= self.shared.orders.standing() == Order::Stay
+            && begin_queued(client, &self.waiting, &mut self.next_lane);
 
         let mut idle_since = None;
         let mut probe_at = None;
@@ -414,7 +419,7 @@ mod tests {
     #[test]
     fn short_call_overtakes_only_a_very_long_one() {
         for (key_bytes, overtakes) in [(20_000, false), (200_000, true)] {
-            let mut client = caller().caller;
+            let mut client = caller(PartialKeys::Refused).caller;
             let keys = [vec![b'x'; key_bytes], b"short".to_vec()];
             let calls = keys.iter().map(|key| {
                 let encode = |bytes: &mut [u8]| Request::of(&[Op::get(key)]).encode(bytes);
@@ -433,7 +438,7 @@ mod tests {
 
     #[test]
     fn calls_are_sent_in_their_order_after_a_burst_of_any_length() {
-        let mut client = caller().caller;
+        let mut client = caller(PartialKeys::Refused).caller;
         let mut next_lane = Lane(0);
 
         for count in [1, 32, 32, 5, 32, LANES_MAX, 2, LANES_MAX] {

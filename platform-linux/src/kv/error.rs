@@ -11,8 +11,8 @@ use crate::offline::OfflineError;
 
 /// Why a connection or a request has failed.
 ///
-/// After `NoServer`, `NoRoom`, `Evicted`, `UnfinishedImport` and `Closed` the connection has ended. An
-/// unacknowledged request may or may not have been applied.
+/// After `NoServer`, `NoRoom`, `Evicted` and `Closed` the connection has ended. An unacknowledged request
+/// may or may not have been applied.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -33,7 +33,7 @@ pub enum Error {
     /// Out of space: no leader can write, because the image is sparse and its filesystem is full.
     #[doc(alias = "ENOSPC")]
     NoRoom,
-    /// An import into the store is running or was interrupted. No request of this connection was sent.
+    /// An import into the store is running or was interrupted, so the leader has refused the request.
     UnfinishedImport,
 }
 

@@ -9,7 +9,7 @@ use ostrakon_core::store::Lane;
 
 use super::answer::thread_waker;
 use super::connection::SharedState;
-use super::dispatcher::{Call, begin_queued, caller, deliver_to_readers};
+use super::dispatcher::{Call, PartialKeys, begin_queued, caller, deliver_to_readers};
 use super::{Connection, Error};
 use crate::offline::store::{LocalLeader, StoreError};
 
@@ -17,6 +17,7 @@ impl Connection {
     /// Runs `work` in another thread, while this one executes its requests.
     pub(crate) fn with_local<T: Send, E: From<StoreError> + From<Error> + Send>(
         leader: &mut LocalLeader<'_, '_>,
+        partial_keys: PartialKeys,
         work: impl FnOnce(&Self) -> Result<T, E> + Send,
     ) -> Result<T, E> {
         let shared = Arc::<SharedState>::default();
@@ -26,7 +27,7 @@ impl Connection {
         thread::scope(|scope| {
             let worker = thread::Builder::new().spawn_scoped(scope, move || work(&connection));
             let worker = worker.map_err(Error::system)?;
-            let served = serve(leader, &shared, waiting);
+            let served = serve(leader, partial_keys, &shared, waiting);
             let result = worker
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -41,11 +42,12 @@ impl Connection {
 /// Executes calls until the connection is closed. After an error, it drops them, which fails their requests.
 fn serve(
     leader: &mut LocalLeader<'_, '_>,
+    partial_keys: PartialKeys,
     shared: &SharedState,
     waiting: Receiver<Call>,
 ) -> Result<(), StoreError> {
     let waker = thread_waker();
-    let mut client = caller().caller;
+    let mut client = caller(partial_keys).caller;
     let mut next_lane = Lane(0);
     client.begin_stream();
 

@@ -41,7 +41,6 @@ mod answer;
 mod connection;
 mod dispatcher;
 mod error;
-mod import_check;
 mod lists;
 mod local;
 mod lock;
@@ -51,8 +50,11 @@ mod requests;
 
 pub use answer::{Answer, Entry, Lease, Part};
 pub use connection::Connection;
+pub(crate) use dispatcher::PartialKeys;
 pub use error::Error;
 pub use lock::{Lock, Tenure};
+#[doc(hidden)]
+pub use ostrakon_core::store::IMPORT_SLOT;
 pub use ostrakon_core::store::{
     Compare, Control, Detail, Extension, Failure, Field, Keys, LeaseId, Op, PRIVATE_SLOTS, Range, Relation,
     Request, Role, StoreStatus, Usage, Watch,
@@ -69,11 +71,7 @@ pub const USERS_SLOT: u8 = crate::offline::archive::USERS_SLOT;
 #[doc(hidden)]
 pub const TOKENS_SLOT: u8 = 2;
 
-/// The private value that is not empty while an import into an empty store is unfinished.
-#[doc(hidden)]
-pub const IMPORT_SLOT: u8 = crate::offline::archive::IMPORT_SLOT;
-
-/// What that means, and what to do.
+/// What an unfinished import means, and what to do.
 #[doc(hidden)]
 pub const UNFINISHED_IMPORT: &str = "an import has not finished, so the store may lack keys. If it is no longer \
     running, repeat it. To serve the imported part instead, run `ostrakon kv accept-import`";

@@ -47,11 +47,7 @@ pub const ENDED_LEASE_MS: u64 = 1_000;
 /// Over 100,000 years. Tools such as `jq` round larger numbers.
 const LEASE_MS_MAX: u64 = 1 << 52;
 
-/// The slot of the *private value* (metadata outside the key space) that marks an unfinished import. It is
-/// not empty while an import into an empty store is unfinished.
-pub(crate) const IMPORT_SLOT: u8 = 3;
-
-/// The private value that holds the users.
+/// The *private value* (metadata outside the key space) that holds the users.
 pub(crate) const USERS_SLOT: u8 = 0;
 
 /// The users and roles of a store. The other private values are specific to a volume, and are not backed up.

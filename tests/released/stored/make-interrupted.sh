@@ -30,6 +30,18 @@ kill $voter
 wait
 "$ostrakon" kv export import.img --salvage >import-salvaged.jsonl || [ $? = 10 ]
 
+# The same mark on a card for firmware. Its leader stops cleanly, so a board has nobody to fence.
+for key in $(seq 1000 1999); do printf '{"key":"k/%d","value":"%0100d"}\n' "$key" "$key"; done >"$scratch/input"
+"$ostrakon" format import-card.img --size 2M --quorum-count 1 --kv-volume-bytes 2M --kv-value-bytes 256
+"$ostrakon" mount import-card.img --server-addr 127.0.52.1:4790 --fence "agent:$ostrakon fence-kill" --io-delay-ms 200 >/dev/null &
+voter=$!
+"$ostrakon" kv import import-card.img "$scratch/input" &
+importer=$!
+timeout 120 sh -c 'until grep -qa k/1000 import-card.img; do sleep 0.05; done'
+kill -9 $importer
+kill $voter
+wait
+
 # A witness label without an id. The first two writes to the future witness are its labels.
 gzip -dc "$old" >convert-witness.img
 strace -f -o /dev/null -P "$PWD/convert-witness.img" -e inject=pwrite64,pwritev,pwritev2:signal=KILL:when=3 \

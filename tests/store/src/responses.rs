@@ -110,6 +110,8 @@ pub struct Calls {
     pub seen: u64,
     /// Whether the client accepts format 4's long keys.
     pub takes_long_keys: bool,
+    /// Whether the client may use the keys of an unfinished import. It says so when it connects.
+    pub accepts_unfinished_import: bool,
 }
 
 impl Application for Calls {
@@ -158,6 +160,10 @@ impl Application for Calls {
             call.lines.push(format!("{line} {}", abbreviate(&value)));
             call.value = value;
         }
+    }
+
+    fn accepts_unfinished_import(&self) -> bool {
+        self.accepts_unfinished_import
     }
 
     fn takes_long_keys(&self) -> bool {

@@ -139,6 +139,8 @@ impl World {
         let node = |_| Node {
             client: Client::new(Calls {
                 takes_long_keys: layout.is_large(),
+                // The random runs fill every private value, and so set the mark of an import.
+                accepts_unfinished_import: true,
                 ..Calls::default()
             }),
             is_mounted: true,

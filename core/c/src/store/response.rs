@@ -145,6 +145,8 @@ pub enum ostrakon_store_end {
     /// The store is stalled on the corrupt block `number`. The request may still be executed if the block
     /// becomes readable.
     Stuck = 10,
+    /// `ostrakon kv import` is running or was interrupted, so the store may lack keys.
+    UnfinishedImport = 11,
 }
 
 impl ostrakon_store_end {
@@ -154,6 +156,7 @@ impl ostrakon_store_end {
             Ok(()) => (Self::Complete, 0),
             Err(Failure::NoStore) => (Self::NoStore, 0),
             Err(Failure::Malformed) => (Self::Malformed, 0),
+            Err(Failure::UNFINISHED_IMPORT) => (Self::UnfinishedImport, 0),
             Err(Failure::TooLong(max)) => (Self::TooLong, max),
             Err(Failure::Full) => (Self::Full, 0),
             Err(Failure::Compacted(oldest)) => (Self::Compacted, oldest),

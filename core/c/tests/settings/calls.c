@@ -371,6 +371,20 @@ static void the_smallest_store_takes_44_puts_at_once(void) {
     OK(ostrakon_kv_transaction(kit, steps, 44));
 }
 
+static void an_unfinished_import_is_refused_until_a_factory_reset(void) {
+    char value[100];
+    size_t length;
+    FILE *card = fopen("import-card.img", "rb");
+    assert(card && fread(disk, 1, sizeof disk, card) == sizeof disk);
+    fclose(card);
+
+    boot();
+    FAILS(ostrakon_kv_get(kit, "k/1000", value, sizeof value, &length), KV_ERROR_UNFINISHED_IMPORT);
+    FAILS(ostrakon_kv_put(kit, "k", "v", 1), KV_ERROR_UNFINISHED_IMPORT);
+    OK(ostrakon_kv_factory_reset(kit));
+    FAILS(ostrakon_kv_get(kit, "k/1000", value, sizeof value, &length), KV_ERROR_NOT_FOUND);
+}
+
 int main(void) {
     the_declared_memory_suffices();
     wrong_starts_are_refused();
@@ -386,5 +400,6 @@ int main(void) {
     declarations_change_and_cards_are_swapped();
     a_repeated_random_source_ends_the_node();
     the_smallest_store_takes_44_puts_at_once();
+    an_unfinished_import_is_refused_until_a_factory_reset();
     return 0;
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 use common::{SOURCE, cargo_folder, from_guide, has_programs, has_target, succeed};
+use ostrakon_harness::released::stored;
 use ostrakon_harness::settings::play;
 use tempfile::{TempDir, tempdir};
 
@@ -80,6 +81,8 @@ fn each_call_works_and_setting_survives_failover_over_tcp() {
     let [archive, example] = ["ostrakon/libostrakon_c.a", "settings"].map(|name| folder.path().join(name));
     let updating = c_blocks(include_str!("../../../../docs/firmware/updating.md"));
     std::fs::write(folder.path().join("updating_guide.h"), updating).unwrap();
+    let card = stored("0.10.0/import-card.img").unwrap();
+    std::fs::write(folder.path().join("import-card.img"), card).unwrap();
     for name in ["calls", "servicing"] {
         let program = folder.path().join(name);
         succeed(
@@ -91,7 +94,7 @@ fn each_call_works_and_setting_survives_failover_over_tcp() {
                 .args(["-Wl,--gc-sections", "-o"])
                 .arg(&program),
         );
-        succeed(&mut Command::new(program));
+        succeed(Command::new(program).current_dir(folder.path()));
     }
     run_tasks(folder.path());
     let board = |slot: &str| {

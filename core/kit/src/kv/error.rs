@@ -81,6 +81,8 @@ pub enum Error {
     NotActive,
     /// This controller has stopped its work, but the standby did not take over. It leads again.
     SwitchoverFailed,
+    /// `ostrakon kv import` is running or was interrupted, so the store may lack keys.
+    UnfinishedImport,
 }
 
 impl From<crate::Error> for Error {
@@ -127,6 +129,9 @@ impl fmt::Display for Error {
             Self::NotActive => "this controller is not active: switch over on the active one",
             Self::SwitchoverFailed => {
                 "the standby did not take over, so this controller leads again: check the standby"
+            }
+            Self::UnfinishedImport => {
+                "an import has not finished: complete it, or erase all keys with a factory reset"
             }
             Self::NoCall => "no call is in progress: begin one",
             Self::Stopped(_) => "the node has stopped: reset the board to restart it",

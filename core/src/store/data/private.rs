@@ -2,10 +2,11 @@
 //! and token signing key. They have no MVCC history, so an update overwrites their rows, and a concurrent
 //! read fails.
 
-use super::Data;
 use super::rows::{self, Table};
-use crate::store::limits::{CHUNK_BYTES, PRIVATE_SLOTS, VALUE_BYTES_LIMIT};
+use super::{Data, StepError};
+use crate::store::limits::{CHUNK_BYTES, IMPORT_SLOT, PRIVATE_SLOTS, VALUE_BYTES_LIMIT};
 use crate::store::protocol::bytes::{Input, Output};
+use crate::store::protocol::response::Failure;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 
 /// Holds one byte while the guard, which locks out old clients, is set. A repair can then recover that
@@ -49,6 +50,21 @@ impl<'a> PrivatePart<'a> {
 }
 
 impl Data<'_, '_> {
+    /// Fails if the store has the mark of an unfinished import.
+    pub(in crate::store) fn require_finished_import(&mut self) -> Result<(), StepError> {
+        // Most firmware stores never had a private value, so their small cache need not hold this page.
+        if self.counters.private_version == 0 {
+            return Ok(());
+        }
+
+        match self.tree.get(&PrivatePart::key(IMPORT_SLOT, 0)) {
+            Ok(Some(_)) => Err(Failure::UNFINISHED_IMPORT.into()),
+            // A corrupt page must not make the intact keys unreadable.
+            Ok(None) | Err(Stall::Corrupt(_)) => Ok(()),
+            Err(Stall::Wait) => Err(Stall::Wait.into()),
+        }
+    }
+
     /// Reads one leaf of a slot, to detect corruption before an update is logged. The cursor must start
     /// empty.
     pub(super) fn verify_private(&mut self, slot: u8, cursor: &mut RowKey) -> Result<Scanned, Stall> {

@@ -70,6 +70,12 @@ pub(in crate::store) const TAKES_BARE_ITEMS: ClientFrame<'static> = ClientFrame:
     bytes: &[],
 };
 
+/// Announces that the client may use the keys of an unfinished import. Older servers ignore it too.
+pub(in crate::store) const ACCEPTS_UNFINISHED_IMPORT: ClientFrame<'static> = ClientFrame::More {
+    offset: GREETING - 3,
+    bytes: &[],
+};
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum ServerFrame<'a> {
     /// Asks for a resend: the server dropped the request for lack of memory, and has now reserved some.

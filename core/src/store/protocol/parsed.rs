@@ -133,6 +133,24 @@ impl<'a> Parsed<'a> {
         }
     }
 
+    /// Whether the request reads or changes keys or leases. An empty transaction only reports the revision.
+    pub(in crate::store) fn uses_keys_or_leases(&self) -> bool {
+        match self {
+            Self::Txn(txn) => txn.compares.at(0).is_some() || txn.all_ops().next().is_some(),
+            Self::Watch(_) => true,
+            Self::Control(control) => !matches!(control, Control::Usage | Control::Compact(_)),
+            Self::Extension(extension) => matches!(
+                extension,
+                Extension::Grant { .. }
+                    | Extension::KeysOf { .. }
+                    | Extension::ManyKeysOf { .. }
+                    | Extension::ManyLeases { .. }
+                    | Extension::AwaitDeletion { .. }
+            ),
+            Self::Open | Self::Internal(_) => false,
+        }
+    }
+
     /// The key whose deletion the request waits for.
     pub(in crate::store) const fn awaited_key(&self) -> Option<&'a [u8]> {
         match *self {

@@ -164,6 +164,8 @@ impl fmt::Display for Failure {
                  lists of at most {LIST_LENGTH_MAX} elements ({LARGE_KEY_BYTES_MAX} and {LARGE_LIST_LENGTH_MAX} in store format 4), \
                  and leases of at least 1 ms"
             ),
+            // This is `TooLong(0)`, so it must precede the next arm.
+            Self::UNFINISHED_IMPORT => f.write_str("an import has not finished, so the store may lack keys: complete it"),
             Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
             Self::Full => f.write_str("the store is full: delete keys and compact, or expand it"),
             Self::Compacted(oldest) => write!(f, "the revision was compacted: the oldest one is {oldest}"),
@@ -202,6 +204,10 @@ impl Failure {
     /// [precondition](crate::store::precondition), or have changed while one was read. No store has
     /// revision 0, so this cannot be confused with a real `Future`.
     pub const STALE: Self = Self::Future(0);
+
+    /// An import into an empty store is running or was interrupted, so keys and leases may be missing. No volume
+    /// limits requests to 0 bytes, so this cannot be confused with a real `TooLong`.
+    pub const UNFINISHED_IMPORT: Self = Self::TooLong(0);
 
     /// The block in [`Stuck`](Self::Stuck) when nothing is corrupt, but no free page is left to apply a
     /// log record. Block 0 is never part of a store.

@@ -76,6 +76,8 @@ pub struct CallSlot {
     /// The client has identified itself as release 0.4.0 or later, so `Extension::Guard` does not lock it
     /// out.
     pub(super) has_greeted: bool,
+    /// The client may use the keys of an unfinished import.
+    pub(super) accepts_unfinished_import: bool,
     /// The call may stay for ever: it is a watch, or waits for a deletion.
     pub(super) is_watch: bool,
     /// The Bloom filter bit for the watch's keys.
@@ -111,6 +113,7 @@ impl CallSlot {
         awaits_resend: false,
         is_paused: false,
         has_greeted: false,
+        accepts_unfinished_import: false,
         is_watch: false,
         filter_bit: FilterBit::ANY,
         is_read_ahead: false,
@@ -168,11 +171,12 @@ pub struct SeatSlot {
     next_lane: u32,
     /// The head of the list of this client's calls.
     first: u32,
-    /// Whether the client has sent a greeting on its current connection. The next two fields are the
-    /// optional response encodings that it has announced there.
+    /// Whether the client has sent a greeting on its current connection. The next fields are what
+    /// it has announced there.
     pub(super) has_greeted: bool,
     pub(super) takes_long_keys: bool,
     pub(super) takes_bare_items: bool,
+    pub(super) accepts_unfinished_import: bool,
 }
 
 impl SeatSlot {
@@ -185,6 +189,7 @@ impl SeatSlot {
         has_greeted: false,
         takes_long_keys: false,
         takes_bare_items: false,
+        accepts_unfinished_import: false,
     };
 }
 
@@ -363,6 +368,7 @@ impl Calls<'_> {
 
         let slot = &mut self.slots[call as usize];
         slot.has_greeted = self.clients[client_no as usize].has_greeted;
+        slot.accepts_unfinished_import = self.clients[client_no as usize].accepts_unfinished_import;
         slot.client_no = client_no;
         slot.siblings = (NONE, sibling);
         slot.call_id.lane = lane;
@@ -448,6 +454,7 @@ impl Calls<'_> {
         slot.has_greeted = false;
         slot.takes_long_keys = false;
         slot.takes_bare_items = false;
+        slot.accepts_unfinished_import = false;
         self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
 
         while self.clients[client_no as usize].first != NONE {

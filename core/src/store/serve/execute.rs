@@ -111,7 +111,7 @@ impl Engine<'_> {
         let failure = if self.counters.is_guarded && !slot.has_greeted {
             Some(Failure::NoStore)
         } else if !slot.resumes {
-            return Some(Decider::new(precondition));
+            return Some(Decider::new(precondition, slot.accepts_unfinished_import));
         } else {
             // A watch may wait for a future revision. Any other response cannot be resumed at one.
             (!slot.is_watch && slot.response.outcome().revision > revision)

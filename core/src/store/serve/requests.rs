@@ -11,7 +11,9 @@ use crate::store::data::FilterBit;
 use crate::store::disk::Layout;
 use crate::store::limits::{Format, LONG_LIST_BYTES, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::extension::{Extension, split_precondition};
-use crate::store::protocol::frames::{ClientFrame, ResumeMark, TAKES_BARE_ITEMS, TAKES_LONG_KEYS};
+use crate::store::protocol::frames::{
+    ACCEPTS_UNFINISHED_IMPORT, ClientFrame, ResumeMark, TAKES_BARE_ITEMS, TAKES_LONG_KEYS,
+};
 use crate::store::protocol::list::Limits;
 use crate::store::protocol::parsed::Parsed;
 use crate::store::protocol::request::Keys;
@@ -134,9 +136,12 @@ impl Calls<'_> {
                     return self.receive(call, 0, bytes, layout);
                 }
             }
-            // These two announcements are `More` frames with reserved offsets, so they must come first.
+            // These announcements are `More` frames with reserved offsets, so they must come first.
             (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.clients[client_no as usize].takes_long_keys = true,
             (TAKES_BARE_ITEMS, _) => self.clients[client_no as usize].takes_bare_items = true,
+            (ACCEPTS_UNFINISHED_IMPORT, _) => {
+                self.clients[client_no as usize].accepts_unfinished_import = true
+            }
             (ClientFrame::More { offset, bytes }, Some(call)) => {
                 return self.receive(call, offset as usize, bytes, layout);
             }

@@ -213,6 +213,11 @@ impl Engine<'_> {
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
             .with_key_buffer(self.calls.key_buffers.of_call(call))
             .with_list_buffer(list);
+        // An import may have begun since the watch did. No client needs its events, so there is no exception.
+        if let Parsed::Watch(_) = request {
+            data.require_finished_import()?;
+        }
+
         // A watch stops at `confirmed`. The tree may hold later revisions, which a failover could undo.
         let read = (0..STEPS_PER_FRAME)
             .map(|_| response.step(&mut data, &request, self.work.confirmed, out))

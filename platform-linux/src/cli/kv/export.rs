@@ -13,7 +13,8 @@ use super::session::{CommandError, Volume};
 use super::users::Users;
 use crate::cli::{Exit, advice};
 use crate::kv::{
-    Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, Range, Request, UNFINISHED_IMPORT,
+    Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, PartialKeys, Range, Request,
+    UNFINISHED_IMPORT,
 };
 use crate::offline;
 use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Writer};
@@ -67,7 +68,9 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     let (gaps, doubt) = match salvaged {
         Some(salvaged) => salvaged,
         None => {
-            (args.reading).with_store(&args.volume, |store| export_from_leader(args, store, &mut writer))?
+            let export = |store: &Connection| export_from_leader(args, store, &mut writer);
+            args.reading
+                .with_store(&args.volume, args.partial_keys(), export)?
         }
     };
 
@@ -94,6 +97,14 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
 }
 
 impl Export {
+    const fn partial_keys(&self) -> PartialKeys {
+        if self.salvage {
+            PartialKeys::Accepted
+        } else {
+            PartialKeys::Refused
+        }
+    }
+
     /// A corrupt store may still serve a salvaging or historical range. The rest is then read from the device.
     const fn tolerates(&self, error: &Error) -> bool {
         matches!(error, Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }))

@@ -120,7 +120,7 @@ pub(super) fn run(command: &Command) -> Exit {
 /// Clears the store's guard flag, which records that etcd authentication is enabled.
 fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
     let is_possible = volume.layout()?.is_none_or(|layout| layout.has_private_values());
-    let session = volume.join_for_recovery()?;
+    let session = volume.join()?;
     if is_possible && session.status()?.is_guarded {
         session.set_guard(false)?;
     }

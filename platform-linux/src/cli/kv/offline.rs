@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use super::print::{Style, Summary};
-use super::session::{CommandError, Target, Volume, refuse_unfinished_import, require_served};
+use super::session::{CommandError, Target, Volume, partial_keys_for, require_served};
 use crate::cli::mount_args::milliseconds;
 use crate::cli::{Exit, advice};
-use crate::kv::{Connection, Request};
+use crate::kv::{Connection, PartialKeys, Request};
 use crate::offline::exclusive::write_durably;
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::served;
@@ -26,10 +26,11 @@ impl Reading {
     pub(super) fn with_store<T: Send>(
         &self,
         volume: &Volume,
+        partial_keys: PartialKeys,
         work: impl FnOnce(&Connection) -> Result<T, CommandError> + Send,
     ) -> Result<(T, Option<&'static str>), CommandError> {
         if !self.offline {
-            let session = volume.join_for_recovery()?;
+            let session = volume.join_as(partial_keys)?;
             return Ok((work(&session)?, None));
         }
 
@@ -40,7 +41,9 @@ impl Reading {
         }
         let doubt = volume.currency(advice::witness().as_deref()).doubt();
 
-        let result = served::read(&volume, |leader| Connection::with_local(leader, work))?;
+        let result = served::read(&volume, |leader| {
+            Connection::with_local(leader, partial_keys, work)
+        })?;
         Ok((result, doubt))
     }
 
@@ -52,8 +55,7 @@ impl Reading {
         style: Style,
     ) -> Result<Summary, CommandError> {
         target.volume.check(request)?;
-        let (summary, doubt) = self.with_store(&target.volume, |store| {
-            refuse_unfinished_import(store, request)?;
+        let (summary, doubt) = self.with_store(&target.volume, partial_keys_for(request), |store| {
             target.print_response(store, request, style)
         })?;
 
@@ -86,7 +88,7 @@ impl Writing {
         work: impl FnOnce(&Connection) -> Result<T, CommandError> + Send,
     ) -> Result<T, CommandError> {
         if !self.offline {
-            let session = volume.join_for_recovery()?;
+            let session = volume.join_as(PartialKeys::Accepted)?;
             return work(&session);
         }
 
@@ -96,7 +98,7 @@ impl Writing {
             Voters::Unknown
         };
         served::change(volume.device(), voters, &mut write_durably, |leader| {
-            Connection::with_local(leader, work)
+            Connection::with_local(leader, PartialKeys::Accepted, work)
         })
     }
 }

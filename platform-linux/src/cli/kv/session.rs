@@ -19,7 +19,7 @@ use crate::cli::Exit;
 use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
-use crate::kv::{Connection, Control, Error, Failure, Keys, Op, Request};
+use crate::kv::{Connection, Error, Failure, Keys, Op, PartialKeys, Request};
 use crate::node;
 use crate::offline::store::StoreError;
 use crate::offline::{self, StoreHead};
@@ -50,8 +50,7 @@ impl Target {
     /// Sends one request, and prints the response.
     pub(super) fn execute(&self, request: &Request<'_>, style: Style) -> Result<Summary, CommandError> {
         self.volume.check(request)?;
-        let session = self.volume.join_for_recovery()?;
-        refuse_unfinished_import(&session, request)?;
+        let session = self.volume.join_as(partial_keys_for(request))?;
         self.print_response(&session, request, style)
     }
 
@@ -69,43 +68,22 @@ impl Target {
     }
 }
 
-/// Fails if an import is unfinished, unless the request may serve to recover from that.
-pub(super) fn refuse_unfinished_import(
-    store: &Connection,
-    request: &Request<'_>,
-) -> Result<(), CommandError> {
-    if is_recovery(request) {
-        return Ok(());
+/// Only `kv del "" --prefix` accepts an unfinished import, so that an operator can replace it.
+pub(super) fn partial_keys_for(request: &Request<'_>) -> PartialKeys {
+    match request {
+        Request::Txn {
+            compares: [],
+            then:
+                [
+                    Op::Delete {
+                        keys: Keys::Prefix([]),
+                        previous: false,
+                    },
+                ],
+            otherwise: [],
+        } => PartialKeys::Accepted,
+        _ => PartialKeys::Refused,
     }
-    require_finished_import(store)
-}
-
-fn require_finished_import(store: &Connection) -> Result<(), CommandError> {
-    // The mark is a private value (stored outside the key space) that `kv import` clears when it finishes.
-    match store.import_mark() {
-        Ok(mark) if mark.is_empty() => Ok(()),
-        Ok(_) => Err(Error::UnfinishedImport.into()),
-        // A corrupt page of private values must not make the intact keys unreadable.
-        Err(Error::Store(Failure::Damaged(_) | Failure::Stuck { .. })) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Whether an operator may need this request to complete or abandon an unfinished import.
-fn is_recovery(request: &Request<'_>) -> bool {
-    // The transaction is `kv del "" --prefix`, which deletes all keys.
-    matches!(
-        request,
-        Request::Control(Control::Usage | Control::Compact(_))
-            | Request::Txn {
-                compares: [],
-                then: [Op::Delete {
-                    keys: Keys::Prefix([]),
-                    previous: false
-                }],
-                otherwise: [],
-            }
-    )
 }
 
 impl Volume {
@@ -158,10 +136,15 @@ impl Volume {
         limits::check_request_bytes(bytes, layout).map_err(|why| CommandError::Because(Exit::Refused, why))
     }
 
-    /// Joins the cluster, and refuses a store with an unfinished import. A signal makes this process leave
-    /// the cluster, and then ends the process.
+    /// Joins the cluster, whose leader refuses the keys of an unfinished import. A signal makes this process
+    /// leave the cluster, and then ends the process.
     pub(super) fn join(&self) -> Result<Session, CommandError> {
-        self.join_with(|_| false)
+        self.join_as(PartialKeys::Refused)
+    }
+
+    /// Like [`join`](Self::join), but the caller says whether it may use the keys of an unfinished import.
+    pub(super) fn join_as(&self, partial_keys: PartialKeys) -> Result<Session, CommandError> {
+        self.connect(partial_keys, |_| false)
     }
 
     /// Like [`join`](Self::join), but each signal goes to `intercept` first, which returns `true` to
@@ -170,24 +153,22 @@ impl Volume {
         &self,
         intercept: impl Fn(i32) -> bool + Send + 'static,
     ) -> Result<Session, CommandError> {
-        let session = self.connect(intercept)?;
-        require_finished_import(&session)?;
-        Ok(session)
+        self.connect(PartialKeys::Refused, intercept)
     }
 
-    /// Like [`join`](Self::join), but also accepts a store with an unfinished import.
-    pub(super) fn join_for_recovery(&self) -> Result<Session, CommandError> {
-        self.connect(|_| false)
-    }
-
-    fn connect(&self, intercept: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, CommandError> {
+    fn connect(
+        &self,
+        partial_keys: PartialKeys,
+        intercept: impl Fn(i32) -> bool + Send + 'static,
+    ) -> Result<Session, CommandError> {
         // Fail early if the volume has no store that can be served: there may be no leader to report that.
         if let Some(layout) = self.layout()? {
             require_served(layout)?;
         }
 
         let timeout = Duration::from_millis(self.timeout_ms);
-        let connection = self.with_timeout(move |device| Connection::open_with_timeout(device, timeout))?;
+        let connection =
+            self.with_timeout(move |device| Connection::open_for_command(device, timeout, partial_keys))?;
         let session = Session(Arc::new(connection));
 
         let listens = handle_signals(session.share(), intercept);

@@ -13,7 +13,7 @@ use std::fmt;
 use ostrakon_core::store::tools::{
     Codec, Counters, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail, keys_between,
 };
-use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
+use ostrakon_core::store::{IMPORT_SLOT, Item, LeaseId, PRIVATE_SLOTS};
 
 use super::leaves::Leaves;
 use super::logs::Logs;
@@ -23,7 +23,6 @@ use super::replay::{Target, replay};
 use super::rewrite::Skip;
 use super::row_repair::{EditedRows, merge_orphans, repair_branches, repair_rows};
 use super::{Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
-use crate::offline::archive::IMPORT_SLOT;
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
 

@@ -19,6 +19,7 @@ mod forgeries;
 mod growth;
 mod history;
 mod image;
+mod imports;
 mod leases;
 mod lists_and_waiters;
 mod load;

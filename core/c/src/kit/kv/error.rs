@@ -95,6 +95,8 @@ pub enum ostrakon_kv_error {
     NotActive = 238,
     /// This controller has stopped its work, but the standby did not take over. It leads again.
     SwitchoverFailed = 239,
+    /// `ostrakon kv import` is running or was interrupted, so the store may lack keys.
+    UnfinishedImport = 240,
 }
 
 impl ostrakon_kv_error {
@@ -143,6 +145,7 @@ impl ostrakon_kv_error {
             237 => c"the active controller cannot grant a departure: it needs ostrakon 0.10 or later",
             238 => c"this controller is not active: switch over on the active one",
             239 => c"the standby did not take over, so this controller leads again: check the standby",
+            240 => c"an import has not finished: complete it, or erase all keys with a factory reset",
             _ => return None,
         })
     }
@@ -188,6 +191,7 @@ impl From<Error> for ErrorCode {
             Error::PeerTooOld => Kv::PeerTooOld,
             Error::NotActive => Kv::NotActive,
             Error::SwitchoverFailed => Kv::SwitchoverFailed,
+            Error::UnfinishedImport => Kv::UnfinishedImport,
             _ => return ostrakon_kit_error::Other.into(),
         })
     }

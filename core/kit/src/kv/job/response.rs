@@ -191,6 +191,7 @@ impl Job {
             (Err(Failure::Malformed), Operation::Verify | Operation::Rebuild) => Err(Error::NoMaintenance),
             (Err(Failure::Full), _) => Err(Error::Full),
             (Err(Failure::Damaged(_) | Failure::Stuck { .. }), _) => Err(Error::Damaged),
+            (Err(Failure::UNFINISHED_IMPORT), _) => Err(Error::UnfinishedImport),
             (Err(Failure::TooLong(_) | Failure::Malformed | Failure::NoSuchLease), _) => {
                 Err(Error::VolumeMismatch)
             }

@@ -36,6 +36,10 @@ impl Executor {
         let chassis = Chassis::blank();
         chassis.boot(0);
         chassis.node(0).put(b"cfg/a", b"1").unwrap();
+        Self::beside_leader(chassis)
+    }
+
+    fn beside_leader(chassis: Rc<Chassis>) -> (Self, Handle) {
         let time = chassis.medium.time.clone();
         chassis.ports[1].outgoing.borrow_mut().unflushed = Some(Vec::new());
         let link = Link::new(
@@ -93,6 +97,23 @@ fn tasks_are_served_round_robin_across_failover() {
         })
     }));
     assert_eq!(*order.borrow(), [0, 1, 2].repeat(3));
+}
+
+#[test]
+fn async_handle_refuses_the_keys_of_an_unfinished_import() {
+    let chassis = Chassis::with_unfinished_import();
+    chassis.boot(0);
+    chassis.node(0).usage().unwrap();
+    let (mut executor, store) = Executor::beside_leader(chassis);
+
+    executor.block_on(async {
+        assert_eq!(
+            store.get(b"k/1000", &mut [0; 100]).await,
+            Err(Error::UnfinishedImport)
+        );
+        store.factory_reset().await.unwrap();
+        assert_eq!(store.get(b"k/1000", &mut [0; 100]).await, Ok(None));
+    });
 }
 
 #[test]

@@ -16,6 +16,7 @@ use std::rc::Rc;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::*;
 use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock};
+use ostrakon_harness::released::stored;
 use ostrakon_kit::kv::{self, Change, Error, Node, Options, Slot, Watch};
 use ostrakon_kit::link::Link;
 use ostrakon_kit::{BlockingDisk, Clock, Kit};
@@ -68,6 +69,16 @@ impl Chassis {
             is_frozen: Cell::new(false),
             fence_works: Cell::new(true),
         })
+    }
+
+    /// Its card has the first keys of an interrupted `ostrakon kv import`, from `k/1000` on.
+    fn with_unfinished_import() -> Rc<Self> {
+        let chassis = Self::blank();
+        chassis
+            .medium
+            .bytes
+            .replace(stored("0.10.0/import-card.img").unwrap());
+        chassis
     }
 
     /// Returns the chassis, the active slot and the standby's.

@@ -80,12 +80,12 @@ fn either_board_can_factory_reset() {
         for slot in 0..2 {
             chassis.node(slot).put(b"password", b"swordfish").unwrap();
         }
-        assert_ne!(find_on_disk(&chassis, b"swordfish"), []);
+        assert_ne!(find_on_disk(&chassis, b"swordfish"), [0_usize; 0]);
         for (slot, watch) in watches.iter().enumerate() {
             chassis.changes_until(slot, watch, "password=swordfish");
         }
         chassis.node(resetter).factory_reset().unwrap();
-        assert_eq!(find_on_disk(&chassis, b"swordfish"), []);
+        assert_eq!(find_on_disk(&chassis, b"swordfish"), [0_usize; 0]);
         for (slot, watch) in watches.iter().enumerate() {
             chassis.changes_until(slot, watch, "Reset");
             assert_eq!(chassis.changes_until(slot, watch, "Synced"), ["Synced"]);
@@ -170,7 +170,7 @@ fn reformat_continues_past_call_timeout() {
         chassis.boot_with(0, options).unwrap();
         assert_eq!(chassis.node(0).reformat(fence_param(2)), result);
         assert!(chassis.medium.time.now() > Instant(timeout_ms * 1000));
-        assert_eq!(find_on_disk(&chassis, b"FAT32"), []);
+        assert_eq!(find_on_disk(&chassis, b"FAT32"), [0_usize; 0]);
     }
 }
 
@@ -246,4 +246,26 @@ fn large_store_that_has_lost_its_start_is_not_formatted() {
         boot().get(b"a", &mut [0; VALUE_BYTES]),
         Err(Error::Volume(OpenError::Corrupt))
     );
+}
+
+#[test]
+fn keys_of_an_unfinished_import_are_refused_until_a_factory_reset() {
+    let chassis = Chassis::with_unfinished_import();
+    for slot in 0..2 {
+        chassis.boot(slot);
+    }
+
+    for slot in 0..2 {
+        assert_eq!(chassis.get(slot, b"k/1000"), Err(Error::UnfinishedImport));
+        assert_eq!(chassis.list(slot, b"k/"), Err(Error::UnfinishedImport));
+        assert_eq!(chassis.node(slot).put(b"k", b""), Err(Error::UnfinishedImport));
+    }
+
+    let watch = chassis.node(0).watch(b"k/").unwrap();
+    chassis.run(0, 1);
+    assert_eq!(chassis.node(0).next_change(&watch), Err(Error::UnfinishedImport));
+
+    chassis.node(0).factory_reset().unwrap();
+    assert_eq!(chassis.list(1, b""), Ok(Vec::new()));
+    assert_eq!(chassis.node(1).put(b"k", b""), Ok(()));
 }

@@ -50,6 +50,8 @@ enum Stage {
     /// Checks for a saved result, in case this is a retry.
     #[default]
     Result,
+    /// Looks for the mark of an unfinished import.
+    Import,
     /// Dispatches on the request type.
     Kind,
     /// Evaluates the compare at this offset.
@@ -79,6 +81,8 @@ pub(in crate::store) struct Decider {
     pub(in crate::store) demand: Demand,
     /// The request slot has no saved result yet, so saving one adds a row.
     adds_result: bool,
+    /// The client may use the keys of an unfinished import.
+    accepts_unfinished_import: bool,
     /// The trie levels of a new long key that were read so far.
     branches: u8,
     /// The id that a grant gets.
@@ -94,9 +98,10 @@ pub(in crate::store) struct Decider {
 type Decided = Result<Option<Verdict>, StepError>;
 
 impl Decider {
-    pub(in crate::store) fn new(precondition: Option<u64>) -> Self {
+    pub(in crate::store) fn new(precondition: Option<u64>, accepts_unfinished_import: bool) -> Self {
         Self {
             precondition,
+            accepts_unfinished_import,
             ..Self::default()
         }
     }
@@ -114,6 +119,10 @@ impl Decider {
             // Deduplication comes before the precondition and the compares, because a retry's first
             // execution may have changed what they test.
             (Stage::Result, _) => return self.find_result(data, call_id, request, response),
+            (Stage::Import, _) => {
+                data.require_finished_import()?;
+                self.go_to(Stage::Kind)
+            }
             (Stage::Space, _) => self.check_space(data, call_id),
             (Stage::Attached(lease), _) => self.find_attached(data, lease),
             (Stage::Attachment(lease), _) => self.check_attachment(data, lease),
@@ -155,7 +164,7 @@ impl Decider {
         self.succeeded = true;
         let client = match call_id.client {
             Some(client) if request.needs_dedup() && data.context.rules.hold(Rule::KeepResult) => client,
-            _ => return self.check_precondition(data),
+            _ => return self.check_precondition(data, request),
         };
         if call_id.session != 0 && session_of(data, client)? != Some(call_id.session) {
             // An ended session's results are deleted, so a retry could not be recognized (S8).
@@ -177,15 +186,16 @@ impl Decider {
             Some(saved) if saved.ticket > call_id.ticket => Err(Failure::Malformed.into()),
             saved => {
                 self.adds_result = saved.is_none();
-                self.check_precondition(data)
+                self.check_precondition(data, request)
             }
         }
     }
 
-    fn check_precondition(&mut self, data: &Data<'_, '_>) -> Decided {
+    fn check_precondition(&mut self, data: &Data<'_, '_>, request: &Parsed<'_>) -> Decided {
         match self.precondition {
             Some(version) if version != data.counters.private_version => Err(Failure::STALE.into()),
-            _ => self.go_to(Stage::Kind),
+            _ if self.accepts_unfinished_import || !request.uses_keys_or_leases() => self.go_to(Stage::Kind),
+            _ => self.go_to(Stage::Import),
         }
     }
 

@@ -163,7 +163,7 @@ fn describe(gaps: Gaps) -> impl Iterator<Item = String> {
 
 /// `kv accept-import`: clears the mark of an unfinished import.
 pub(super) fn accept(volume: &Volume) -> Result<Exit, CommandError> {
-    let store = volume.join_for_recovery()?;
+    let store = volume.join()?;
     if store.import_mark()?.is_empty() {
         return Ok(print_line("the store has no unfinished import"));
     }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::wait::until;
-use ostrakon_linux::kv::{Connection, Error, LeaseId, Op};
+use ostrakon_linux::kv::{Connection, Error, Keys, LeaseId, Op, Part};
 use serde_json::json;
 
 use super::maintenance::lines;
@@ -15,20 +15,31 @@ fn connect_despite_import(site: &Site) -> Connection {
     Connection::open_with_timeout(&site.fixture.image(), TEST_TIMEOUT).unwrap()
 }
 
-/// A store whose import of the returned file was killed after its first keys.
-fn interrupted_import() -> (Site, String) {
+fn slow_site() -> Site {
     let mut site = Site::of_size("8M");
     site.leader.expect_clean_stop();
     site.leader = site.fixture.voter(&["--io-delay-ms", "50"]);
+    site
+}
+
+/// Kills an import after its first keys, and returns its command line.
+fn kill_import(site: &Site) -> String {
     let file = site.fixture.image().with_file_name("keys");
     fs::write(&file, lines(20_000, 10)).unwrap();
     let import = format!("kv import IMAGE {}", file.display());
 
-    let store = connect_despite_import(&site);
+    let store = connect_despite_import(site);
     let running = Running::start(&mut site.fixture.command(&words(&import)));
     until("the first key", || store.get(b"k000000").unwrap().is_some());
     drop(running);
     assert_eq!(store.get(b"k019999").unwrap(), None);
+    import
+}
+
+/// A store with an unfinished import, and the command line that completes it.
+fn interrupted_import() -> (Site, String) {
+    let mut site = slow_site();
+    let import = kill_import(&site);
 
     // The mark outlasts its leader.
     site.kill_leader(|| {});
@@ -124,9 +135,24 @@ fn library_refuses_the_keys_of_an_unfinished_import() {
     }
 
     site.stdout(0, &import);
-    let store = site.connect();
     assert!(store.get(b"k019999").unwrap().is_some());
     assert_eq!(store.get(b"a").unwrap(), None);
+}
+
+#[test]
+fn connection_and_watch_from_before_an_import_see_no_part_of_it() {
+    let site = slow_site();
+    let store = site.connect();
+    let revision = store.txn(&[], &[], &[]).unwrap().revision;
+    let mut watch = store.watch(Keys::Prefix(b""), revision + 1);
+    assert!(matches!(watch.next(), Some(Ok(Part::Through(_)))));
+
+    kill_import(&site);
+
+    let found = store.get(b"k000000");
+    assert!(matches!(found, Err(Error::UnfinishedImport)), "{found:?}");
+    let end = watch.find(|part| !matches!(part, Ok(Part::Through(_))));
+    assert!(matches!(end, Some(Err(Error::UnfinishedImport))), "{end:?}");
 }
 
 #[test]
@@ -186,10 +212,7 @@ fn export_of_a_past_revision_has_a_lease_that_has_ended_since() {
 
 /// Imports 8,000 keys of one lease into a slow store, and runs `meanwhile` once the first key is stored.
 fn import_lease(ttl_ms: u64, meanwhile: impl FnOnce(&Connection)) -> (Site, Option<i32>, String) {
-    let mut site = Site::of_size("8M");
-    site.leader.expect_clean_stop();
-    site.leader = site.fixture.voter(&["--io-delay-ms", "50"]);
-
+    let site = slow_site();
     let mut export = vec![
         json!({ "ostrakon_export": 3, "revision": 8_000 }),
         json!({ "users_hex": "", "authentication": false }),

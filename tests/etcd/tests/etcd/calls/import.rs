@@ -3,11 +3,13 @@
 use std::fs;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::client::{encoded, number};
 use super::gateway::{Gateway, store};
@@ -152,6 +154,7 @@ async fn gateway_is_unavailable_while_an_import_is_unfinished() {
     let client = gateway.client().await;
     let key = encoded("0");
     client.call("kv/range", json!({ "key": key })).await;
+    let mut watch = client.watch(json!({ "key": key })).await;
 
     let file = fixture.image().with_file_name("keys");
     let keys = (0..20_000).map(|number| json!({ "key": number.to_string(), "value": "v" }));
@@ -200,8 +203,11 @@ async fn gateway_is_unavailable_while_an_import_is_unfinished() {
     );
 
     await_outage(" 1");
+    let event = timeout(Duration::from_millis(200), watch.next()).await;
+    assert!(event.is_err(), "{event:?}");
 
     fixture.expect(0, &["kv", "accept-import", "IMAGE"]);
+    assert_eq!(watch.next().await["result"]["events"][0]["kv"]["key"], key);
     await_outage(" 0");
     assert_eq!(client.read("0").await["value"], encoded("v"));
     assert_eq!(client.get("health").await.0, 200);
