@@ -14,6 +14,7 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::process::Child;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ostrakon_core::platform::time::Instant;
 use rustix::process::{Pid, Signal, WaitOptions};
@@ -48,7 +49,11 @@ pub(crate) struct Holder {
 
 /// The connection to the supervisor of a [`Holder`].
 #[derive(Clone, Debug)]
-pub(crate) struct HolderSocket(Arc<UnixStream>);
+pub(crate) struct HolderSocket {
+    stream: Arc<UnixStream>,
+    /// The supervisor has reported that no process of the program is left.
+    is_program_gone: Arc<AtomicBool>,
+}
 
 impl Holder {
     /// Starts the keeper and the supervisor, but not the program. They take some milliseconds to start, for
@@ -66,7 +71,10 @@ impl Holder {
         let keeper = kernel::in_own_session(&mut command).spawn()?;
 
         Ok(Self {
-            supervisor: HolderSocket(Arc::new(socket)),
+            supervisor: HolderSocket {
+                stream: Arc::new(socket),
+                is_program_gone: Arc::default(),
+            },
             keeper,
             strangers,
         })
@@ -80,8 +88,8 @@ impl Holder {
     /// Starts the program, which is killed at `until`. It gets the fencing token in `OSTRAKON_LOCK_TOKEN`.
     pub(crate) fn start(&self, token: u64, until: Instant) {
         self.extend(until);
-        send_command(&self.supervisor.0, SupervisorCommand::Token(token));
-        send_command(&self.supervisor.0, SupervisorCommand::Start);
+        send_command(&self.supervisor.stream, SupervisorCommand::Token(token));
+        send_command(&self.supervisor.stream, SupervisorCommand::Start);
     }
 
     pub(crate) fn socket(&self) -> HolderSocket {
@@ -99,27 +107,22 @@ impl Holder {
             until,
             ..RunDeadline::ENDLESS
         };
-        send_command(&self.supervisor.0, SupervisorCommand::Deadline(deadline));
+        send_command(&self.supervisor.stream, SupervisorCommand::Deadline(deadline));
     }
 
-    /// Kills the processes that were left to this one. Returns whether there were any.
-    fn kill_orphans(&self) -> bool {
-        let mut orphans = processes::children(rustix::process::getpid());
-        orphans.retain(|child| !self.strangers.contains(child));
-        processes::kill_trees(orphans.clone());
-
-        for &orphan in &orphans {
-            let _ = rustix::process::waitpid(Some(orphan), WaitOptions::NOHANG);
+    /// Kills what is left of the program, and waits until that is gone. If nothing is left, this does not wait
+    /// for the keeper and the supervisor, whose exit would delay the next holder.
+    pub(crate) fn kill_program(&mut self) {
+        if !self.supervisor.is_program_gone.load(Ordering::SeqCst) {
+            self.kill_all();
         }
-        !orphans.is_empty()
     }
-}
 
-impl Drop for Holder {
-    fn drop(&mut self) {
+    /// Ends the program, the supervisor and the keeper, and waits until they are gone.
+    fn kill_all(&mut self) {
         let pause = || std::thread::sleep(clock::std_duration(KILL_PAUSE));
         // The supervisor takes the end of its input as an order to kill the program at once.
-        let _ = self.supervisor.0.shutdown(Shutdown::Write);
+        let _ = self.supervisor.stream.shutdown(Shutdown::Write);
 
         // The keeper exits when nothing is left below it. It and the supervisor may have been suspended by
         // SIGSTOP, so kill its descendants from here, and resume it.
@@ -143,23 +146,43 @@ impl Drop for Holder {
             }
         }
     }
+
+    /// Kills the processes that were left to this one. Returns whether there were any.
+    fn kill_orphans(&self) -> bool {
+        let mut orphans = processes::children(rustix::process::getpid());
+        orphans.retain(|child| !self.strangers.contains(child));
+        processes::kill_trees(orphans.clone());
+
+        for &orphan in &orphans {
+            let _ = rustix::process::waitpid(Some(orphan), WaitOptions::NOHANG);
+        }
+        !orphans.is_empty()
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        self.kill_all();
+    }
 }
 
 impl HolderSocket {
     /// Sends a signal to the program's process group.
     pub(crate) fn signal(&self, signal: i32) {
-        send_command(&self.0, SupervisorCommand::Signal(signal));
+        send_command(&self.stream, SupervisorCommand::Signal(signal));
     }
 
     /// Blocks until the program's first process has ended.
     pub(crate) fn wait(&self) -> HolderEnd {
-        let lines = BufReader::new(&*self.0).lines().map_while(Result::ok);
-        let mut ends = lines.filter_map(|line| match line.parse().ok()? {
-            Report::Ended(ending) => Some(HolderEnd::Ended(ending)),
-            Report::Failed(why) => Some(HolderEnd::Failed(why)),
-            Report::Expired => Some(HolderEnd::Expired),
-            _ => None,
-        });
-        ends.next().unwrap_or(HolderEnd::Unsupervised)
+        for line in BufReader::new(&*self.stream).lines().map_while(Result::ok) {
+            match line.parse() {
+                Ok(Report::Stopped) => self.is_program_gone.store(true, Ordering::SeqCst),
+                Ok(Report::Ended(ending)) => return HolderEnd::Ended(ending),
+                Ok(Report::Failed(why)) => return HolderEnd::Failed(why),
+                Ok(Report::Expired) => return HolderEnd::Expired,
+                _ => {}
+            }
+        }
+        HolderEnd::Unsupervised
     }
 }

@@ -24,7 +24,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus};
 use rustix::thread::ClockId;
 use signal_hook::consts;
 
@@ -139,6 +139,12 @@ pub(super) fn run(mode: Mode<'_>, command: Vec<OsString>) -> u8 {
 /// Whether this process is the first of its pid namespace.
 fn is_pid_one() -> bool {
     rustix::process::getpid() == Pid::INIT
+}
+
+/// A subreaper without children has no descendants at all, because it adopts each orphan.
+fn has_children() -> bool {
+    let only_look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(rustix::process::waitid(WaitId::All, only_look), Err(Errno::CHILD))
 }
 
 impl Supervisor {
@@ -266,6 +272,9 @@ impl Supervisor {
         let is_program = self.program == Some(pid);
         if is_program {
             self.program = None;
+            if self.is_for_lock && !has_children() {
+                self.report(&Report::Stopped);
+            }
             self.report(&Report::Ended(ending));
         }
         is_program

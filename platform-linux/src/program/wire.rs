@@ -70,7 +70,8 @@ pub(super) enum Report {
     Prepared,
     /// The health of the service.
     Condition(Condition),
-    /// The agent or systemd has confirmed the stop of the program, or it was never started.
+    /// The agent or systemd has confirmed the stop of the program, or it was never started. For a lock, this
+    /// precedes `Ended` if the program has left no process behind.
     Stopped,
     /// The stop is not confirmed, so the program may still run. The text says why.
     NotStopped(String),

@@ -145,7 +145,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
 
     // Start the helper processes now, so that their startup does not use up the lock's time. If that
     // fails, `run_program` tries again once the lock is held, and reports the error.
-    let prepared = Holder::prepare(&args.program, &args.name).ok();
+    let mut holder = Holder::prepare(&args.program, &args.name).ok();
     let Some((lock, until)) = acquire(&session, args, tenure)? else {
         return Ok(Exit::No.into());
     };
@@ -155,7 +155,10 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
         until,
     };
 
-    let ended = run_program(&session, args, held, prepared, &signal_target);
+    let ended = run_program(&session, args, held, &mut holder, &signal_target);
+    if let Some(holder) = &mut holder {
+        holder.kill_program();
+    }
     *signal_target.slot() = Program::Ended;
 
     // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
@@ -231,12 +234,12 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs the program, and kills its remaining descendants. The inner error says why the program was killed.
+/// Runs the program until its first process ends. The inner error says why it must be killed instead.
 fn run_program(
     session: &Session,
     args: &Args,
     Held { lock, tenure, until }: Held<'_>,
-    mut prepared: Option<Holder>,
+    prepared: &mut Option<Holder>,
     signal_target: &SignalTarget,
 ) -> io::Result<Result<Ending, String>> {
     // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
@@ -246,7 +249,10 @@ fn run_program(
 
     // Somebody may have killed the prepared processes during a long wait.
     drop(prepared.take_if(|holder| !holder.is_prepared()));
-    let mut holder = prepared.map_or_else(|| Holder::prepare(&args.program, &args.name), Ok)?;
+    let holder = match prepared {
+        Some(holder) => holder,
+        None => prepared.insert(Holder::prepare(&args.program, &args.name)?),
+    };
 
     // Start under the mutex, so that a signal either prevents the start or reaches the program.
     let mut slot = signal_target.slot();
@@ -266,7 +272,7 @@ fn run_program(
     // Without these privileges, a busy host can delay the kill.
     let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
     let _ = memory_lock::lock_memory(false);
-    supervise(&events, &mut holder, until, tenure)
+    supervise(&events, holder, until, tenure)
 }
 
 fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, sender: &Sender<LockEvent>) {
