@@ -157,8 +157,14 @@ pub fn main() -> ExitCode {
 }
 
 /// Parses the command line. For `--help`, `--version` or a usage error, prints the text and returns the
-/// exit code as the error.
-fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
+/// exit code as the error. `syntax` is the result of [`syntax`].
+fn parse(syntax: clap::Command, arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
+    // Laying out the help takes a seventh of a short command's time, so do that only if there is text to print.
+    let matches = syntax.try_get_matches_from(arguments);
+    if let Ok(cli) = matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+        return Ok(cli);
+    }
+
     let parsed = help::for_arguments(command(), arguments)
         .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
@@ -184,14 +190,13 @@ fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
 }
 
 /// Gives paths to a command that takes no NAME itself, and notes the volume for its advice.
-fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
+fn resolve_volume(syntax: &clap::Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
     if arguments.is_empty() || asks_for_help(&arguments) {
         return Ok(arguments);
     }
 
     let (program, words) = arguments.split_at(1);
-    let root = target::accept_undo_dir(Cli::command());
-    let (words, subject) = target::expand(&root, words).map_err(|why| Exit::Usage.because(why))?;
+    let (words, subject) = target::expand(syntax, words).map_err(|why| Exit::Usage.because(why))?;
     if let Some(subject) = subject {
         advice::set_subject(subject);
     }
@@ -199,7 +204,8 @@ fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
 }
 
 fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
-    let arguments = resolve_volume(arguments)?;
+    let syntax = syntax();
+    let arguments = resolve_volume(&syntax, arguments)?;
     // `check` parses its own arguments, because it also accepts those of `mount` and `etcd`.
     if let [_, command, words @ ..] = &arguments[..]
         && command == "check"
@@ -210,7 +216,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
 
     let (arguments, file) = expand(arguments).map_err(|failure| check::refuse(&failure))?;
     let for_clap = etcd::expand(arguments.clone()).map_err(|why| Exit::Usage.because(file.locate(why)))?;
-    let cli: Cli = parse(&for_clap, &file)?;
+    let cli: Cli = parse(syntax, &for_clap, &file)?;
 
     let exit = match cli.command {
         Command::Format(args) => format::run(&args),
@@ -255,7 +261,7 @@ pub(crate) fn mount_voter(line: Vec<OsString>, application: OwnApplication) -> R
 
 fn parse_and_mount(line: Vec<OsString>, application: OwnApplication) -> Result<ExitCode, Exit> {
     let (line, file) = expand(line).map_err(|failure| check::refuse(&failure))?;
-    match parse(&line, &file)?.command {
+    match parse(syntax(), &line, &file)?.command {
         Command::Mount(args) if args.options().is_voter() => {
             Ok(mount::run_with(args.options(), &file, Some(application)))
         }
@@ -349,10 +355,15 @@ fn run_as_helper() -> Option<u8> {
     None
 }
 
-/// The clap definition of the command line. Man pages and shell completions are generated from it.
+/// The clap definition of what the command line accepts.
+fn syntax() -> clap::Command {
+    target::accept_undo_dir(Cli::command())
+}
+
+/// The clap definition with all its help. Man pages and shell completions are generated from it.
 pub fn command() -> clap::Command {
     let coverage = format!("{}\n\n{EXIT_CODES}", coverage::table());
-    let cli = target::document_names(target::accept_undo_dir(Cli::command()))
+    let cli = target::document_names(syntax())
         .mut_subcommand("check", |check| {
             check.mut_arg("json", |json| {
                 json.help("Print the findings as JSON").long_help(None)

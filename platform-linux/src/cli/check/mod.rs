@@ -66,7 +66,7 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
 
 fn node_options(subject: &Subject) -> Result<Options, Exit> {
     let arguments = [&["ostrakon".into(), "check".into()], &subject.arguments[..]].concat();
-    let Command::Check(args) = super::parse(&arguments, &subject.file)?.command else {
+    let Command::Check(args) = super::parse(super::syntax(), &arguments, &subject.file)?.command else {
         unreachable!("the second word selects the command");
     };
 
