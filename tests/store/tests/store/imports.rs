@@ -71,7 +71,7 @@ fn reader_never_sees_a_part_of_an_import() {
         let layouts = [Layout::plan_for(1000, 16_000), Layout::plan_large(1000, None)];
         let layout = layouts[seed as usize % 2].unwrap();
         let machine = Machine {
-            pages: layout.cache_pages_min().max(Machine::SMALLEST.pages),
+            pages: layout.cache_pages_min(),
             ..Machine::SMALLEST
         };
         let mut world = with_reader(World::new(seed, layout, machine, 2));
