@@ -230,7 +230,7 @@ mod slow {
     fn killed_import_completes_on_rerun_in_nearly_full_store() {
         for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
             let site = Site::of_size("4M");
-            let store = site.connect();
+            let store = site.connect_despite_import();
             let file = site.fixture.image().with_file_name("keys");
             let share = if has_other_key { 90 } else { 98 };
             let room = store.usage().unwrap().used_bytes_max * share / 100;

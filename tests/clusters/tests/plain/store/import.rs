@@ -3,17 +3,12 @@
 use std::fs;
 use std::process::Stdio;
 
-use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::wait::until;
 use ostrakon_linux::kv::{Connection, Error, Keys, LeaseId, Op, Part};
 use serde_json::json;
 
 use super::maintenance::lines;
 use super::{Running, Site, words};
-
-fn connect_despite_import(site: &Site) -> Connection {
-    Connection::open_with_timeout(&site.fixture.image(), TEST_TIMEOUT).unwrap()
-}
 
 fn slow_site() -> Site {
     let mut site = Site::of_size("8M");
@@ -28,7 +23,7 @@ fn kill_import(site: &Site) -> String {
     fs::write(&file, lines(20_000, 10)).unwrap();
     let import = format!("kv import IMAGE {}", file.display());
 
-    let store = connect_despite_import(site);
+    let store = site.connect_despite_import();
     let running = Running::start(&mut site.fixture.command(&words(&import)));
     until("the first key", || store.get(b"k000000").unwrap().is_some());
     drop(running);
@@ -103,7 +98,7 @@ fn repair_names_an_unfinished_import() {
 #[test]
 fn commands_refuse_the_keys_of_an_unfinished_import() {
     let (site, _) = interrupted_import();
-    let store = connect_despite_import(&site);
+    let store = site.connect_despite_import();
     let before = store.txn(&[], &[], &[]).unwrap().revision;
 
     for line in [
@@ -162,7 +157,7 @@ fn operator_replaces_an_unfinished_import() {
     site.stdout(0, "kv usage IMAGE");
     site.stdout(0, "kv disable-auth IMAGE");
     site.fixture.expect(0, &["kv", "del", "IMAGE", "", "--prefix"]);
-    let revision = connect_despite_import(&site).txn(&[], &[], &[]).unwrap().revision;
+    let revision = site.connect_despite_import().txn(&[], &[], &[]).unwrap().revision;
     site.stdout(0, &format!("kv compact IMAGE {revision}"));
     site.expect_error(3, "kv get IMAGE k000000", "kv accept-import");
 
@@ -188,7 +183,7 @@ fn import_reports_the_export_of_an_out_of_date_replica() {
 #[test]
 fn export_of_a_past_revision_has_a_lease_that_has_ended_since() {
     let site = Site::of_size("4M");
-    let store = connect_despite_import(&site);
+    let store = site.connect_despite_import();
     let unleased = store.put(b"a", b"").unwrap();
     let lease = store.grant(3_600_000).unwrap().id;
     let put = Op::Put {
@@ -225,7 +220,7 @@ fn import_lease(ttl_ms: u64, meanwhile: impl FnOnce(&Connection)) -> (Site, Opti
     let file = site.fixture.image().with_file_name("keys");
     fs::write(&file, json!(export).to_string()).unwrap();
 
-    let store = connect_despite_import(&site);
+    let store = site.connect_despite_import();
     let line = format!("kv import IMAGE {} --edited --json", file.display());
     let mut import = site.fixture.command(&words(&line));
     let import = import.stdout(Stdio::piped()).spawn().unwrap();

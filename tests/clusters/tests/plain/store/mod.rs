@@ -77,6 +77,10 @@ impl Site {
         Connection::open(&self.fixture.image(), TEST_TIMEOUT).unwrap()
     }
 
+    fn connect_despite_import(&self) -> Connection {
+        Connection::open_with_timeout(&self.fixture.image(), TEST_TIMEOUT).unwrap()
+    }
+
     /// Starts a second voter, calls `before`, and kills the leader.
     fn kill_leader(&mut self, before: impl FnOnce()) {
         let mut next = self.fixture.voter(&[]);
