@@ -14,6 +14,10 @@ use super::gateway::{Gateway, store};
 
 const RAISED: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=1024"];
 
+/// An unoptimized gateway sends no ping while it works on a huge request. On a busy machine, that can outlast
+/// the default time until its eviction.
+const NO_EVICTION: &str = "--recovery-ms=60000";
+
 fn store_with(options: &str) -> Fixture {
     let fixture = Fixture::empty();
     let line = format!("format IMAGE --quorum-count 1 --store {options}");
@@ -38,7 +42,7 @@ async fn refusal(client: &Client, path: &str, body: Value) -> String {
 #[tokio::test]
 async fn options_raise_limits_per_gateway() {
     let fixture = store_with("--size 144M --store-request-max 10M");
-    let gateway = Gateway::with_voter(&fixture, &RAISED);
+    let gateway = Gateway::with_voter(&fixture, &[&RAISED[..], &[NO_EVICTION]].concat());
     let plain = Gateway::standalone(&fixture, &[]);
     let client = gateway.client().await;
     let other = plain.client().await;
@@ -72,7 +76,8 @@ async fn options_raise_limits_per_gateway() {
 fn request_size_limit_matches_etcd() {
     const LIMIT: usize = 2 << 20;
     let fixture = store_with("--size 64M --store-request-max 2M");
-    let gateway = Gateway::with_voter(&fixture, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
+    let options = ["--max-request-bytes=2097152", "--max-txn-ops=1024", NO_EVICTION];
+    let gateway = Gateway::with_voter(&fixture, &options);
     let client = Grpc::connect(gateway.addr.parse().unwrap()).unwrap();
     let keys = || (0..1024).map(|number: u32| format!("{number:04}"));
     let full = requests::put_together(keys().map(|key| requests::put(&key, &"v".repeat(2032))));
