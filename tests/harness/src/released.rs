@@ -14,9 +14,9 @@ pub const FIRST_LAYOUT: &str = "5e30c49";
 /// The commit of version 0.9.0, the newest release whose hosts are refused.
 pub const VERSION_0_9_0: &str = "8818343f";
 
-/// The commit of the previous release, 0.9.1. Its documented programs keep working, and its hosts can be upgraded
+/// The commit of the previous release, 0.10.0. Its documented programs keep working, and its hosts can be upgraded
 /// one at a time.
-pub const PREVIOUS: &str = "1165d365";
+pub const PREVIOUS: &str = "96b56e799";
 
 /// The content of a compressed file below `tests/released/stored`. `name` is without `.gz`.
 pub fn stored(name: &str) -> Result<Vec<u8>> {

@@ -15,17 +15,19 @@ use super::blocks::{self, Block, PAGES};
 use super::{Program, released_files};
 
 /// The crates that users name, and their directories.
-const LIBRARIES: [(&str, &str); 4] = [
+const LIBRARIES: [(&str, &str); 5] = [
     ("ostrakon-core", "core"),
     ("ostrakon-kit", "core/kit"),
     ("ostrakon-linux", "platform-linux"),
     ("ostrakon-linux-shim", "platform-linux/shim"),
+    ("ostrakon-testkit", "core/testkit"),
 ];
 
 /// The sources whose comments have examples.
-const COMMENTED: [&str; 4] = [
+const COMMENTED: [&str; 5] = [
     "core/src/**/*.rs",
     "core/kit/src/**/*.rs",
+    "core/testkit/src/**/*.rs",
     "platform-linux/src/kv/mod.rs",
     "platform-linux/shim/src/**/*.rs",
 ];
@@ -38,7 +40,14 @@ const EXAMPLES: [&str; 4] = [
 ];
 
 /// Blocks that are only an expression, with names that the reader supplies.
-const FRAGMENTS: [&str; 1] = ["docs/own-service.md:188"];
+const FRAGMENTS: [&str; 1] = ["docs/own-service.md:209"];
+
+/// On these pages, each block uses the items of the earlier ones.
+const CONTINUED: [&str; 3] = [
+    "README.md",
+    "docs/firmware/testing.md",
+    "docs/firmware/updating.md",
+];
 
 /// The drivers that the guides' programs import as `hal`.
 const GUIDE_HAL: &str = "core/kit/tests/guide/hal.rs";
@@ -137,8 +146,7 @@ fn features(sources: &Path, library: &str) -> Result<BTreeSet<String>> {
 fn programs(sources: &Path, directory: &Path) -> Result<Vec<Program>> {
     let mut blocks: Vec<Block> = Vec::new();
     for page in released_files(&PAGES)? {
-        let of_page = blocks::read(sources, &page)?;
-        blocks.extend(of_page.into_iter().filter(|block| block.language == "rust"));
+        blocks.extend(blocks_of_page(sources, &page)?);
     }
     for file in released_files(&COMMENTED)? {
         let of_file = blocks::read(sources, &file)?;
@@ -165,6 +173,21 @@ fn programs(sources: &Path, directory: &Path) -> Result<Vec<Program>> {
         programs.push(Program::example(sources, file));
     }
     Ok(programs)
+}
+
+fn blocks_of_page(sources: &Path, page: &str) -> Result<Vec<Block>> {
+    let mut blocks = blocks::read(sources, page)?;
+    blocks.retain(|block| block.language == "rust");
+
+    let mut earlier = String::new();
+    for block in &mut blocks {
+        // Outside a test build, the compiler would skip these functions.
+        block.code = earlier.clone() + &block.code.replace("#[test]", "");
+        if CONTINUED.contains(&page) {
+            earlier.clone_from(&block.code);
+        }
+    }
+    Ok(blocks)
 }
 
 /// Runs a `cargo check`, which prints its errors. Returns the main files of the targets that compile.
