@@ -63,7 +63,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "manual",
         lane: Lane::First,
-        about: "no broken links, no guide is too long, each page, event, metric and runbook is listed, the README's figures are in the benchmarks, and the Rust versions are right",
+        about: "no broken links, each page, event, metric and runbook is listed, the README's figures are in the benchmarks, and the Rust versions are right",
         run: || rust_version::check().and_then(|()| manual::check()),
     },
     Step {

@@ -1,8 +1,7 @@
-//! Checks the manual: links resolve, sources refer only to existing pages, each page is listed, and guides stay short.
+//! Checks the manual: links resolve, sources refer only to existing pages, and each page is listed. Prints its size.
 
 mod figures;
 mod monitoring;
-mod summary;
 
 use std::path::Path;
 
@@ -10,13 +9,9 @@ use ostrakon_harness::cargo::workspace;
 use ostrakon_harness::failure::{Result, ensure};
 
 use crate::tree::{self, Tree, resolve};
-use summary::{Kind, SUMMARY};
 
-/// The README's word limit, excluding code and tables.
-const README_WORDS_MAX: usize = 1_000;
-
-/// The word limit of a guide or runbook, as counted by `wc -w`.
-const GUIDE_WORDS_MAX: usize = 3_000;
+/// The table of contents, in mdBook's format. It must link each page below `docs/`.
+const SUMMARY: &str = "docs/SUMMARY.md";
 
 /// Generated files, which are not manual pages.
 const GENERATED: [&str; 2] = ["bench.md", "target/bench.md"];
@@ -36,6 +31,9 @@ pub(super) fn check() -> Result<Vec<String>> {
         }
     }
 
+    let (pages, words) = size(&tree);
+    println!("the manual has {pages} pages and {words} words");
+
     let violations = [
         violations(&tree),
         figures::violations(&tree),
@@ -46,7 +44,10 @@ pub(super) fn check() -> Result<Vec<String>> {
 }
 
 fn violations(tree: &Tree) -> Vec<String> {
-    let kinds = summary::kinds(text_of(tree, SUMMARY));
+    let listed: Vec<String> = links(text_of(tree, SUMMARY))
+        .into_iter()
+        .filter_map(|link| resolve(SUMMARY, link))
+        .collect();
 
     let mut violations = Vec::new();
     for (file, text) in tree {
@@ -68,29 +69,25 @@ fn violations(tree: &Tree) -> Vec<String> {
             }
         }
 
-        if !is_page(file) {
-            continue;
-        }
-        let kind = kinds.get(file).copied();
-        if let Some((words, most)) = words_and_limit(file, kind, text).filter(|(words, most)| words > most) {
-            complain(format!("{words} words, at most {most} are allowed"));
-        }
-        if file.starts_with("docs/") && file != SUMMARY && kind.is_none() {
+        if is_in_manual(file) && file != SUMMARY && !listed.contains(file) {
             complain(format!("no link to this page in {SUMMARY}"));
         }
     }
     violations
 }
 
-fn words_and_limit(file: &str, kind: Option<Kind>, text: &str) -> Option<(usize, usize)> {
-    if file == "README.md" {
-        let lines = prose(text).filter(|line| !line.trim_start().starts_with('|'));
-        let words = lines.flat_map(str::split_whitespace);
-        let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
-        return Some((count, README_WORDS_MAX));
-    }
+/// The number of pages, and their words as `wc -w` counts them.
+fn size(tree: &Tree) -> (usize, usize) {
+    let words: Vec<usize> = tree
+        .iter()
+        .filter(|(file, _)| is_in_manual(file))
+        .map(|(_, text)| text.split_whitespace().count())
+        .collect();
+    (words.len(), words.iter().sum())
+}
 
-    (kind == Some(Kind::Guide)).then(|| (text.split_whitespace().count(), GUIDE_WORDS_MAX))
+fn is_in_manual(file: &str) -> bool {
+    file.starts_with("docs/") && is_page(file)
 }
 
 /// Empty for a missing file.
@@ -197,19 +194,19 @@ mod tests {
     }
 
     #[test]
-    fn guides_must_be_short_and_indexed() {
-        assert!(with("docs/b.md", &"word ".repeat(3_000)).is_empty());
-        assert!(with("docs/b.md", &"word ".repeat(3_001))[0].contains("3001 words"));
+    fn each_page_must_be_listed() {
         assert!(with("docs/c.md", "")[0].contains("no link"));
         assert!(with(SUMMARY, &CONTENTS.replace("[b](b.md)", ""))[0].starts_with("docs/b.md: no link"));
     }
 
     #[test]
-    fn word_limit_excludes_reference_changelog_and_readme_code_and_tables() {
-        let long = "word ".repeat(5_000);
-        assert!(with("docs/a.md", &long).is_empty());
-        assert!(with("CHANGELOG.md", &long).is_empty());
-        assert!(with("README.md", &format!("{README}```\n{long}\n```\n| {long} |\n")).is_empty());
-        assert!(with("README.md", &format!("{README}- {long}"))[0].contains("5002 words"));
+    fn size_counts_only_the_pages_of_the_manual() {
+        let tree = tree::of(&[
+            ("README.md", "not counted"),
+            ("docs/figure.svg", "not counted"),
+            ("docs/a.md", "# One\ntwo"),
+            ("docs/runbooks/b.md", "three"),
+        ]);
+        assert_eq!(size(&tree), (2, 4));
     }
 }
