@@ -122,10 +122,10 @@ pub struct Copies {
     pub healed_blocks: u64,
     /// The reason for `count`, and the remedy if the store is degraded.
     pub message: String,
-    /// Whether the replicas have diverged. A host of release 0.9.1 does not say.
+    /// Whether the replicas have diverged.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_split_brain: bool,
-    /// Whether the local replica is being exported before its resync. A host of release 0.9.1 does not say.
+    /// Whether the local replica is being exported before its resync.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_exporting: bool,
     /// Why this host cannot lead now.

@@ -106,7 +106,7 @@ impl Connection {
     fn wait_for_deletion(&self, key: &[u8], from: u64) -> Result<(), Error> {
         let turn = self.send_extension(&Extension::AwaitDeletion { key });
         match turn.collect::<Result<Vec<_>, _>>() {
-            // Firmware and 0.9.1 keep no queue of waiters, and reject this request as malformed.
+            // Firmware keeps no queue of waiters, and rejects this request as malformed.
             Err(Error::Store(Failure::Malformed)) => self.watch_for_deletion(key, from),
             parts => parts.map(drop),
         }

@@ -67,7 +67,7 @@ fn gap_to_peers(
     is_auth_off: bool,
 ) -> Option<Problem> {
     let mut access = access.clone();
-    access.admitted.get_or_insert_default().is_auth_off = is_auth_off;
+    access.admitted.is_auth_off = is_auth_off;
     // The roster compares voters' reports, so build the report that this host would send.
     let own = Voter {
         access: Some(access),

@@ -255,7 +255,7 @@ fn rolling_upgrade(mode: Mode, old: &Path, new: &Path) -> Result<usize> {
 /// peer is resynced only once that is upgraded too.
 fn older_replica_is_refused(old: &Path, new: &Path, old_host: usize) -> Result<()> {
     const CAUSE: &str =
-        "runs release 0.9.0 or older, and replication needs 0.9.1 or later. Upgrade that host";
+        "runs release 0.9.0 or older, which cannot replicate with this one. Upgrade that host";
 
     let new_host = 1 - old_host;
     let mut hosts = Hosts::format(Mode::Replicas, old)?;

@@ -80,7 +80,7 @@ pub(super) fn report(
                 .map(|url| if url.scheme.has_tls() { "https" } else { "http" }.to_owned())
                 .collect(),
             tls: None,
-            admitted: Some(settings.admitted(is_auth_off)),
+            admitted: settings.admitted(is_auth_off),
         },
         fault: found.and_then(|report| report.fault.clone()),
         risk: found.and_then(|report| report.risk.clone()),
@@ -351,25 +351,9 @@ mod tests {
             assert!(found.contains(expected), "{peer}: {found}");
             assert_eq!(found.is_empty(), expected.is_empty(), "{peer}: {found}");
 
-            let admitted = own.access.as_mut().unwrap().admitted.as_mut().unwrap();
-            admitted.is_auth_off = false;
+            own.access.as_mut().unwrap().admitted.is_auth_off = false;
             assert_eq!(gap_between(&own, voter(1, peer, |_| {})), "");
         }
-    }
-
-    #[test]
-    fn peer_that_reports_no_admission_differs_only_if_it_serves_the_network() {
-        let without_ca: fn(&mut Certificates) = |it| it.client_cas.clear();
-        let gap = |options: &str, more: &str, change| {
-            let mut peer = voter(1, options, change);
-            peer.access.as_mut().unwrap().admitted = None;
-            gap_between(&voter(2, &format!("{options}{more}"), change), peer)
-        };
-
-        assert!(gap(TLS, "", without_ca).contains("allow-any-client"));
-        assert_eq!(gap(TLS, " --allow-any-client", without_ca), "");
-        assert_eq!(gap(&format!("{TLS} --trusted-ca-file=a"), "", |_| {}), "");
-        assert_eq!(gap("--name=a", "", |_| {}), "");
     }
 
     #[test]

@@ -161,7 +161,6 @@ pub struct Settings {
     /// The cost of hashing a password, from 4 to 31
     #[arg(long, hide = true, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     pub bcrypt_cost: u32,
-    // Plain text, because 0.6.0 accepted any value. An invalid one gets a warning, and does not stop a host.
     /// How --auto-compaction-retention is counted: periodic (a time) or revision (a number of revisions)
     #[arg(
         long,
@@ -265,6 +264,7 @@ impl Args {
         self.gateway
             .check_urls()
             .and_then(|()| self.gateway.check_tls())?;
+        self.gateway.parse_retention()?;
 
         if !mount.is_voter() && (mount.metrics_file.is_some() || mount.on_connected.is_some()) {
             let why = "--metrics-file and --on-connected apply only to a voter. Add --server-addr, or \
@@ -290,7 +290,7 @@ impl Settings {
         self.parse_retention().ok().flatten()
     }
 
-    fn parse_retention(&self) -> Result<Option<Retention>, String> {
+    fn parse_retention(&self) -> Result<Option<Retention>, Problem> {
         Retention::parse(
             self.auto_compaction_mode.trim(),
             self.auto_compaction_retention.trim(),
@@ -428,12 +428,6 @@ impl Settings {
     /// Warnings about options that will not have the expected effect.
     pub(super) fn notes(&self) -> Vec<Problem> {
         let mut notes = Vec::new();
-        if let Err(why) = self.parse_retention() {
-            notes.push(Problem::new(
-                format!("{why}, so automatic compaction is off"),
-                "Correct that option",
-            ));
-        }
 
         let restricts_tls = !self.cipher_suites.is_empty() || self.tls_min_version > TlsVersion::V12;
         if restricts_tls && self.cert_file.is_none() {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::problem::Problem;
 use crate::untrusted::printable;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -19,7 +20,7 @@ pub enum Retention {
 
 impl Retention {
     /// `None` if automatic compaction is off. As in etcd, a bare number means hours or revisions.
-    pub(super) fn parse(mode: &str, retention: &str) -> Result<Option<Self>, String> {
+    pub(super) fn parse(mode: &str, retention: &str) -> Result<Option<Self>, Problem> {
         let invalid = |expected: &str| invalid_retention(retention, expected);
 
         let parsed = match mode {
@@ -33,10 +34,11 @@ impl Retention {
             }
             "revision" => Self::Revisions(retention.parse().map_err(|_| invalid("a number of revisions"))?),
             _ => {
-                return Err(format!(
+                let why = format!(
                     "--auto-compaction-mode: found \"{}\", expected periodic or revision",
                     printable(mode)
-                ));
+                );
+                return Err(Problem::from(why).on("auto-compaction-mode"));
             }
         };
 
@@ -44,11 +46,12 @@ impl Retention {
     }
 }
 
-fn invalid_retention(retention: &str, expected: &str) -> String {
-    format!(
+fn invalid_retention(retention: &str, expected: &str) -> Problem {
+    let why = format!(
         "--auto-compaction-retention: found \"{}\", expected {expected}",
         printable(retention)
-    )
+    );
+    Problem::from(why).on("auto-compaction-retention")
 }
 
 impl fmt::Display for Retention {
@@ -95,6 +98,7 @@ mod tests {
             assert!(
                 Retention::parse(mode, retention)
                     .unwrap_err()
+                    .to_string()
                     .contains(", expected ")
             );
         }

@@ -301,9 +301,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voter_older_than_0_9_1_blocks_growth() {
+    fn unsupported_release_blocks_growth() {
         for role in [Role::Server, Role::Service, Role::OnlyVotes] {
-            for (release, is_refused) in [(None, true), (Some("0.9.0"), true), (Some("0.9.1"), false)] {
+            for (release, is_refused) in [(None, true), (Some("0.9.1"), true), (Some("0.10.0"), false)] {
                 let mut voter = Voter::new("b".to_owned(), ([10, 0, 0, 2], 340).into(), role);
                 voter.release = release.map(str::to_owned);
                 let mut roster = Roster::default();

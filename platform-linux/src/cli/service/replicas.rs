@@ -28,10 +28,8 @@ fn is_in_sync(roster: &Roster) -> bool {
     serves && roster.voters.len() > 1 && roster.voters.values().all(agrees)
 }
 
-/// Either host's report counts, because a host of the previous release does not say this.
 fn waits_for_undo(roster: &Roster) -> bool {
-    let mut reports = roster.voters.values().filter_map(|voter| voter.copies.as_ref());
-    reports.any(|replicas| replicas.waits_for_undo)
+    replicas(roster).is_some_and(|replicas| replicas.waits_for_undo)
 }
 
 fn can_resync(roster: &Roster) -> bool {

@@ -299,7 +299,7 @@ const fn replacement_advice(obstacle: Option<Obstacle>, advice: &'static str) ->
 fn describe_refusal(refusal: Refusal, peer: &str) -> String {
     match refusal {
         Refusal::OlderRelease => format!(
-            "{peer} runs release 0.9.0 or older, and replication needs 0.9.1 or later. Upgrade that host"
+            "{peer} runs release 0.9.0 or older, which cannot replicate with this one. Upgrade that host"
         ),
         Refusal::UnknownMessage => format!(
             "{peer} sends replication messages that this release does not know. Install the same release on both \

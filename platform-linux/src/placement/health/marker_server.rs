@@ -38,7 +38,7 @@ pub(in crate::placement) struct MarkerServer {
     pub(super) durable: Option<Marker>,
     /// Whether a standby has asked since the last marker was begun.
     pub(super) is_wanted: bool,
-    /// The number of the last marker that was sent to each node that asks. Firmware and 0.9.1 never ask.
+    /// The number of the last marker that was sent to each node that asks. Firmware never asks.
     sent: BTreeMap<MountId, u64>,
     final_marker: Option<FinalMarker>,
 }

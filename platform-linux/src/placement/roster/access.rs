@@ -44,9 +44,7 @@ pub(crate) struct ClientAccess {
     /// `None` if no client URL has TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsAccess>,
-    /// `None` if the gateway does not report it, and so may serve everybody.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) admitted: Option<Admitted>,
+    pub(crate) admitted: Admitted,
 }
 
 /// Which clients without a certificate a gateway serves while authentication is off.
@@ -129,13 +127,12 @@ impl ClientAccess {
 
     fn admission_gap(&self, peer: &Self) -> Option<GapCause<'static>> {
         // Only a gateway without authentication that has a URL limited to local users can fall short.
-        let own = self.admitted.as_ref().filter(|own| own.is_auth_off)?;
-        let own_users = own.local_users.as_ref()?;
-        let Some(theirs) = &peer.admitted else {
-            // Its local clients are unknown, but an https URL without a client CA is meant for others.
-            let is_open = peer.schemes.contains("https") && peer.tls.as_ref()?.client_cas.is_empty();
-            return is_open.then_some(GapCause::AnyClient);
-        };
+        if !self.admitted.is_auth_off {
+            return None;
+        }
+        let own_users = self.admitted.local_users.as_ref()?;
+
+        let theirs = &peer.admitted;
         if theirs.admits_any {
             return Some(GapCause::AnyClient);
         }

@@ -95,10 +95,6 @@ pub(crate) struct Voter {
     /// Replication status, in replicated mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<Copies>,
-    /// Whether this voter supports online growth. Always set, and read only by release 0.9.1, which would
-    /// otherwise refuse to grow the store, or to move one of format 4 to this voter.
-    #[serde(default)]
-    pub(crate) grows: bool,
     /// The response to the growth command with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<(u64, GrowthResponse)>,
@@ -174,10 +170,6 @@ pub(crate) struct Voter {
     pub(crate) has_copied_disk: bool,
 
     // Leading and stopping.
-    /// Whether this voter reports `write_failure` and `stop_obstacle` when it leads. Always set, and read
-    /// only by release 0.9.1, which would otherwise say that they are not checked.
-    #[serde(default)]
-    pub(crate) checks_as_leader: bool,
     /// Why the store on this leader fails every write, and the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) write_failure: Option<String>,
@@ -215,9 +207,6 @@ pub(crate) struct Roster {
     /// The current step of an online growth. The voters respond in their reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<GrowthCommand>,
-    /// Whether stopping voters stay in `voters`. Always set, and read only by release 0.9.1, which would
-    /// otherwise say that a disconnected voter may be stopping.
-    pub(crate) lists_stopping: bool,
 }
 
 impl Voter {
@@ -234,7 +223,6 @@ impl Voter {
             self_check_pending: false,
             store: None,
             copies: None,
-            grows: true,
             growth: None,
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
             settings: Settings::new(),
@@ -256,7 +244,6 @@ impl Voter {
             access: None,
             has_invalid_certificate: false,
             has_copied_disk: false,
-            checks_as_leader: true,
             write_failure: None,
             stop_obstacle: None,
             stopping: None,

@@ -8,7 +8,7 @@ use semver::Version;
 use super::Voter;
 
 /// The oldest release from which a rolling upgrade works.
-const OLDEST_SUPPORTED: Version = Version::new(0, 9, 1);
+const OLDEST_SUPPORTED: Version = Version::new(0, 10, 0);
 
 /// A voter's unsupported release. `None` if it has reported none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -45,7 +45,6 @@ impl RosterServer {
             ..Self::default()
         };
         server.roster.leader = leader;
-        server.roster.lists_stopping = true;
         server.publish();
         server
     }
@@ -256,15 +255,6 @@ mod tests {
             assert_eq!(voter.unsupported_release(), None);
         }
         assert!(ClusterView::new(1, Some(&roster), None).successors().is_empty());
-    }
-
-    #[test]
-    fn roster_has_the_flags_that_release_0_9_1_reads() {
-        let roster: serde_json::Value = serde_json::from_slice(&roster_server().published.text).unwrap();
-
-        assert_eq!(roster["lists_stopping"], true);
-        assert_eq!(roster["voters"]["2"]["grows"], true);
-        assert_eq!(roster["voters"]["2"]["checks_as_leader"], true);
     }
 
     #[test]

@@ -64,31 +64,22 @@ impl<'a> ClusterView<'a> {
     /// The hosts whose gateway listens on the network, but refuses all clients there.
     pub(crate) fn refusing_gateways(&self) -> impl Iterator<Item = HostView<'a>> {
         self.hosts.iter().copied().filter(|host| {
-            let admitted = host
-                .voter
-                .and_then(|voter| voter.access.as_ref()?.admitted.as_ref());
-            admitted.is_some_and(|admitted| admitted.is_auth_off && admitted.refuses_network)
+            let access = host.voter.and_then(|voter| voter.access.as_ref());
+            access.is_some_and(|access| access.admitted.is_auth_off && access.admitted.refuses_network)
         })
     }
 
     /// What the verdict cannot cover about the gateways' clients.
     pub(crate) fn unchecked_admission(&self) -> Option<&'static str> {
         let mut gateways = self.hosts.iter().filter_map(|host| host.voter?.access.as_ref());
-        gateways.find_map(|access| match &access.admitted {
-            None => Some(
-                "whether a gateway gives all keys to any client, as it does up to release 0.9.1 while \
-                 authentication is off. Upgrade each host",
-            ),
-            Some(admitted)
-                if admitted.is_auth_off && (admitted.admits_any || access.schemes.contains("http")) =>
-            {
-                Some(
-                    "who can reach the gateways. Authentication is off, so allow-any-client or \
-                     allow-plain-http gives them all keys",
-                )
-            }
-            Some(_) => None,
-        })
+        let is_any_open = gateways.any(|access| {
+            access.admitted.is_auth_off && (access.admitted.admits_any || access.schemes.contains("http"))
+        });
+
+        is_any_open.then_some(
+            "who can reach the gateways. Authentication is off, so allow-any-client or allow-plain-http gives \
+             them all keys",
+        )
     }
 
     /// What the verdict cannot cover about the gateways' certificates.

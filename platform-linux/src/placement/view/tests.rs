@@ -203,12 +203,12 @@ fn unknown_impaired_component_blocks_switchover() {
 }
 
 #[test]
-fn voter_older_than_0_9_1_is_neither_successor_nor_move_target() {
+fn unsupported_release_is_neither_successor_nor_move_target() {
     for role in [Role::Server, Role::Service] {
         for (release, words) in [
-            (Some("0.9.0"), "it runs release 0.9.0, but all voters need 0.9.1"),
+            (Some("0.9.1"), "it runs release 0.9.1, but all voters need 0.10.0"),
             (Some("latest"), "it runs release latest, but"),
-            (None, "it reports no release, but all voters need 0.9.1"),
+            (None, "it reports no release, but all voters need 0.10.0"),
         ] {
             let mut reports = Reports::of([(role, Fault::None); 3]);
             reports.voter(1).release = release.map(str::to_owned);
@@ -224,7 +224,7 @@ fn voter_older_than_0_9_1_is_neither_successor_nor_move_target() {
 
 #[test]
 fn releases_are_compared_as_numbers() {
-    for release in ["0.9.1", "0.9.10", "0.10.0-rc.1", "0.10.0", "1.0.0"] {
+    for release in ["0.10.0", "0.10.10", "0.11.0-rc.1", "0.100.0", "1.0.0"] {
         let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
         reports.voter(1).release = Some(release.to_owned());
 
@@ -235,7 +235,7 @@ fn releases_are_compared_as_numbers() {
 #[test]
 fn old_leader_is_recognized_and_may_hand_over() {
     let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
-    reports.voter(0).release = Some("0.9.0".to_owned());
+    reports.voter(0).release = Some("0.9.1".to_owned());
     let view = reports.view(1);
 
     assert!(view.leader().unwrap().unsupported_release().is_some());
@@ -251,9 +251,9 @@ fn old_leader_is_named_as_the_cause_of_a_single_replica() {
         Some(Blocker::Degraded(_))
     ));
 
-    reports.voter(0).release = Some("0.9.0".to_owned());
+    reports.voter(0).release = Some("0.9.1".to_owned());
     let advice = reports.view(1).cluster_blocker().unwrap().to_string();
-    assert!(advice.contains("release 0.9.0"), "{advice}");
+    assert!(advice.contains("release 0.9.1"), "{advice}");
 }
 
 #[test]

@@ -106,19 +106,19 @@ fn risk_is_left_out_only_if_its_host_says_that_it_is_repeated() {
 }
 
 #[test]
-fn voter_older_than_0_9_1_is_named_once_and_degrades_the_verdict() {
+fn unsupported_release_is_named_once_and_degrades_the_verdict() {
     for host in 1..=3 {
         assert_eq!(
-            status_with_release(host, Some("0.9.1")),
+            status_with_release(host, Some("0.10.0")),
             (Verdict::Healthy, Vec::new())
         );
 
         for (release, finding) in [
-            (Some("0.9.0"), "it runs release 0.9.0"),
+            (Some("0.9.1"), "it runs release 0.9.1"),
             (None, "it reports no release"),
         ] {
             let (verdict, advice) = status_with_release(host, release);
-            let expected = format!("h{host}: {finding}, but all voters need 0.9.1 or later. Upgrade it");
+            let expected = format!("h{host}: {finding}, but all voters need 0.10.0 or later. Upgrade it");
 
             assert_eq!(verdict, Verdict::Degraded);
             assert!(

@@ -45,13 +45,11 @@ fn auto_compaction_honors_retention_across_failover() -> Result<()> {
 }
 
 #[test]
-fn logs_retention_setting_or_parse_error() {
+fn logs_retention_setting() {
     let fixture = store("8M");
     let variables = [
         ("ETCD_AUTO_COMPACTION_MODE", "revision"),
         ("ETCD_AUTO_COMPACTION_RETENTION", "1000"),
     ];
     Gateway::with_variables(&fixture, &[], &variables).wait_for_log("keeps 1000 revisions of history");
-    Gateway::standalone(&fixture, &["--auto-compaction-retention", "soon"])
-        .wait_for_log("found \"soon\", expected a number of hours");
 }

@@ -44,6 +44,14 @@ fn rejects_invalid_or_insecure_options() {
             ),
             "no client URL uses TLS",
         ),
+        (
+            "http://127.0.0.1:1 --auto-compaction-retention soon".to_owned(),
+            "found \"soon\", expected a number of hours",
+        ),
+        (
+            "http://127.0.0.1:1 --auto-compaction-mode daily".to_owned(),
+            "expected periodic or revision",
+        ),
         ("http://127.0.0.1:1 --fence lease".to_owned(), "only to voters"),
         (
             "http://127.0.0.1:1 --metrics-file m".to_owned(),
