@@ -1,8 +1,10 @@
 //! `ostrakon-etcd`, the etcd gateway: serves the store to etcd v3 clients. `ostrakon etcd` starts it.
 //!
 //! It is a non-voting client of the store, and has no durable state of its own. Its async tasks share one
-//! thread, and blocking work runs on a pool. `docs/internals/etcd.md` has the design. A module imports
-//! only from the rows below its own:
+//! thread, and blocking work runs on a pool. It is a separate process because the leader's event loop has
+//! real-time priority and locked memory, and a large response or a panic there would get the host fenced.
+//!
+//! A module imports only from the rows below its own:
 //!
 //! | module | responsibility |
 //! |---|---|

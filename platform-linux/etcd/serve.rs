@@ -2,6 +2,12 @@
 //! background tasks.
 //!
 //! stdin is a socket to the parent, `ostrakon etcd`. The gateway sends heartbeats on it, and stops at EOF.
+//! So it never outlives the voter, which restarts a dead gateway.
+//!
+//! At shutdown the gateway empties its accept queues, closes its ports, and waits for all connections to
+//! end. An HTTP/2 connection ends after GOAWAY, a ping, and the responses to all requests that preceded the
+//! ping's acknowledgement. A keep-alive stream first responds to all that it received, and a snapshot or
+//! `RangeStream` completes.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,5 +1,7 @@
 //! Message encoding, as protobuf for gRPC or as JSON, and backpressure for streamed responses. It lets
 //! the handlers in `api` ignore which transport a client uses.
+//!
+//! Each response gets its own buffer, so that it counts against a memory limit until it is sent.
 
 use std::future::poll_fn;
 use std::ops::Deref;

@@ -2,7 +2,7 @@
 # cargo xtask fuzz [TARGET ...] [--minutes M]
 #
 # Runs libFuzzer on the named targets, or on all: blocks, messages, image, cluster, store, durable, mirror.
-# Each target takes M minutes (default 1). docs/internals/testing.md says what the targets do.
+# Each target takes M minutes (default 1). Each module of tests/fuzz/src describes its target.
 #
 # The search keeps its corpus in target/fuzz/corpus. A failing input is printed as a hexadecimal
 # line. Add this line to tests/fuzz/corpus/TARGET.txt, and the ordinary tests run it too.

@@ -2,6 +2,16 @@
 //!
 //! Sends this host's status as a heartbeat, keeps the peer's latest status, and detects timeouts.
 //! `Mirror` polls it, and the platform owns the socket.
+//!
+//! The link times out after 0.8 s. A leader drops a peer that stalls a request for 0.2 s longer. The
+//! timeout grows with `silence`, up to half the I/O timeout. Heartbeats stay 0.1 s apart, so the hosts may
+//! differ in their setting: the shorter timeout ends the link. Each dropped session doubles the invitation
+//! backoff, up to 16 s. A broken link does not, while resyncs make progress.
+//!
+//! A host closes the link if the wire versions do not overlap, or a message does not decode. It neither
+//! uses nor sends election blocks before the peer's status has decoded, so nothing from a refused peer
+//! takes effect. It waits 1 s before the next handshake, and reports the cause until a status decodes, or
+//! for 5 s after the last refusal.
 
 use core::net::SocketAddr;
 

@@ -1,6 +1,16 @@
 //! Election timing for boards that run the firmware kit. Boards lose their power together, their disk is
 //! often flash, and each confirms the fence of its own earlier boot without a reset. These rules only
 //! change when a candidacy begins or ends, so safety does not depend on them.
+//!
+//! - **Boards let the last leader go first.** The kit confirms the fence of its own earlier boot without a
+//!   reset. So a board that has had no leader since its start looks at the log's highest ballot, if that is
+//!   unfenced and its owner was never seen to write. If the entry has this board's fence parameter, the
+//!   board defers to no other pre-candidate. Otherwise it prolongs its pre-vote, for at most 5 s, or 10.6 s
+//!   plus four election timeouts while another voter takes part.
+//! - **A board's elector skips its first election timer,** because it takes part only once it knows that
+//!   nobody leads. It still observes the entry wait (A5). With a quorum of one, it pauses for three cycles
+//!   after each write while a peer takes over, to leave the bus to that peer. The model checker covers any
+//!   such timing: its processes may become candidates after any collect.
 
 use super::Election;
 use super::cycle::CycleStep;

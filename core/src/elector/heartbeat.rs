@@ -9,6 +9,39 @@
 //! writes. If a follower's signal falls, that is an *alarm*, which shortens its wait.
 //!
 //! A *farewell* is a report that says that the follower leaves. W is the longest time that a write may take.
+//!
+//! # Rules
+//!
+//! - **The leader writes heartbeats** from its claim to its clean stop, at a configurable interval. It
+//!   alternates between two doorbells, so one bad block is harmless. Without the right to act, it continues
+//!   only for twice W, so a leader that cannot renew its lease, or finish its claim or stop, is replaced.
+//!   After a failed heartbeat write it checks for a successor.
+//! - **A follower counts reads, not time.** After six reads without a new heartbeat it presumes the leader
+//!   dead, as after a crash notice. Neither a frozen follower nor a stall of the whole disk therefore
+//!   causes a fence.
+//! - **A follower tests writes before it decides.** It writes both doorbells and rereads them, so a write
+//!   stall on all hosts delays it as long as the leader. If both doorbells are bad, each successor would be
+//!   fenced in turn, so there is no takeover until a block works again or the leader stops cleanly.
+//! - **A follower reports to the leader** every 1 to 3 s by ringing the second doorbell. The leader reads
+//!   that block before each heartbeat there, and counts the follower for 20 s as a *standby*: a voter that
+//!   could vote or lead if the leader died. Followers report only while heartbeats arrive in the first
+//!   doorbell, so reports cannot make the leader appear dead.
+//! - **A leaving follower says so** in two reports, and ends when the leader has overwritten both. The
+//!   leader has then stopped counting it. A disk error, a dead leader or 16 reads end that wait.
+//! - **After a missed heartbeat,** a follower reads the superblock, and so detects a clean stop
+//!   immediately.
+//! - **A candidate withdraws if the heartbeat resumes.** A fence already requested still happens.
+//! - **A sealed candidate gets the same timeout as a leader.** It may be waiting for a lease to expire, and
+//!   its replacement would have to wait again.
+//!
+//! After an alarm, a follower overwrites both doorbells and starts an election. After the seal, it waits
+//! until half the usual number of reads have shown no heartbeat, or the full number if the leader announced
+//! a longer setting or none. Any heartbeat ends the candidacy.
+//!
+//! With a slow heartbeat, the leader reads each doorbell when a heartbeat would be due. It writes only if
+//! its own heartbeat was overwritten, and to the first doorbell every 5 s, so it refutes a false alarm as
+//! fast as any leader. Followers allow 120 reads without a heartbeat (12 until they have seen it alive),
+//! and report every 4 to 10 s.
 
 use core::num::NonZeroU64;
 

@@ -5,7 +5,7 @@
 //! [generation](crate::store#generations). Clients reconnect and resend their open requests.
 //!
 //! The checkpoints before and after the commit hold the same data, so a crash at any step loses nothing:
-//! the next leader recovers either layout. The rules are in `docs/internals/growth.md`.
+//! the next leader recovers either layout. The rules are in `docs/internals/store.md`.
 
 use super::disk::{Context, DiskEvent, GROWTH_TAG, Layout, Opening, Recovery};
 use super::limits::Block;

@@ -63,9 +63,8 @@
 //! *Seat* has two meanings. In a store without a fence, it is one of the two places that entitle a host to
 //! lead (`OwnSeat`). Towards the server, a `Seat` identifies a client's connection.
 //!
-//! Comments cite the safety rules by number. S1 to S10 are in `docs/internals/store.md`, F1 to F8 in
-//! `docs/internals/store-without-fence.md`, G1 to G5 in `docs/internals/growth.md`, and M1 to M6 in
-//! `docs/internals/maintenance.md`.
+//! Comments cite the safety rules by number. S1 to S10 and G1 to G5 are in `docs/internals/store.md`, F1 to F8
+//! in `docs/internals/store-without-fence.md`, and M1 to M6 in `docs/internals/maintenance.md`.
 
 mod client;
 mod counters;

@@ -1,5 +1,9 @@
 //! Decides who is served while authentication is off: a client with a verified certificate, on a Unix socket,
 //! or on loopback as an admitted user. Each connection is judged once, and `access` applies the result.
+//!
+//! A loopback client takes one `sock_diag` lookup. Only an established socket with an inode counts, because
+//! the kernel shows a closed one as root's. A UID that the gateway's user namespace does not map is
+//! unknown.
 
 use std::collections::BTreeSet;
 use std::io;

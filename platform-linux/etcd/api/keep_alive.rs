@@ -5,6 +5,8 @@
 //! refusal follows the responses to all earlier keep-alives, and no later lease is renewed.
 //!
 //! Keep-alives have reserved request slots (`Lanes::Urgent`), so that they do not queue behind other requests.
+//!
+//! Each stream may have one renewal in flight, and all streams share 256 more.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};

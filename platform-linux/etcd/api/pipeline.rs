@@ -1,4 +1,12 @@
 //! Reads the requests that have queued up on a stream as one batch, so that they can share store requests.
+//!
+//! Keep-alives for the same lease share one renewal, and watch creations share one read of the leader's
+//! revision. Both are linearizable, because all those requests had arrived before. A batch is charged by
+//! its length, and behaves like its requests one at a time:
+//!
+//! - A malformed request or a refused keep-alive ends the stream after the responses to all earlier ones.
+//!   Permissions are checked before the renewals, so no later lease is renewed.
+//! - Once its responses have waited 50 ms for the client, the rest of a batch reads the store again.
 
 use std::sync::Arc;
 use std::time::Duration;

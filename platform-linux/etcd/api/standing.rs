@@ -2,6 +2,9 @@
 //!
 //! Events do not come with a stamped request. So before they are sent, the gateway makes sure that its users
 //! are at least as new as those events, and a revoked client gets nothing that was written afterwards.
+//!
+//! The response to any transaction through this gateway shows whether its users are current. Otherwise all
+//! streams share one status request, which delays the events by a round trip to the leader.
 
 use std::sync::Arc;
 

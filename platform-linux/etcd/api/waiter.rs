@@ -2,6 +2,15 @@
 //!
 //! Clients retry calls that time out, so several calls may share a key, even on different gateways. The
 //! key is deleted when its last call here ends, unless any of them may have acquired the lock.
+//!
+//! The key therefore stays if:
+//!
+//! - a call has acquired the lock;
+//! - an untracked call has put the key, and the gateway has not seen it waiting since; or
+//! - the key is put again before the deletion arrives. A delayed deletion could otherwise release a later
+//!   call's lock.
+//!
+//! Shutdown fails each waiting call with `server stopped`, and waits for the deletions.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -5,6 +5,15 @@
 //! notification, so one is sent only when its watches are exactly at the horizon.
 //!
 //! A round pauses while the client is slow. Requests are handled meanwhile, so they do not wait for its end.
+//!
+//! New watches and progress requests first fetch the leader's revision. A progress request gets no response
+//! while one of the stream's watches starts in the future, because a client that resumed from it would
+//! repeat events.
+//!
+//! A round pauses while 256 KiB of events are unsent. Responses to requests have their own window, so
+//! creations and cancellations continue, except between the fragments of one response. After a pause, each
+//! response merges whole revisions, up to 1 MiB. A stream's lagging watches share the size of one batch,
+//! with at least 16 KiB each, which keeps a round short.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! A token holds a random id, the login time and the user name. Its HMAC also covers the password hash,
 //! so a password change revokes it. As in etcd, a token expires when it is unused for its TTL, so the
 //! gateways share last-use times through the store.
+//!
+//! A gateway writes token use to the store when any token's stored time lags by a quarter of its lifetime.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

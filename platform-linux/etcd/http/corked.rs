@@ -2,6 +2,9 @@
 //! the connection, and sends it in one system call. h2 would make one per response.
 //!
 //! It also counts the bytes in both directions, so that the `stall` module can detect a client that is stuck.
+//!
+//! One write has up to 64 KiB. The acknowledgement of a ping that arrives with a request waits up to 10 ms
+//! for the response, because gRPC clients ping after each one.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

@@ -1,5 +1,7 @@
 //! Closes a connection without losing its last response. A closed socket answers input with a reset, which
 //! breaks the client's writes, and destroys the responses that it has not read yet.
+//!
+//! A socket therefore stays open until the client closes it, or is silent for 0.5 s.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -2,6 +2,10 @@
 //!
 //! They share one connection to the leader, so more at once would only finish later, and hold their
 //! memory for longer.
+//!
+//! A unary request is charged by its announced length. Its copy in the store's encoding is not charged.
+//! Copies above 64 KiB share 24 MiB, and queue for it. Only four reads grow beyond 2 MiB at once. The
+//! others are cancelled and sent again in turn, so they hold no request slot meanwhile.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -3,6 +3,12 @@
 //! A get joins (*follows*) only a request that has not been sent yet. The leader therefore reads the key
 //! after all of them began, so all are linearizable. If the shared request fails, each follower sends its
 //! own.
+//!
+//! Different keys use separate request slots, because the leader reads their pages in parallel, and one
+//! slow block must not delay other keys.
+//!
+//! The gateway caches no values. A cache would need the change feed, which slows every put, and the leader
+//! would still have to confirm each get.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as MapEntry;

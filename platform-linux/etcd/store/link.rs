@@ -1,5 +1,9 @@
 //! Supervises the gateway's connection to the store. It reconnects (*remounts*) after an eviction, tracks
 //! whether a leader is reachable, and notices upgrades of the store's format.
+//!
+//! The connection retries indefinitely, so each write executes once, however long an outage lasts. After an
+//! eviction, open requests fail with `Unavailable`. They are never resent, because their outcome is
+//! unknown.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -3,6 +3,9 @@
 //! The connection has a fixed number of request slots, called *lanes*. This module divides them into
 //! pools, sends requests, and collects responses within each client's memory quota. A request may carry a
 //! *stamp*, the metadata version that authorized it, and fails if that is stale.
+//!
+//! Of the connection's 64 request slots, 1 serves the change feed, 8 lagging watches, and 7 keep-alives and
+//! health checks. Other requests share the remaining 48, for which keep-alives also queue.
 
 mod alarms;
 mod bookmarks;

@@ -3,6 +3,11 @@
 //!
 //! So a page starts from a *bookmark*, the count cached by an earlier page. It subtracts the keys in
 //! between, and corrects for keys created or deleted since the bookmark's revision.
+//!
+//! The B+tree keeps no key counts, because every put would pay for them. A page recounts if that is
+//! cheaper, or the history is gone. The leader still serves every page, and so detects compaction.
+//! Bookmarks take up to 256 KiB, and are dropped on a remount or leader change, because a restored store
+//! can reuse revisions. Transactions with compares or further operations use none.
 
 use std::sync::{MutexGuard, PoisonError};
 

@@ -2,6 +2,15 @@
 //!
 //! A group scans one key range that covers all its members, and distributes the events to their batches.
 //! Events that no member wants are *waste*. The group splits when they cost more than a second scan.
+//!
+//! | condition | the group |
+//! |---|---|
+//! | some watches have at most a quarter of the lag | gives them their own scan |
+//! | half of its batches are complete | narrows its range |
+//! | unwanted values cost more than another scan | splits at the largest one's key |
+//! | most changes lie in one gap between its keys | splits at that gap, once |
+//! | a block is corrupt | bisects until only the affected watches fail |
+//! | its start is compacted | cancels only the watches that needed those revisions |
 
 use std::ops::ControlFlow;
 

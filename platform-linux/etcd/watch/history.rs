@@ -2,6 +2,10 @@
 //!
 //! Many watches resume together after a reconnect. So requests are gathered briefly, and each `Group` of
 //! them shares one scan.
+//!
+//! They are gathered until no watch is being created and none has arrived for 2 ms (6 ms after several).
+//! That takes at most 100 ms, plus 100 ms for each running scan, of which there are up to 8. A watch that
+//! is already catching up waits only 2 ms if a slot is free.
 
 use std::fmt;
 use std::ops::ControlFlow;

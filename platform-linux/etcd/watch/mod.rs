@@ -3,6 +3,10 @@
 //! A single store watch on all keys, the change *feed*, fills a ring buffer that all client watches read.
 //! A client watch is only a position, so a slow client needs no queue. Once it falls behind the ring, it
 //! reads the store's MVCC history, in scans shared with other watches.
+//!
+//! The ring buffer has 4 MiB. A revision costs time linear in its events plus the delivered ones. A watch
+//! notes at most 64 runs of positions in the ring, and reads the history if it starts more than 1,024
+//! events in the past. A revision is fragmented only at the client's request.
 
 mod batch;
 mod changes;

@@ -7,6 +7,8 @@
 //! A watch has *joined* at the first revision that arrived after its registration. From there on, a hold
 //! keeps its events, and its `Matches` list their positions. Earlier events must be scanned, and may have
 //! been filtered out.
+//!
+//! A revision above 2 MiB starts a hold, which lasts for up to 30 s and 512 MiB.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The report: the tables of one run. `docs/internals/testing.md#how-the-benchmarks-measure` has the methods.
+//! The report: the tables of one run. `docs/benchmarks.md#how-the-benchmarks-measure` has the methods.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -10,13 +10,13 @@ const HEAD: &str = "\
 # Benchmarks
 
 Compare figures within a table: times vary by up to a factor of two between runs. Times are medians, some
-with their range. An empty field was not measured. [Testing](internals/testing.md#how-the-benchmarks-measure)
-has the methods.
+with their range. An empty field was not measured. [The methods](#how-the-benchmarks-measure) follow the tables
+for Linux.
 ";
 
-/// From this heading on, the tables are those of `failover`, `counts` and `size`. They do not depend
-/// on the machine's speed.
-const OTHERS: &str = "\n## Failover of boards\n";
+/// A run keeps the page from this heading on: the commentary, the methods, and the tables of `failover`,
+/// `counts` and `size`, which do not depend on the machine's speed.
+const OTHERS: &str = "\n## Where ostrakon is slower\n";
 
 /// The chart's file, beside the page.
 pub(crate) const CHART: &str = "benchmarks.svg";

@@ -1,4 +1,4 @@
-//! Tests of the etcd gateway as a black box. `docs/internals/testing.md#the-etcd-gateway` has the methods.
+//! Tests of the etcd gateway as a black box. `tests/README.md#the-etcd-gateway` has the methods.
 //!
 //! - [`client`], [`messages`] and [`requests`]: a small blocking client of etcd v3.
 //! - [`compare`]: sends random requests to real etcd and to the gateway.

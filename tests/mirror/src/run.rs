@@ -1,5 +1,25 @@
 //! A run is one or two *episodes*, or fault scenarios. Each begins and ends with in-sync replicas and an
 //! available store.
+//!
+//! In the episode `careless-operator`, any replica is promoted at any time, and earlier disks and witnesses
+//! return. The simulator follows each log block from disk to disk: no resync may destroy an acknowledged
+//! one that no promotion abandoned, apart from one group commit after a restore, and an abandoned one must
+//! have been exported. Hosts also boot before their network, and clocks stop. The operator corrupts pages
+//! or the log before a tool runs, and no key may be lost in silence. The clients at each host must lose no
+//! write that they have seen, unless the operator gave it up or an assumption is broken, and their
+//! revisions and terms must rise through promotions. The real advice of `status` must then lead to a
+//! healthy pair. `--without RULE` disables a rule.
+//!
+//! - In `corrupt-source`, a standalone replica's pages are damaged before its peer returns, which must be
+//!   exported exactly if the resync corrupts it. Both undo policies and undo faults are included.
+//! - In `lost-log-tail`, one replica loses its last group commits. Unless both hosts crash, no client may
+//!   miss a write, and no operator is needed. If both do, a resync may destroy only what was exported, or a
+//!   single last commit.
+//! - In `full-undo-disk`, the source is lost while the target's undo file fails.
+//! - In `half-written-put`, hosts crash in the middle of a record, which must need no operator, or a
+//!   replica loses the end of an acknowledged one.
+//! - In `mixed-releases`, a host without histories shares only the witness with its peer, and replicas
+//!   without a history are migrated.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::is_whole;

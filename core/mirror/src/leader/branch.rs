@@ -5,6 +5,9 @@
 //! That gives up the branch which the witness shows, and allows a resync to overwrite it. So the leader
 //! extends that branch only for a *lease* after its last heartbeat. Later writes go to a new branch, which
 //! the promotion does not cover, so the hosts report split brain instead of overwriting them.
+//!
+//! A leader waits up to 250 ms for a working witness to show its new branch, so that a promotion can
+//! abandon it. It does the same after a jump of the revision.
 
 use ostrakon_core::Instant;
 

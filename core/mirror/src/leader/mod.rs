@@ -10,6 +10,10 @@
 //! - `task`: one request or comparison, including block repair (C9).
 //! - `tasks`: serializes overlapping tasks (C7).
 //! - `verification`: checks the store before the peer gives up its older data (C21).
+//!
+//! A leader invites only after store recovery, which its own seat's delayed checkpoint record would stop if
+//! copied back from the peer. It also invites if the store cannot open without the peer's blocks. A leader
+//! that finds a different witness ends its session, and pairs again through C5.
 
 mod branch;
 mod standalone;

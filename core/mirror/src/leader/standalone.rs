@@ -3,6 +3,15 @@
 //! Two standalone replicas would be split brain, so the leader must first exclude the peer. Either the peer
 //! *consents* by marking itself out of date (C5), or the leader wins a [`Claim`] on the witness (C4).
 //! Either one is safe by itself. The timers here only choose which to try, and when to resign.
+//!
+//! - A leader asks a reachable peer for consent, and otherwise claims after 0.1 s, which lets a successor
+//!   go first. It resigns if it cannot go standalone within 2 s.
+//! - A host that has lost its network leaves the claim to its peer for 3.2 s plus the link timeout.
+//! - A paired replica that was just opened waits two link timeouts for its peer, and then leaves the lead
+//!   for up to 4 s to one with a longer log.
+//! - A host does not try to lead while its replica is out of date, failing, or slow when the other is
+//!   current and fast.
+//! - A host announces its shutdown, and waits up to 8 s for its peer to go standalone (C5).
 
 use ostrakon_core::{Duration, Instant};
 

@@ -2,6 +2,13 @@
 //!
 //! During both it sets *sync points*: positions in the write stream that both replicas record, so that
 //! they can clear older marks from their write-intent bitmaps (C11).
+//!
+//! - A resync runs four concurrent 256 KiB comparisons. After 2 s it runs only one while the store is busy.
+//! - A comparison treats a block as unreadable after three failed reads, each followed by a successful
+//!   control read. It skips the block for ten minutes, or until it is written. The peer's older block
+//!   replaces it only once the store has rejected it.
+//! - Sync points are 0.5 s apart. In-sync replicas with at most 16 marks set none, so a light load never
+//!   waits for the bitmap.
 
 use core::ops::Range;
 

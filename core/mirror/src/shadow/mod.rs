@@ -8,6 +8,11 @@
 //! [`WitnessState`] says whether requests use the witness or the shadow. [`Sharing`] says which blocks this
 //! host exchanges; `mirror/divergence.rs` derives it from the histories. Beside these, `is_sent_to_peer` is
 //! set while this host serves and the peer has its whole shadow.
+//!
+//! The witness is slow if its latency exceeds 250 ms once, or 20 ms on average. An idle leader connected to
+//! its peer reads its shadow. It refreshes single blocks from the witness every 5 s, and the voting area
+//! every 2 minutes. A voter exits without waiting for hung witness requests. They may land later, as after
+//! a power cut.
 
 mod witness_state;
 

@@ -1,5 +1,10 @@
 //! Chooses the quorum region block that a voter overwrites next. Voters have no assigned blocks, because
 //! the volume has no member list.
+//!
+//! A voter writes a random block that does not carry the highest ballot, and avoids blocks where its writes
+//! have failed. Every second write goes to a corrupt block, if any. Because a failed write makes a leader
+//! appear dead, the owner of a sealed ballot keeps rewriting the same block while at least N carry the
+//! ballot. It repairs corrupt blocks only if there are more than K.
 
 use super::seal::Blocks;
 

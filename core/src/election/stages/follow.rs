@@ -2,6 +2,37 @@
 //! too many others are active (A5). As a follower, it votes for other candidates until its election timer
 //! expires, and then starts a pre-vote. Both decide after each collect (a read of the whole quorum
 //! region).
+//!
+//! # Choosing a candidate
+//!
+//! - **A voter that cannot serve only votes.** If its server fails to start, it holds off from candidacy
+//!   for 1 s, growing with each failure up to 60 s. It also gives each other voter a window to become a
+//!   candidate, as long as its own stop took and at most 5.6 s.
+//!   - A voter that is leaving abandons its clean unmount after two such failures, but only after this
+//!     window, because the others may need its vote.
+//!   - A voter whose static memory cannot hold the client table never becomes a candidate again.
+//!   - After three refused fences, a candidate withdraws and waits, so that each other voter can try. That
+//!     wait ends once another voter has led.
+//! - **A platform may prefer a host** (`Eagerness`). A *reluctant* voter delays its pre-vote by 2 s, and an
+//!   *unwilling* one never starts one. Both still vote. An *invited* voter starts as soon as the leader has
+//!   stopped, and does not pause between cycles during a quick handover.
+//!   - A voter that becomes unwilling ends its pre-vote. A reluctant one continues a pre-vote in progress,
+//!     and may beat an invited one.
+//!   - A leader without a quorum counts only pre-candidates, so it does not stop for unwilling voters that
+//!     cannot reach it. They remain without a server.
+//! - **Competing candidates.** The one with the lower ballot voids it, so that no successor fences it, and
+//!   waits for twice the duration of a seal.
+//! - **Timeouts scale with disk latency.** Each is a multiple of the cycle times that voters measure and
+//!   publish. A voter discards its measurements after 20 s of idleness. A leader that has published more
+//!   than 100 ms measures and publishes again after 10 s, and then measures every minute until the times
+//!   are short. It publishes those results only if the old time exceeds twice that of its reads by 100 ms.
+//! - **Slow voters.** A voter with a much slower disk lets others become candidates first. If it wins, the
+//!   others write at most once in each of its cycles, because more writes would prevent its seal. They wait
+//!   for the vote of a voter whose cycle takes up to 10 s. A quorum that needs a slower one may never elect
+//!   a leader.
+//! - **A candidate rereads the superblock** once in 64 cycles, and after a failure. If its ballot is
+//!   covered, other voters drop it from every block that they write, so it can never be sealed, and only
+//!   the superblock reveals this. A waiting pre-candidate also reads it once in 64 cycles.
 
 use super::prevote::PreVote;
 use super::{Next, Transition, VoterStage};

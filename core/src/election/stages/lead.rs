@@ -4,6 +4,59 @@
 //! Between checks it only polls the *doorbell*, a block that a *pre-candidate* (a voter in its pre-vote)
 //! writes when it cannot reach the leader. The leader *answers* with a region block that holds its voter
 //! count.
+//!
+//! # Replacing a live leader
+//!
+//! - **Pre-vote first,** so that a partitioned host does not keep raising the term.
+//! - **A minority cannot depose the leader.** When the doorbell rings, the leader pings its voters, and
+//!   answers with the number that respond. A challenger needs a quorum, and more voters than that.
+//! - **Only writers count.** That answer includes only voters that the leader has seen write to the region.
+//!   Otherwise an attacker with the key but no device access could prevent its replacement. Voters that
+//!   joined after the last election have not written yet, so the count can be too low. If `quorum_count` is
+//!   at most half the number of voters, this can cause unnecessary leader changes.
+//! - **A new leader counts only after voters have had time to connect:** four round trips and one record
+//!   write.
+//! - **A leader needs a quorum.** If its connected voters are fewer than a quorum, but form one together
+//!   with the pre-candidates, it stops, because another leader might reach them all. Each other voter then
+//!   gets a window in which to take over: 5.6 s plus two election timeouts, at most 20 s.
+//!   - A leader stops for this reason at most once a minute. If it must stop again soon, the interval
+//!     doubles, up to 64 minutes. Meanwhile it serves only the hosts that reach it.
+//!   - A voter whose connection was reset does not count until it reconnects, so resets can stop a leader
+//!     if reconnecting takes more than about a second.
+//!   - A server with 16 voters admits further voters as plain clients, which still count for this quorum.
+//!   - A leader without other voters does not stop if all pre-candidates are *unreachable*.
+//!   - A leader does not stop for this reason while it rejects voters because the client table is full.
+//!     Another leader could not admit them either.
+//! - **A leader change must help.** A leader that yielded or was deposed remembers its voter count, and
+//!   does not challenge a leader with at least as many. It forgets the count when it reaches another
+//!   server, or after its *retention time*, initially one minute.
+//!   - The retention time doubles, up to 64 minutes, if the voter yields again after one to four retention
+//!     times. A later yield resets it to one minute.
+//!   - Voters publish their retention times in the region, and a yielding leader adopts the longest, so
+//!     remounting does not reset the backoff.
+//!   - If the doorbell has not rung for a minute, the last change has helped. When this leader yields, it
+//!     uses one minute regardless of the published times.
+//!   - If a voter's server stops responding to pings, conditions have changed. The voter resets its
+//!     retention time, unless it yielded within the last minute.
+//! - **Yielding.** A leader stops cleanly for:
+//!   - a higher ballot that is sealed and not fenced;
+//!   - any higher ballot, once less than half of its lease remains;
+//!   - a candidate with a quorum and more voters than the leader;
+//!   - the first pre-candidate, if no remote client has reached the leader in its first 5 s, because its
+//!     address may be wrong. If it leads again within the retention time of 1 to 64 minutes, it does not
+//!     yield to the same voter. A platform that is useful without other nodes disables this case
+//!     (`Mount::set_useful_alone`).
+//!
+//! # A voter without a link or address
+//!
+//! Such a voter sets the *unreachable* flag in its blocks.
+//!
+//! - An unreachable leader resigns if there is a quorum and a pre-candidate without the flag, or if a voter
+//!   that could lead has pinged it since. Otherwise it stays.
+//! - It writes one block immediately, so that voters waiting between pre-votes see the flag and retry.
+//! - If it leads again, the next handover waits for 2 s, doubling up to 64 s.
+//! - An unreachable voter never deposes a leader that answers. If there is none, it gives the others 2 s
+//!   before it becomes a candidate.
 
 use super::{Next, Transition, VoterStage};
 use crate::bounds::{

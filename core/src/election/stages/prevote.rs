@@ -5,6 +5,36 @@
 //! voter count. `rules::prevote` makes the decision, and this file handles the timing.
 //!
 //! *Seats* are the two leader slots of a volume without a fence.
+//!
+//! # Detecting a dead leader
+//!
+//! - **Ring before disconnecting.** A voter pings the leader every 375 ms, rings the doorbell after 750 ms
+//!   without a response, and disconnects after 3 s. Only ping responses show liveness, because any other
+//!   message may have been delayed. The network may merely be slow, so during these 3 s the voter does not
+//!   challenge a leader that answers the doorbell, even if the connection breaks.
+//! - **The doorbell depends only on the disk.** A leader polls it twice per second regardless of network
+//!   traffic. Otherwise an attacker who delays packets could suppress the polling and have it fenced.
+//! - **A starting leader keeps writing** while another voter is active, but pauses for one cycle after each
+//!   write. On a disk that takes one request at a time, its server would otherwise get one request per
+//!   cycle. The pause is at most the cycle time that the write has published, and 500 ms, so the next write
+//!   comes within the two cycles below. It ends when a lease is due for renewal.
+//! - **A leader that is stepping down keeps writing** to the region, so that it is not presumed dead.
+//! - **Doorbell timeout.** A voter presumes the leader dead after the time in the table, plus two cycles
+//!   for the leader to answer and two to read the answer. It assumes that the leader's cycles take at least
+//!   as long as its own. A crash notice skips the wait. If the voter could not ring for 3 s, the wait
+//!   restarts, because a leader answers only while the doorbell rings.
+//!
+//!   The leader publishes its cycle time with each region write. If its disk latency then rises above
+//!   100 ms, it may answer too late.
+//!
+//!   | case | time |
+//!   |---|---|
+//!   | this voter has seen the leader write, and the leader's newest block holds a doorbell answer (its disk may just be stalling) | 5.6 s |
+//!   | the same, if the quorum is one and the leader has written during this pre-vote or the preceding 3 s. Also if this voter was never connected, and the leader's last answer counts no other voter | W + 0.6 s, at least 4.2 s |
+//!   | otherwise | 1.2 s |
+//!
+//! A standby without a network that can elect itself rings every 750 ms, and its leader writes once per
+//! ring. The timeout counts from the first unanswered ring.
 
 use super::candidate::Candidate;
 use super::{Next, Transition, VoterStage};

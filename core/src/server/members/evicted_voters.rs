@@ -3,6 +3,19 @@
 //! The election assumes a bounded number of voters (assumption A5), so an evicted one normally keeps its
 //! *voter slot* until it has stopped writing. The server never fences a host to free a slot: a record
 //! holds only what its client reported, and unverified data must not power off a host.
+//!
+//! An evicted voter keeps its slot until one of these happens:
+//!
+//! - it sends a farewell, as it does on learning of its eviction;
+//! - its host has rebooted, and a voter from the new boot joins and takes the slot, or is already connected
+//!   when another client finds the table full. Neither boot ID may be 0;
+//! - a voter with the same host and address finds the table full;
+//! - any voter finds a table of fewer than 16 records full. A rejected voter would also write to the
+//!   region, so rejecting it would not reduce the number of writers. Dead nodes thus block such a table
+//!   only until they are evicted;
+//! - a new leader fences it as a predecessor;
+//! - the leader has seen no message or write from it for two minutes plus W;
+//! - the barrier is raised.
 
 use core::net::SocketAddr;
 

@@ -1,6 +1,21 @@
 //! Client recovery: after a failover, the server waits for the clients in its table to reconnect.
 //!
 //! The time that they get grows with their number. `timeouts.rs` evicts those that miss it.
+//!
+//! # Thousands of clients
+//!
+//! In a failover, all clients reconnect at once.
+//!
+//! - A client whose greeting is pending keeps its connection. It periodically reads the superblock, and
+//!   switches if that names another server. After eight reads it reconnects.
+//! - The server alternates between connected and arriving clients, so a ping response does not wait behind
+//!   a thousand handshakes.
+//! - The server does not time out a client that is waiting for its response.
+//! - At the server's connection limit, the platform queues new connections (`may_accept`). Linux serves
+//!   them round-robin by source address. IPv6 addresses that share their first 48 bits count as one source.
+//! - The server does not evict clients that could not connect. It restarts their `recovery_time` after
+//!   connections were queued, its lease expired, or its host was suspended.
+//! - Records are written by group commit. With many clients, the server waits longer for absent ones.
 
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::{ClientSlot, Contact};

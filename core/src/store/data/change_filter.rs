@@ -3,6 +3,9 @@
 //! `serve` builds it once from the new MVCC history, and wakes only the watches that may match. Otherwise
 //! every watch would have to read every change. A false positive costs one wakeup, but a false negative
 //! would lose an event. So a filter covers all the changes of its revisions, or is not built at all.
+//!
+//! Wakeups are spaced by at least 8 µs times the number of watches, so 512 watches delay an event by up to
+//! 4 ms.
 
 use super::Data;
 use super::long::head;

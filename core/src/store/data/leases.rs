@@ -3,6 +3,10 @@
 //! From format 2 on, leases run on the *lease clock*, which advances only while a leader serves. Log
 //! records and checkpoints store its value, and the next leader continues from the latest. So it never
 //! outruns real time, and no lease expires early. In format 1, each new leader restarts all leases.
+//!
+//! Leases and their keys have no history, so the leader copies each page of such a list when it decides the
+//! request. A *long list* takes 32 KiB from the memory for long requests. If that is not free, or the
+//! leader is firmware, the client asks for a short one, which fits in a frame.
 
 use super::Data;
 use super::rows::Lease;

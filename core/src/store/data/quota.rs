@@ -5,6 +5,27 @@
 //!
 //! Before format 4, usage is the number of pages in the tree. In format 4 it is the sum of the
 //! [charges](super::charge), and history and fragmentation may take pages beyond the quota.
+//!
+//! # The margin
+//!
+//! The tree's *capacity* is all pages minus five allocation zones: one per block set, and one for the pages
+//! that the next checkpoint frees. Applying a record can exceed it by almost two zones. Above capacity, the
+//! leader drops history, even the record's own, so history needs no reservation. It then packs, searching
+//! the entire tree for gaps. Replay does the same, because neither step is logged.
+//!
+//! A request that adds data is admitted only if the current pages, its new rows and a *margin* exceed the
+//! capacity by at most half a zone. The margin is the smaller of two bounds:
+//!
+//! | bound | pages | reason |
+//! |---|---|---|
+//! | splits | inserted rows × levels | Each row splits at most one page per level |
+//! | repacking | half of the tree | Packing leaves up to a quarter of each leaf empty, and most of each parent's last leaf |
+//! | repacking, within format 4's quota | a quarter of the tree | The charges include most of those gaps |
+//!
+//! The split bound is the worst case, and admits all but the largest transactions in a nearly full store.
+//! The repacking bounds are estimated from the largest rows and separators. Deletions, revocations, lease
+//! expiry, keep-alives and compactions add only history and a saved result, so a full store admits them. A
+//! new session (S8) or saved result (S6) is rejected only if the tree exceeds its capacity by half a zone.
 
 use super::Data;
 use super::charge::{may_be_charged, put_charge, row_charge};

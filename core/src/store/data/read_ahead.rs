@@ -3,6 +3,9 @@
 //! `response` decides when to call it. It scans ahead of the response's cursor, and starts reads for
 //! uncached leaves: those of keys, of long values' chunks, and of MVCC history. It emits nothing and reports
 //! no error, so it may stop anywhere. Its budgets keep it from evicting pages before they are sent.
+//!
+//! Ranges read up to 128 leaves ahead, and adjacent pages share a disk request. With `store-large`, so do
+//! watches and reads at old revisions.
 
 use super::Data;
 use super::rows::{self, Change, Stamp, StoredValue, Table};

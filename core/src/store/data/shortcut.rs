@@ -5,6 +5,10 @@
 //! forward finds it quickly if the key changes often. So each backward hop that falls short pays for
 //! a little forward scanning, and both leave their findings in the cache's *hints*: a lossy table that
 //! maps a hash of the snapshot and a key to the stamp of the history row to read next.
+//!
+//! A backward hop pays for two forward reads. The table grows with the cache, up to 1/32 of a limit of
+//! 1 MiB or more. A wrong or lost hint costs only time. Keys above 592 bytes get neither hints nor
+//! read-ahead. A count needs no history for a key that was created before its revision and still exists.
 
 use super::Data;
 use super::rows::{Change, Stamp, StoredValue, Table};

@@ -6,7 +6,7 @@
 //! decodes as `None`. A lost write leaves an intact older block, so maps and log blocks also name their
 //! checkpoint or log position, which the caller must compare.
 //!
-//! S9 and the like are rules in `docs/internals/store.md`, and G1 is one in `docs/internals/growth.md`.
+//! S9, G1 and the like are rules in `docs/internals/store.md`.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};

@@ -2,6 +2,9 @@
 //!
 //! The members that clients see are the gateways. Each registers itself in a list in the store's
 //! metadata. The list is for client discovery, and has no effect on the election.
+//!
+//! A voter's member id is a hash of the volume and its address. The superblock holds the leader's address,
+//! so all gateways report the same leader.
 
 mod record;
 

@@ -4,6 +4,13 @@
 //! The gateway reads the keys that the transaction depends on, chooses the branches, and sends them as
 //! one flat list. Its compares, the *guards*, assert everything that the choice relied on. If one fails,
 //! nothing is applied, and the gateway retries. So the reads need not be at a single revision.
+//!
+//! A true compare is its own guard, and a false one gets a guard under which it must be false. Even an
+//! error such as `key not found` is returned only if its guards hold.
+//!
+//! If those guards would exceed a limit of the store, each key gets a single one: its modification revision
+//! is unchanged. A plain transaction that is too long takes the same path, which drops its compared values
+//! and its other branch.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,16 @@
 //! Coordinates `ostrakon grow` on a running cluster. Each step is sent through the leader, and the hosts'
 //! responses come back in the *roster*, the leader's list of voters. Every host checks its storage before
 //! any host changes it.
+//!
+//! A failover loses the pending step, so `grow` starts over.
+//!
+//! | step | executed by | action |
+//! |---|---|---|
+//! | measure | each voter that could lead | reports its device or replica size |
+//! | plan | the leader | computes the layout |
+//! | check | each voter | verifies the device size, or the free space for a file |
+//! | allocate | each voter | extends and preallocates a file, never truncating it |
+//! | commit | the leader | waits until the replicas are extended (C15), grows the store, and updates the store's label on the witness |
 
 use std::path::Path;
 

@@ -3,6 +3,10 @@
 //! A key that is too long for one B+tree row is stored as a path through a trie. A *branch* row holds one
 //! segment and leads to a *node*, a group of rows with a common prefix. The key's last row holds its
 //! value. A branch that several keys share has a backup copy.
+//!
+//! All nodes below a branch sort between the branch and its backup. Before replaying the log, repair
+//! restores branches, backups and attachments, and removes unreachable rows. `verify` and `repair` print
+//! the prefix of each node that may have lost keys (the field `prefix` with `--json`).
 
 use std::collections::HashSet;
 

@@ -4,6 +4,8 @@
 //! continues from the newest checkpoint whenever a page is invalid. A page is corrupt only if that
 //! checkpoint still links to it, because the leader cannot have reused it then. Leaves that were written
 //! after this scan began are skipped, so that it ends under any load.
+//!
+//! A flaw outside the tree counts only if eight further quick passes all find it.
 
 use std::collections::HashSet;
 

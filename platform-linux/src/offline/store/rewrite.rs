@@ -7,6 +7,37 @@
 //!
 //! A layout change also *closes* the label, the block that holds the layout. No leader uses a closed store,
 //! and the next commit reopens it. [`LockedVolume`] has the write order.
+//!
+//! # Steps
+//!
+//! 1. A *survey* validates the checkpoint records and log with the recovery code (`checkpoint_scan.rs`,
+//!    `log_scan.rs`), traverses the newest tree, and rebuilds the allocation map from it. Leaves below a
+//!    corrupt inner page are found in the stored map, as allocated but unreachable pages.
+//! 2. A *draft*, an in-memory version of the tree, drops corrupt leaves, and replays the log with the
+//!    leader's code. After data loss, it runs the same row repair as firmware. If the log or a checkpoint
+//!    record was lost, it raises the revision above every record in any ring, by more than a log can hold.
+//!    If replay runs out of pages, the tool releases all zones, merges sparse leaves and inner pages
+//!    (`packing.rs`), and continues. `verify` and `export --salvage` end here.
+//! 3. If the free pages cannot hold the draft, replay runs again and writes each checkpoint to disk, as
+//!    `disk_replay.rs` explains. An assertion protects the newest checkpoint's pages from being
+//!    overwritten.
+//! 4. The draft is committed copy-on-write as a new generation with an empty log: epoch records, changed
+//!    pages, a map, and finally a checkpoint record. Removing the chunks orphaned by a lost leaf may take
+//!    further generations. If that is interrupted, the next repair finishes it.
+//! 5. A layout change marks all label copies *closed*, rewrites the map and checkpoint record, and reopens
+//!    the labels. If a write fails, the tool restores the old layout the same way. A crash may leave a copy
+//!    closed: no leader uses such a store, and each of the three commands reopens it.
+//!
+//! Step 3 keeps corrupt pages, unless a log record needs one. No leader could recover then either, so it
+//! drops them, and from format 3 on marks its checkpoints as under repair. It is skipped if the log or a
+//! checkpoint record was lost. A repair that still lacks pages fails, and recommends `export --salvage`.
+//!
+//! Growth leaves the pages in place, and puts the maps and rings after the new ones, in format 3 with a gap
+//! of 17 blocks. An upgrade to format 3 relocates the leaves in pages 1 to 8.
+//!
+//! Format 4 reads format 3's pages, so that upgrade converts no rows. With replicas, `upgrade` first makes
+//! its replica standalone by a claim on the witness (C4), and drops its write-intent bitmap. The witness
+//! gets the new label last.
 
 use std::path::Path;
 

@@ -3,6 +3,9 @@
 //! Starting at the newest checkpoint record ([`Root`]), it checks the header blocks, the allocation map, the
 //! log and the B+tree, and lists the corrupt blocks (*flaws*). A store is *closed* to leaders during a layout
 //! change. For *generation*, see [`ostrakon_core::store`].
+//!
+//! Neighbouring blocks share a disk request of up to 1 MiB, so a survey lists all leaves first, and then
+//! reads them in the order of their blocks.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,6 +1,11 @@
 //! Tells the standbys of the leader's newest marker (see `write_proof`), and delays a planned stop or
 //! switchover until they have heard of a *final marker*, which follows every write before the stop request.
 //! The leader knocks (see `ports`), so that they ask at once.
+//!
+//! Without a service or a newer write, the existing marker is the final one. If the knock does not arrive,
+//! the standby's next poll serves instead, within 0.5 s. The leader proceeds when it has responded to every
+//! standby that has asked before, which excludes firmware. It waits at most 1 s for the write, and 1 s for
+//! the requests.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -14,6 +14,10 @@
 //! | A successor has replaced the marker | The superblock, read afterwards, still names the marker's leader |
 //! | A deposed leader's write landed late | It reads the superblock before each write, so it can spoil only one block |
 //! | This leader's failed write landed late | After a failure, it writes no marker for `io-timeout` |
+//!
+//! The leader writes a marker at most every 0.4 s. The finding ends when the disk shows a marker or a newer
+//! superblock. A standby that has lost its leader finishes a running search, for at most `io-timeout`,
+//! before it becomes a candidate.
 
 use std::thread;
 

@@ -1,4 +1,13 @@
-//! The guests of one scenario: their power, their shells and their logs. See docs/internals/guests.md.
+//! The guests of one scenario: their power, their shells and their logs.
+//!
+//! `cargo xtask guests` and `cargo xtask scsi` boot the same Debian image. The first run builds
+//! `target/guests/image` from apt's Debian mirror. Delete it to get newer packages.
+//!
+//! Each command takes the first hypervisor that boots a probe guest within 30 s, and prints its choice.
+//! Software emulation is the last resort, and is not probed. `--hypervisor` selects one without a probe.
+//!
+//! User-Mode Linux works only for `guests`, and Debian's 6.1 panics on some newer Xeons with
+//! `ptrace set fp regs failed`. The console of a probe is in `target/guests/logs/probe-uml` or `probe-kvm`.
 
 mod guest;
 mod image;

@@ -30,6 +30,11 @@ type Lab = lab::Lab<2, target::Target>;
 /// The leader's host fails while a program on it writes. No durable record may be lost, and the
 /// program may write nothing after its successor has begun. A scenario takes about a minute without
 /// KVM. Needs root on Debian 12 for x86-64. If a requirement is missing, the command names it and does nothing.
+///
+/// It needs qemu-system-x86, qemu-utils, tgt, gcc and xfsprogs, and what `cargo xtask guests` needs. The
+/// guests run a busybox shell instead of systemd, and lose their root disk at each power-off. To test
+/// another kernel, extract its package with `dpkg-deb --extract KERNEL.deb DIR`, and pass
+/// `--kernel-root DIR`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(subcommand)]

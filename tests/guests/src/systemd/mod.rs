@@ -1,5 +1,4 @@
 //! `cargo xtask guests`: the Debian package and the manual's setups, on real systemd, NFS and iSCSI.
-//! See docs/internals/guests.md.
 
 mod clients;
 mod cluster;
@@ -27,7 +26,17 @@ type Lab = lab::Lab<3>;
 /// Installs the Debian package on guests with systemd, NFS and iSCSI, and checks that they recover from outages.
 ///
 /// Each scenario boots two hosts and a NAS, and sets them up from the manual's text. No acknowledged write may be
-/// lost. Needs root on Debian 12 for x86-64. The image and the logs are in target/guests.
+/// lost. While a device hangs, a command may take 15 s. A restart or shutdown may take 45 s, and a failover 75 s.
+///
+/// Needs root on Debian 12 for x86-64, with mmdebstrap, e2fsprogs, iproute2 and binutils. If User-Mode
+/// Linux does not boot, it also needs qemu-system-x86. KVM is not required. The first run builds
+/// target/guests/image. Delete it to get newer packages. target/guests/logs has each guest's journal, and
+/// every command with its output.
+///
+/// A power cut loses a guest's page cache, but no write that has reached its virtual disk. The guests are
+/// slow, so the printed times are not benchmarks. On a busy machine, use --jobs 1. No scenario uses the
+/// default silence, or the default timeout of the replication link. `cargo xtask scsi` tests multipath,
+/// fence agents and watchdogs.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// The scenarios to run (default: all)

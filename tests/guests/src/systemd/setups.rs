@@ -1,4 +1,8 @@
-//! Sets the guests up as the manual says. docs/internals/guests.md lists the differences.
+//! Sets the guests up as the manual says.
+//!
+//! The reservation fence is `scsi:volatile`, and no hazard is accepted. Besides addresses, seats and device
+//! paths, three values differ from the manual: the store has 64 MiB, `silence` is 5 s, and `io-timeout` is
+//! always 10 s.
 
 use ostrakon_harness::failure::Result;
 

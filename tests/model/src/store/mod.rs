@@ -10,7 +10,7 @@
 //! - `world`, `step`: elections, faults and checks, and the names of the steps.
 //! - `seat`, `hosts`: what `leader` and `world` do differently without a fence. See
 //!   `docs/internals/store-without-fence.md`.
-//! - `growth`: the steps of an online growth. See `docs/internals/growth.md`.
+//! - `growth`: the steps of an online growth. See `docs/internals/store.md#online-growth`.
 //! - `config`: the limits of a world.
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it. `seat_worlds` has
 //!   those without a fence.

@@ -111,7 +111,7 @@ fn different_seeds_give_different_runs() {
 /// The picture is drawn again before a release, and not after each change of the simulator.
 #[test]
 fn run_pictured_in_manual_passes() {
-    let manual = include_str!("../../../../docs/internals/testing.md");
+    let manual = include_str!("../../../README.md");
     let command = manual
         .split('`')
         .find(|words| words.contains("--draw docs/figures/run.svg"))

@@ -4,6 +4,14 @@
 //! Linking and unlinking both go bottom-up, and only an empty node loses its branch. So garbage collection
 //! may run between any two steps of a put. If a put went top-down, garbage collection could remove a new
 //! branch whose node is still empty, and the key would become unreachable.
+//!
+//! A checkpoint may fall between a row and its branches:
+//!
+//! | interrupted operation | completed by |
+//! |---|---|
+//! | a put | log replay, which rewrites the branches |
+//! | removing a tombstone | garbage collection, because the key's history row is removed last |
+//! | removing history or an attachment | the next garbage collection, or the lease's end: both remove the empty branches that they pass |
 
 use super::names::{NODES, branch_of, copy_of, node_below};
 use crate::store::data::Data;

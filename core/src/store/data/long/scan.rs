@@ -2,6 +2,13 @@
 //!
 //! Inside a node, a cursor holds only the key's last segment. The *key buffer* holds the table prefix and
 //! the earlier bytes, so it can serve only one cursor at a time.
+//!
+//! A scan's cost per key is bounded, however many keys share a prefix. Scans do not read ahead inside
+//! nodes.
+//!
+//! Each call slot has a key buffer, and space for a watch request with two long keys, so that watches never
+//! block other long requests. Both come from `Areas::requests`: `LONG_KEY_CALL_BYTES`, about 12.5 KiB, per
+//! slot. Short keys never touch this memory, so on Linux they cost only address space.
 
 use super::is_long;
 use super::names::{Tail, branch_bytes, branch_of, node_below, row_of, stem_bytes};
