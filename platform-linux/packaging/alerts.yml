@@ -27,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The service is not ready on any host. Run `ostrakon status`.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#ostrakonservicedown
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#the-service-does-not-start
       - alert: OstrakonOutage
         expr: >
           max by (volume) (ostrakon_outage) == 1
@@ -35,7 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A host leads, but its store, its application or all gateways refuse clients. Run `ostrakon status`.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/gateway.md#ostrakonoutage
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#the-leader-serves-no-clients
       - alert: OstrakonServiceUnhealthy
         expr: >
           max by (volume) (ostrakon_service_ready - ostrakon_service_healthy) == 1
@@ -44,7 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The service is failing its health checks. Run `ostrakon status`.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#ostrakonserviceunhealthy
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#the-health-check-fails
       - alert: OstrakonNoSuccessor
         expr: >
           min by (volume) (ostrakon_successors and ostrakon_leads == 1) == 0
@@ -53,7 +53,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No standby can take over. Run `ostrakon status` for the reason.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakonnosuccessor
+          runbook: /usr/share/doc/ostrakon/docs/troubleshooting.md#status-says-degraded
       # A successor shows only in its next scrape. So this waits until each host was scraped 5 s after the
       # leader was last seen. It compares times, because a restarted host has new series, with a new rid.
       # The alert does not resolve if the hosts then lose the disk or vanish.
@@ -67,7 +67,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader. Run `ostrakon status`, and read the log of each host.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#ostrakonnoleader
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md
       - alert: OstrakonHostsVanished
         expr: >
           volume:ostrakon_unreported:bool
@@ -75,7 +75,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No host reports this volume any more. Check the hosts, their shared disk and node_exporter.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/monitoring.md#ostrakonhostsvanished
+          runbook: /usr/share/doc/ostrakon/docs/monitoring.md#missing-metrics
       # These hosts do not know their volume, so any leader may be theirs. In the second part, several hosts
       # of one service wait, and only other services run.
       - alert: OstrakonNoVolume
@@ -87,7 +87,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No host can start. Check the shared disk, and read the log of each host.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/lost-disk.md#ostrakonnovolume
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/lost-disk.md#the-disk-is-missing-at-boot
       - alert: OstrakonHostImpaired
         expr: >
           max by (volume, instance, part) (max_over_time(ostrakon_impaired{part!="room"}[1m])) == 1
@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A component of this host is impaired. See the `impaired` event for the cause and fix.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakonhostimpaired
+          runbook: /usr/share/doc/ostrakon/docs/troubleshooting.md#a-component-is-impaired
       - alert: OstrakonHostUnfit
         expr: >
           max by (volume, instance) (ostrakon_unfit) == 1
@@ -103,7 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: This host is unable to take over. Run `ostrakon check` there.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakonhostunfit
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#a-host-is-unfit
       - alert: OstrakonStoreNearlyFull
         expr: >
           max by (volume) (ostrakon_impaired{part="room"}) == 1
@@ -111,16 +111,16 @@ groups:
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: The store is 80% full. Delete keys and compact, or run `ostrakon grow`.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#ostrakonstorenearlyfull
+          summary: The store is 80% full. Delete keys, or run `ostrakon grow`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#the-store-is-full
       - alert: OstrakonStoreFull
         expr: >
           max by (volume) (ostrakon_store_full) == 1
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: The store is full and rejects writes. Delete keys and compact, or run `ostrakon grow`.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#ostrakonstorefull
+          summary: The store is full and rejects writes. Delete keys, or run `ostrakon grow`.
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#the-store-is-full
       - alert: OstrakonLongMaintenance
         expr: >
           max by (volume) (ostrakon_maintenance) == 1
@@ -128,7 +128,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The service is still in maintenance, so no host would take over.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/service.md#ostrakonlongmaintenance
+          runbook: /usr/share/doc/ostrakon/docs/operations.md#maintenance-mode
       - alert: OstrakonFenceFails
         expr: >
           sum by (volume) (increase(ostrakon_fences_total{result="failed"}[10m])) > 0
@@ -136,7 +136,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Fencing has failed. See the `fence_report` event in the log.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#ostrakonfencefails
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#a-fence-fails
       - alert: OstrakonDisconnected
         expr: >
           max by (volume, instance) (ostrakon_connected) == 0
@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: This host cannot reach a leader, or ostrakon was stopped there.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/standby.md#ostrakondisconnected
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/no-leader.md#a-host-is-missing
       - alert: OstrakonMetricsStale
         expr: >
           label_replace(
@@ -156,7 +156,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: ostrakon was killed or hangs on this host, and its metrics are out of date.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/monitoring.md#ostrakonmetricsstale
+          runbook: /usr/share/doc/ostrakon/docs/monitoring.md#stale-metrics
       - alert: OstrakonStoreDamaged
         expr: >
           max by (volume) (ostrakon_store_damaged) == 1
@@ -164,7 +164,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The store has a corrupt block. Run `ostrakon kv verify` to see which data is affected.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#ostrakonstoredamaged
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/store.md#a-block-is-corrupt
       - alert: OstrakonOneCopy
         expr: >
           min by (volume) (
@@ -174,7 +174,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Only one replica is up to date, and no resync is making progress. Run `ostrakon status`.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/replicas.md#ostrakononecopy
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/replicas.md#only-one-replica-is-up-to-date
       - alert: OstrakonCopyHealed
         expr: >
           max by (volume) (delta(ostrakon_healed_blocks[1h])) > 0
@@ -182,4 +182,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A corrupt block was repaired from the other replica. Check the disks of both hosts.
-          runbook: /usr/share/doc/ostrakon/docs/runbooks/replicas.md#ostrakoncopyhealed
+          runbook: /usr/share/doc/ostrakon/docs/runbooks/replicas.md#a-block-was-repaired-from-the-other-replica

@@ -160,14 +160,9 @@ fn porting_guide_c_code_compiles() {
 
 #[test]
 #[ignore = "needs C and C++ compilers"]
-fn custom_service_guide_compiles() {
-    let guide = std::fs::read_to_string(folder().join("../../docs/own-service.md")).expect("the guide");
-    let code = guide
-        .split("\n```")
-        .find_map(|block| block.strip_prefix("c\n"))
-        .expect("a block of C");
+fn durable_counter_example_compiles() {
     compiles(
-        &format!("{code}\n"),
+        include_str!("../examples/counter.c"),
         "gcc",
         &["-std=c99", "-DOSTRAKON_STORE", "-DOSTRAKON_DURABLE"],
     );

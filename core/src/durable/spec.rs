@@ -153,7 +153,7 @@ impl Spec {
     /// One that is lost is *quarantined*: it keeps what it holds until its fence is confirmed. `count` limits
     /// the registered and quarantined clients together. On an existing volume, this needs a new version.
     ///
-    /// Fenced clients are **experimental** until a release passes without a loss in them.
+    /// Fenced clients are **experimental**: keep backups.
     ///
     /// # Panics
     /// If [`try_with_fenced_clients`](Self::try_with_fenced_clients) returns `None`.

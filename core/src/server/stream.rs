@@ -143,6 +143,18 @@ pub struct Timeouts {
 /// The server polls the backend, and fetches its frames and transfers, only while the election lets the
 /// leader act. A clean stop waits for the backend's writes, because no successor fences a leader that
 /// has stopped cleanly (R9).
+///
+/// A backend that stores data must:
+///
+/// - load nothing before the time given to [`expect_late_writes`](Self::expect_late_writes);
+/// - respond only after a durable commit, and return [`Phase::Failed`] after a failed write;
+/// - recognize the duplicates that its caller resends in [`Caller::begin_stream`]. An unmount does not wait
+///   for responses;
+/// - return true from [`is_required`](Self::is_required) if some voters lack it, so that they hand over;
+/// - reclaim by comparing its state with the `is_mounted` of [`poll`](Self::poll), because no later leader
+///   repeats [`client_gone`](Self::client_gone);
+/// - forward [`handle_membership`](Self::handle_membership) and [`finish`](Self::finish), if it wraps a
+///   `durable::Server`.
 pub trait Backend {
     /// This node was elected, and all former leaders have stopped issuing writes. On a volume with seats,
     /// they may still run.

@@ -69,8 +69,8 @@ impl Alarms {
 
         match (was_full, causes.is_full()) {
             (false, true) => warn(
-                "alarm NOSPACE: the store is full, and refuses puts. Delete keys and compact, or expand the \
-                 store with `ostrakon grow`",
+                "alarm NOSPACE: the store is full, and refuses puts. Delete keys, or expand the store with \
+                 `ostrakon grow`",
             ),
             (true, false) => log("alarm NOSPACE is cleared"),
             _ => {}

@@ -72,7 +72,7 @@ impl Connection {
     /// Each voter and fenced client reports such proof for its host, so all of them must use the same runtime
     /// directory.
     ///
-    /// Fenced clients are **experimental** until a release passes without a loss in them.
+    /// Fenced clients are **experimental**: keep backups.
     ///
     /// # Errors
     /// As for [`open`](Self::open). Also if a disk cannot be opened, or if this host lacks the address or has

@@ -23,12 +23,12 @@ use crate::setup::recovery::leaderless_advice;
 use crate::stderr_log::log_error;
 use crate::untrusted::{printable, printable_lines, shell_line};
 
-const EXPERIMENTAL: &str = "replicated mode is experimental: each release so far has had a fault that could lose acknowledged writes in it, so keep backups";
+const EXPERIMENTAL: &str = "replicated mode is experimental, so keep backups";
 
 /// Replicate the store across two hosts, with a witness (experimental).
 ///
-/// The store then survives the loss of a host, of its disk, or of the witness. This mode is experimental
-/// until a release passes without a loss in it. Details: docs/two-copies.md.
+/// The store then survives the loss of a host, of its disk, or of the witness. This mode is experimental,
+/// so keep backups. Details: docs/two-copies.md.
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
     /// Create a new store with its first replica and its witness. Run this once, on one host.
@@ -191,7 +191,7 @@ impl Paths {
             lines.push(String::from(
         "Warning: corrupt data was discarded, as listed above or by an interrupted run of this command. The \
          other replica may still have it, so do not discard that replica. Its host exports its keys \
-         before the resync: see docs/two-copies.md#abandoned-writes",
+         before the resync: see docs/runbooks/replicas.md#abandoned-writes",
     ));
         }
         lines.extend(done.abandoned_revision.map(|revision| {

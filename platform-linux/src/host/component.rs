@@ -62,7 +62,7 @@ impl Part {
         Problem::new(
             "this host's disk does not show the leader's writes, so this host must not lead",
             "The disk is a copy, or is behind a cache. Attach the leader's disk: see \
-             docs/faults.md#a-copied-disk",
+             docs/runbooks/lost-disk.md#a-copied-disk",
         )
     }
 
@@ -146,7 +146,8 @@ impl Copies {
 
     /// Cause and remedy after the replicas have diverged.
     pub(crate) const SPLIT_BRAIN: &str = "split brain: the replicas have diverged, so failover and resync are stopped. \
-        Neither is overwritten until you choose one: see `ostrakon status` and docs/two-copies.md#split-brain";
+        Neither is overwritten until you choose one: see `ostrakon status` and \
+        docs/runbooks/replicas.md#split-brain";
 
     /// Continues a sentence on the permanent loss of the other host.
     pub(crate) const PROMOTE: &str = "keep that host off, stop the surviving voter, and run `ostrakon mirror \

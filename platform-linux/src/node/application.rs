@@ -85,7 +85,7 @@ impl OwnApplication {
             && server.try_state(&state, geometry.clients_max) == Err(Problem::RestoreUnsupported)
         {
             return Err(Cause::Unusable.because(format_args!(
-                "{}: {}. See docs/direct-writers.md#backup-and-restore",
+                "{}: {}. See docs/own-service.md#backup-and-restore",
                 volume.device().path().display(),
                 Problem::RestoreUnsupported
             )));

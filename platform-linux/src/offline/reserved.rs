@@ -71,7 +71,7 @@ pub(crate) fn check_owner_as_client(volume: &Volume, own: Label) -> Result<(), S
     match application_label(volume) {
         Some(found) if found.precedes(&own) => Err(format!(
             "{} belongs to the application {found}; expected {own}. This client is newer than the state, so it can \
-             connect only after a voter of the new build has led: see docs/direct-writers.md#upgrade",
+             connect only after a voter of the new build has led: see docs/own-service.md#upgrade",
             volume.device().path().display()
         )),
         _ => check_owner(volume, own),
@@ -85,14 +85,14 @@ pub(crate) fn check_owner(volume: &Volume, own: Label) -> Result<(), String> {
         Some(found) if found.precedes(&own) => Err(format!(
             "{path} belongs to the application {found}; expected {own}. To upgrade it, implement \
              Application::upgrade for that version, and let a voter of the new build lead: see \
-             docs/direct-writers.md#upgrade"
+             docs/own-service.md#upgrade"
         )),
         Some(found) if own.precedes(&found) => Err(format!(
             "{path} belongs to the application {found}; expected {own}. Install the newer build"
         )),
         Some(found) if found != own && found.name() == own.name() => Err(format!(
             "{path} belongs to the application {found}; expected {own}. Adding or removing fenced clients \
-             needs a new version: see docs/direct-writers.md#upgrade"
+             needs a new version: see docs/own-service.md#upgrade"
         )),
         Some(found) if found != own => Err(format!(
             "{path} belongs to the application {found}; expected {own}. Check the device"

@@ -69,7 +69,8 @@ pub(crate) fn call<T: Send + 'static>(
 
 fn unresponsive(path: &Path, error: &io::Error) -> OfflineError {
     let why = format!(
-        "{error}. Restore access to the witness, or create one at another path: see docs/two-copies.md#when-a-part-fails"
+        "{error}. Restore access to the witness, or create one at another path: see \
+         docs/runbooks/replicas.md#replace-the-witness"
     );
     OfflineError::Open(OpenError::Os {
         path: path.to_owned(),

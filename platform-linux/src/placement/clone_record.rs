@@ -62,9 +62,9 @@ impl CloneRecord {
                  either the disk is an outdated clone, or that leader serves another volume"
             ),
             format!(
-                "Compare the volume IDs as in docs/faults.md#a-copied-disk, because trusting a clone causes \
-                 split brain. If the IDs are equal, attach the leader's disk. If they differ, run `ostrakon \
-                 trust-disk NAME{flag}` on this host"
+                "Compare the volume IDs as in docs/runbooks/lost-disk.md#a-copied-disk, because trusting a \
+                 clone causes split brain. If the IDs are equal, attach the leader's disk. If they differ, run \
+                 `ostrakon trust-disk NAME{flag}` on this host"
             ),
         )
     }

@@ -272,7 +272,7 @@ pub(super) fn examine_witness_medium(options: &Options, about: &mut TopicFinding
     if let Some(medium) = medium.flatten() {
         about.risk(
             format!("the witness {path} is in memory ({medium}), so a reboot erases it"),
-            "Create a witness on a third machine: see docs/two-copies.md#when-a-part-fails",
+            "Create a witness on a third machine: see docs/runbooks/replicas.md#replace-the-witness",
         );
     }
 }

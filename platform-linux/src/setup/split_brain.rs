@@ -48,7 +48,7 @@ pub(super) fn advice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'
     format!(
         "To resolve the split brain, stop both voters, the leader first, and choose one replica to keep. \
          Writes that only the discarded replica has are then lost. To export them, \
-         see docs/two-copies.md#split-brain{}",
+         see docs/runbooks/replicas.md#split-brain{}",
         choices(witness, view, local)
     )
 }

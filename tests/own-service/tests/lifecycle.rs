@@ -178,20 +178,13 @@ fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-fn guide_shows_both_versions_of_the_program() {
-    let first = include_str!("../src/extents.rs");
-    assert_eq!(blocks("rust").next(), Some(first));
-    let diff = blocks("diff").next().unwrap();
-    let side = |other: char| -> String {
-        let lines = diff.lines().filter(|line| !line.starts_with(other));
-        lines
-            .map(|line| format!("{}\n", line.get(1..).unwrap_or_default()))
-            .collect()
-    };
-    assert_eq!(
-        first.replace(&side('+'), &side('-')),
-        include_str!("../src/extents_2.rs")
-    );
+fn guide_quotes_the_program() {
+    let program: String = include_str!("../src/extents.rs").lines().map(str::trim).collect();
+    let excerpt: String = blocks("rust,ignore")
+        .flat_map(str::lines)
+        .map(str::trim)
+        .collect();
+    assert!(!excerpt.is_empty() && program.contains(&excerpt), "{excerpt}");
 }
 
 /// Ends the script's process group, also if the test fails.
@@ -213,6 +206,7 @@ fn guide_fences_a_frozen_writer_and_upgrades_and_restores() {
         std::os::unix::fs::symlink(program, fixture.image().with_file_name(name)).unwrap();
     }
     let mut script: String = blocks("sh").collect();
+    script += include_str!("../upgrade-and-restore.sh");
     for port in ["4791", "4792", "4793"] {
         script = script.replace(&format!("127.0.0.1:{port}"), &free_addr());
     }

@@ -167,7 +167,7 @@ impl fmt::Display for Failure {
             // This is `TooLong(0)`, so it must precede the next arm.
             Self::UNFINISHED_IMPORT => f.write_str("an import has not finished, so the store may lack keys: complete it"),
             Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
-            Self::Full => f.write_str("the store is full: delete keys and compact, or expand it"),
+            Self::Full => f.write_str("the store is full: delete keys, or expand it. Compact any history of fixed size"),
             Self::Compacted(oldest) => write!(f, "the revision was compacted: the oldest one is {oldest}"),
             // `STALE` is `Future(0)`, so this arm must precede the next.
             Self::STALE => f.write_str("the store's metadata has changed: read it again"),

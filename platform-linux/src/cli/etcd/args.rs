@@ -36,7 +36,7 @@ The gateway is the program `ostrakon-etcd`, which serves gRPC and JSON on one po
 voter, and is restarted if it dies.
 
 With a NAME, the options come from /etc/ostrakon/NAME.toml. etcd's own options and ETCD_ variables are recognized. The log lists those that have no effect here. \
-Details: docs/etcd.md, and docs/etcd-options.md for the options that are not shown below.";
+Details: docs/etcd.md, and docs/etcd-compatibility.md#options for the options that are not shown below.";
 
 // The doc comment of `mount` would override one here, so `explain` sets the help text.
 #[derive(clap::Args, Debug)]

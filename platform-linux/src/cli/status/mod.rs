@@ -333,7 +333,7 @@ fn usage_warning(store: &Value) -> Option<String> {
     );
     (fill.percent() >= Fill::WARNING_PERCENT).then(|| {
         format!(
-            "warning       the store is {}% full: see docs/store.md#size-and-limits",
+            "warning       the store is {}% full: see docs/runbooks/store.md#the-store-is-full",
             fill.percent()
         )
     })

@@ -198,7 +198,7 @@ impl BlockIo for SuperblockFinder {
             } else if !std::mem::replace(&mut followed.is_held, true) {
                 log_error(
                     "not connecting to the other replica's leader, which may lack writes that this process \
-                     has acknowledged: see docs/two-copies.md#split-brain",
+                     has acknowledged: see docs/runbooks/replicas.md#split-brain",
                 );
             }
             bytes.copy_from_slice(&followed.superblocks[copy]);

@@ -190,7 +190,7 @@ impl LockedReplica {
     pub(super) fn require_standalone(&self) -> Result<()> {
         if !self.is_standalone() {
             let remedy = if self.has_diverged() {
-                "Resolve the split brain first: see docs/two-copies.md#split-brain"
+                "Resolve the split brain first: see docs/runbooks/replicas.md#split-brain"
             } else if self.has_lost_writes {
                 "Its log ends before writes that it has acknowledged, which the other replica may still have. \
                  Start both voters, and follow the advice of `ostrakon status`"

@@ -12,8 +12,9 @@ const HYSTERESIS_PERCENT: u64 = 2;
 /// How often usage is published. A change of the warning level is published at once.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 
-const REMEDY: &str = "Delete keys and compact, or expand the store with `ostrakon grow --size SIZE`. Enlarge a \
-                      block device first: see docs/store.md#size-and-limits";
+const REMEDY: &str = "Delete keys, or expand the store with `ostrakon grow --size SIZE`. Enlarge a block \
+                      device first. Only a history of fixed size needs compaction: see \
+                      docs/runbooks/store.md#the-store-is-full";
 
 #[derive(Debug, Default)]
 pub(super) struct SpaceMonitor {

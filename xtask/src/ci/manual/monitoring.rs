@@ -4,6 +4,7 @@ use super::{page_names, text_of};
 use crate::tree::Tree;
 
 const REFERENCE: &str = "docs/events-and-metrics.md";
+const TROUBLESHOOTING: &str = "docs/troubleshooting.md";
 const INTERFACE: &str = "tests/released/interface.txt";
 const BREAKS: &str = "tests/released/breaks.txt";
 const ALERTS: &str = "platform-linux/packaging/alerts.yml";
@@ -12,6 +13,7 @@ pub(super) fn violations(tree: &Tree) -> Vec<String> {
     [
         undocumented_names(tree),
         alerts_without_runbook(text_of(tree, ALERTS)),
+        unlisted_alerts(tree),
     ]
     .concat()
 }
@@ -54,6 +56,17 @@ fn alerts_without_runbook(rules: &str) -> Vec<String> {
     violations
 }
 
+/// An alert has no section of its own, so only this page says what it means.
+fn unlisted_alerts(tree: &Tree) -> Vec<String> {
+    let page = text_of(tree, TROUBLESHOOTING);
+
+    (text_of(tree, ALERTS).lines())
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        .filter(|name| !page.contains(&format!("| `{name}` |")))
+        .map(|name| format!("{TROUBLESHOOTING}: the alert `{name}` has no row"))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,9 +93,19 @@ mod tests {
     fn detects_an_alert_without_a_runbook() {
         let rules =
             "- alert: A\n  summary: a\n- alert: B\n  runbook: docs/b.md#b\n- alert: C\n  runbook: later\n";
-        let found = violations(&tree::of(&[(ALERTS, rules)]));
+        let found = alerts_without_runbook(rules);
 
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found[0].contains("A needs") && found[1].contains("C needs"));
+    }
+
+    #[test]
+    fn detects_an_alert_without_a_row() {
+        let rules = "- alert: A\n  runbook: docs/a.md\n- alert: B\n  runbook: docs/b.md\n";
+        let page = "| `A` | listed |\nThe text mentions `B`.\n";
+        let found = violations(&tree::of(&[(ALERTS, rules), (TROUBLESHOOTING, page)]));
+
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].contains("`B`"));
     }
 }

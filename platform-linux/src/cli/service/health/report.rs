@@ -225,7 +225,7 @@ impl Health<'_> {
         advice.extend(self.other_leaders.iter().map(|addr| {
             format!(
                 "{addr} also claims to be the leader. If this persists, the hosts have different \
-                disks: see docs/faults.md#a-copied-disk"
+                disks: see docs/runbooks/lost-disk.md#a-copied-disk"
             )
         }));
 

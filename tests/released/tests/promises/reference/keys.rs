@@ -49,7 +49,7 @@ const SECTIONS: [(&str, &str, &str); 7] = [
     (
         "etcd",
         "Keys of the etcd gateway",
-        "Only `etcd` takes these top-level keys. It also recognizes [etcd's other options](etcd-options.md).",
+        "Only `etcd` takes these top-level keys. It also recognizes [etcd's other options](etcd-compatibility.md#options).",
     ),
 ];
 
