@@ -41,10 +41,12 @@ pub(crate) enum Variant {
     VoterWithLink,
     /// An elector on shared memory, with its format and its settings.
     ElectorOnSharedMemory,
+    /// An elector that calls `open_or_format`.
+    FormattingElector,
 }
 
 impl Variant {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Voter,
         Self::VoterFromC,
         Self::Client,
@@ -54,6 +56,7 @@ impl Variant {
         Self::ClientWithStore,
         Self::VoterWithLink,
         Self::ElectorOnSharedMemory,
+        Self::FormattingElector,
     ];
     /// The variants that `--check` measures: those with a budget, and `VoterFromC`, which reuses the
     /// voter's build of core.
@@ -77,11 +80,12 @@ impl Variant {
             Self::ClientWithStore => "plain client with store",
             Self::VoterWithLink => "voter with serial link",
             Self::ElectorOnSharedMemory => "elector on shared memory",
+            Self::FormattingElector => "elector with formatting",
         }
     }
 
-    /// Whether the table has a row for this target. Builds are slow, so the store, serial link and
-    /// shared memory variants are measured only on `BUDGET_TARGET`.
+    /// Whether the table has a row for this target. Builds are slow, so the store, serial link,
+    /// shared memory and formatting variants are measured only on `BUDGET_TARGET`.
     pub(crate) fn is_listed_for(self, target: &str) -> bool {
         target == BUDGET_TARGET
             || !matches!(
@@ -90,6 +94,7 @@ impl Variant {
                     | Self::ClientWithStore
                     | Self::VoterWithLink
                     | Self::ElectorOnSharedMemory
+                    | Self::FormattingElector
             )
     }
 
@@ -104,6 +109,7 @@ impl Variant {
             Self::ClientWithStore => "firmware,store",
             Self::VoterWithLink => "firmware,voter,link",
             Self::ElectorOnSharedMemory => "firmware,shared-memory",
+            Self::FormattingElector => "firmware,format",
         }
     }
 }

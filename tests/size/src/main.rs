@@ -22,7 +22,8 @@ cargo xtask size [--write [TARGET...] | --check | --parts TARGET]
 
 Measures a voter, a plain client and an elector on each bare target that is installed. On
 thumbv7em it also measures the voter and the plain client with the store, a voter with the
-serial link, and an elector on shared memory. The programs in Rust use the kit.
+serial link, an elector on shared memory, and an elector that formats its disk. The programs in
+Rust use the kit.
 
                      print the table
   --write [TARGET..] write it to docs/benchmarks.md, for all targets or the named ones

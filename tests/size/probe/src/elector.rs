@@ -7,6 +7,8 @@ use core::mem::MaybeUninit;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{Config, Elector, Unmounted};
 use ostrakon_kit::Error;
+#[cfg(feature = "format")]
+use ostrakon_kit::{StartError, volume::Slot};
 
 use crate::hardware::{Controller, Hardware};
 
@@ -19,6 +21,7 @@ pub static OSTRAKON_PROBE_RAM: [u8; size_of::<(Elector, Controller<()>)>() + BLO
 pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Elector>()] = [0; _];
 
 /// Entry point for measuring startup.
+#[cfg(not(feature = "format"))]
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub fn ostrakon_probe_start(
@@ -30,6 +33,23 @@ pub fn ostrakon_probe_start(
     kit.write(hardware.kit(())?)
         .start_elector(place, adjust)
         .map(drop)
+}
+
+/// Entry point for measuring a startup that formats a blank disk, as in `docs/firmware/kit.md`.
+#[cfg(feature = "format")]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub fn ostrakon_probe_start(
+    hardware: Hardware,
+    slot: Slot,
+    adjust: fn(&mut Config),
+    kit: &mut MaybeUninit<Controller<()>>,
+    place: &mut MaybeUninit<Elector>,
+) -> Result<(), StartError> {
+    let kit = kit.write(hardware.kit(())?);
+    kit.open_or_format(slot, adjust)?;
+    kit.start_elector(place, adjust)?;
+    Ok(())
 }
 
 /// Entry point for measuring the event loop.
