@@ -31,6 +31,9 @@ pub(super) fn check() -> Result<Vec<String>> {
         }
     }
 
+    // The checks of the previous release's programs name pages of that release's manual.
+    tree.retain(|file, _| !file.starts_with("tests/released/src/programs/"));
+
     let (pages, words) = size(&tree);
     println!("the manual has {pages} pages and {words} words");
 
