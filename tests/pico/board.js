@@ -1,4 +1,4 @@
-// One Pico on rp2040js, wired as in docs/firmware/pico.md. All times are emulated.
+// One Pico on rp2040js, wired as in core/kit/examples/pico/README.md. All times are emulated.
 
 import assert from 'node:assert';
 import { createHash } from 'node:crypto';

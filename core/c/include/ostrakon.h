@@ -36,6 +36,11 @@
  * and has no global state.
  * Times named ..._us are in microseconds, on a monotonic clock that keeps running during suspend.
  *
+ * Misuse, such as a missing callback, a null pointer or a wrong size, returns an error. The library cannot
+ * detect a buffer that is smaller than the size passed with it, or two threads that use one handle at once.
+ * Memory that still holds a kit or a mount from before a warm restart counts as in use: clear its first
+ * eight bytes.
+ *
  * Terms:
  *      mount     a node with a network: a voter, or a plain client that does not vote
  *      elector   a voter without a network
@@ -3494,6 +3499,10 @@ ostrakon_error ostrakon_read_status(struct ostrakon_mount *mount,
 #if defined(OSTRAKON_STORE)
 // Registers a copy of the store callbacks. Call it before the first request. Returns PLATFORM_FUNCTION
 // if a callback is null.
+//
+// Encode a request with `ostrakon_store_encode_...`, and send it with `ostrakon_store_begin`. This is only a
+// client: such a mount cannot serve or format a store, so requests fail with NO_STORE while it leads. The kit
+// never calls your `has_room`, because its link tracks buffer space.
 //
 // `mount` is null or comes from `ostrakon_start`; `user` is null or points to an
 // `ostrakon_store_user`.

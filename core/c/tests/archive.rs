@@ -11,7 +11,7 @@ use std::process::Command;
 
 use common::{
     SOURCE, assert_exports_only_the_interface, assert_only_the_mount_has_cryptography, build_archive,
-    from_guide, has_programs, has_target, succeed,
+    has_programs, has_target, succeed,
 };
 
 const CORTEX_M4: &str = "thumbv7em-none-eabi";
@@ -186,15 +186,15 @@ fn archive_builds_with_gnu_binutils() {
     );
 }
 
-/// The symbols of the guide's program that makes this call, after linking.
-fn symbols_of_guide(archive: &Path, call: &str) -> String {
+/// The symbols of a program in `examples/without_kit`, after linking.
+fn symbols_of_example(archive: &Path, file: &str) -> String {
     let folder = archive.parent().unwrap();
-    fs::write(folder.join("guide.c"), from_guide("c", call)).unwrap();
+    let source = format!("{SOURCE}/examples/without_kit/{file}");
     let mut link = Command::new("gcc");
     link.current_dir(folder).arg(format!("-I{SOURCE}/include"));
-    // The guide leaves the functions of the platform to the reader.
+    // The example leaves the functions of the platform to the reader.
     link.args(["-no-pie", "-Wl,--gc-sections,--unresolved-symbols=ignore-all"]);
-    succeed(link.arg("guide.c").arg(archive));
+    succeed(link.arg(source).arg(archive));
     succeed(Command::new("nm").arg(folder.join("a.out")))
 }
 
@@ -206,8 +206,8 @@ fn program_with_an_elector_links_no_cryptography() {
     }
     let folder = tempfile::tempdir().unwrap();
     let archive = build_archive(folder.path(), &[]);
-    let mount = symbols_of_guide(&archive, "ostrakon_start(");
-    let elector = symbols_of_guide(&archive, "ostrakon_elector_start(");
+    let mount = symbols_of_example(&archive, "mount.c");
+    let elector = symbols_of_example(&archive, "elector.c");
     assert!(elector.contains("T ostrakon_elector_run"));
     assert_only_the_mount_has_cryptography(&mount, &elector);
     assert!(mount.contains("noise_protocol") && !elector.contains("noise_protocol"));

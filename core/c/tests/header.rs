@@ -139,22 +139,19 @@ fn header_compiles_with_short_enums() {
 #[test]
 #[ignore = "needs C and C++ compilers"]
 fn porting_guide_c_code_compiles() {
-    const INCLUDE: &str = "#include \"ostrakon.h\"\n";
-    let guide = concat!(
-        include_str!("../../../docs/firmware/c.md"),
-        include_str!("../../../docs/firmware/c-reference.md")
-    );
-    let code: String = guide
+    // The guide's blocks are the parts of one program.
+    let guide: String = include_str!("../../../docs/firmware/c.md")
         .split("```")
         .filter_map(|block| block.strip_prefix("c\n"))
         .collect();
+    assert!(guide.contains("ostrakon_kit_run"));
 
-    // A block without the header continues the previous one.
-    let programs: Vec<_> = code.split(INCLUDE).skip(1).collect();
-    assert_eq!(programs.len(), 6, "four with the kit, and two without it");
-    for program in programs {
-        let program = format!("{INCLUDE}{program}");
-        compiles(&program, "gcc", &["-std=c99", "-DOSTRAKON_KIT"]);
+    for program in [
+        guide.as_str(),
+        include_str!("../examples/without_kit/mount.c"),
+        include_str!("../examples/without_kit/elector.c"),
+    ] {
+        compiles(program, "gcc", &["-std=c99", "-DOSTRAKON_KIT"]);
     }
 }
 

@@ -125,6 +125,27 @@ pub trait Driver {
 }
 
 /// A [`Disk`] backed by a blocking [`Driver`]. It executes one request at a time.
+///
+/// # Bus errors
+///
+/// This disk and `AsyncDisk` handle a driver's errors as follows. W is `Config::write_time_max`.
+///
+/// | fault | result |
+/// |---|---|
+/// | A read fails | It gets up to eight attempts, in the first sixteenth of W and at most 250 ms. If it still fails, a store node checks the volume's ID |
+/// | It keeps failing, while a superblock stays readable | The block counts as bad, as after `DiskError::Medium`. Elections work around it |
+/// | The next read fails too | An elector or a plain voter retries it every 5 ms for that time. With the default W, its leader outlasts 500 ms of read errors |
+/// | The check of the volume's ID fails, or reads return wrong bytes | The next request waits for up to two thirds of `silence_max`, and at most 2 s. Its W starts afterwards |
+/// | A write or flush fails | The leader steps down. The kit never repeats it, because it may still land |
+/// | A request takes longer than W | It fails. A store node also passes `WriteTime` to `Board::warn`, at most once a minute |
+/// | All requests fail for W | The node ends with `DiskLost`. A store node allows at least 2 s |
+///
+/// # Swapped disks
+///
+/// Before a write, the disk checks the volume's ID. If the main loop delays the write after that check, it
+/// checks again, and moves one sector of the write's data to the stack to make room for the read. With
+/// 4096-byte sectors, that takes 4 KiB of stack if the kit has the feature `voter`. Without that feature, an
+/// elector needs a buffer of two blocks. Otherwise a write fails if it is delayed by more than 10 to 20 ms.
 pub struct BlockingDisk<'a, D> {
     /// The submitted request. It is deferred to [`Disk::complete`], where the kit may block.
     pending: Option<PendingRequest>,

@@ -17,6 +17,7 @@ const HZ_MIN: u32 = 100;
 /// a full one is indistinguishable from a backward step. The clock then fails permanently: the board
 /// steps down, no further write is issued, and the kit refuses to start again. Whole periods that pass
 /// between two readings cannot be detected.
+/// So with a lease, use a period that is longer than any freeze of the board, or a watchdog.
 pub struct CounterClock<F> {
     /// Microseconds per tick, in 32.32 fixed point. Zero marks a failed clock.
     scale: Cell<u64>,

@@ -59,6 +59,22 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     ///
     /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     ///
+    /// # Disk load
+    ///
+    /// These rates are for the default timers, in blocks of 4 KiB:
+    ///
+    /// | elector | blocks written per second | blocks read per second |
+    /// |---|---|---|
+    /// | leader | 10 | 12, of which 5 check for a swapped card. A lease adds 68 blocks, three times per lease period |
+    /// | standby | 0.5, to announce itself | about 10 |
+    ///
+    /// A takeover reads the *quorum region*, the 64 blocks that hold the votes, three times. It also makes
+    /// about 70 single-block requests. A larger disk buffer reads the region in fewer requests.
+    ///
+    /// After about 20 resets of a pair during takeovers, or 6 with 16 electors, the next takeover first clears
+    /// the election log. That adds 64 writes and a wait of `write_time_max`. If the log has overflowed, the
+    /// boards report `Fault::LogFull` meanwhile.
+    ///
     /// # Errors
     /// If the disk or the clock has failed. Reset the machine.
     pub fn run_elector(&mut self, elector: &mut Elector) -> Result<Unmounted, Error> {

@@ -83,6 +83,9 @@ pub enum Error {
     #[cfg(feature = "embedded-hal")]
     PeerHangs,
     /// Warning: a store node's network cannot listen. The node retries, and leads only if its peer cannot.
+    ///
+    /// It retries several times per second, also as a standby. Until that succeeds, it counts as unreachable,
+    /// and is not reported as a ready standby. A voter without the store steps down if it cannot listen.
     #[cfg(feature = "kv")]
     CannotListen,
 }

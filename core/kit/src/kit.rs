@@ -41,6 +41,23 @@ pub(crate) type StartEntropy = [[u8; 8]; 5];
 ///   while the other controller does the same.
 ///
 /// Electors need a volume for 0 clients. For mounts, give the maximum number of nodes, voters included.
+/// On the wrong kind of volume, a node reports a fault and ends without writing.
+///
+/// # What the kit checks
+///
+/// The start of a node refuses an unsafe setup with an `Error`. A run that returns an `Error` ends without
+/// `Event::Unmounted`. The C kit makes the same checks.
+///
+/// | risk | what the kit does |
+/// |---|---|
+/// | A rid is reused | Each start draws a new one, and fails if the first two random words are equal. A mount that finds its rid reused ends with `Entropy` |
+/// | A board fences itself | The kit returns `Done` for a victim with the board's own parameter, unless that is all zeros |
+/// | A write stays in a cache | Durable writes are flushed. A flush that fails or runs out of time is retried before the next request. The virtio write cache is disabled |
+/// | A read leaves its buffer unfilled | `BlockingDisk` and `AsyncDisk` mark the buffer first, and fail a read that leaves any of the mark |
+/// | A write is late | No write starts after its deadline, and no request while a timed-out write is in flight |
+/// | The disk is lost | If all requests fail for W, or hang for twice W, the run tells the board to step down, and returns `DiskLost` |
+/// | The counter wraps unnoticed | Sleeps last at most a quarter of its period. The period must exceed twice the sum of W, lease and linger |
+/// | The counter goes backwards, or is not read for half a period | No write begins, and the board is told to step down. The run returns `ClockLost` |
 ///
 /// # Terms
 ///

@@ -17,7 +17,7 @@
 //! fn run(clock: impl Clock, disk: impl Disk, board: impl Board, slot: Slot) -> Result<Unmounted, StartError> {
 //!     let mut kit = Kit::new(clock, disk, board, ());
 //!     kit.open_or_format(slot, |_config| {})?;
-//!     let mut memory = MaybeUninit::uninit(); // About 11 KiB: use a static if the stack is small.
+//!     let mut memory = MaybeUninit::uninit(); // Over 8 KiB: use a static if the stack is small.
 //!     loop {
 //!         let elector = kit.start_elector(&mut memory, |_config| {})?;
 //!         match kit.run_elector(elector)? {
@@ -34,7 +34,9 @@
 //!
 //! # Features
 //!
-//! No feature is enabled by default. `docs/firmware/kit-reference.md` in the repository describes each.
+//! No feature is enabled by default, and `Cargo.toml` describes each. The kit re-exports the crates whose traits
+//! it uses, such as `tcp::smoltcp`. If you also depend on core, enable `client`, `voter` and `store` on the kit,
+//! not just on core.
 //!
 //! | for | features |
 //! |---|---|
@@ -163,10 +165,6 @@ pub use ostrakon_core::{durable, store};
 struct Guide;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/firmware/kit-reference.md")]
-struct KitReference;
-
-#[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/voters.md")]
 struct Voters;
 
@@ -187,13 +185,5 @@ struct Readme;
 struct Store;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/firmware/tasks.md")]
-struct Tasks;
-
-#[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/fitting-in.md")]
 struct FittingIn;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/firmware/failover.md")]
-struct Failover;

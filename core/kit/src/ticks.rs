@@ -11,6 +11,34 @@ const TICKS_MAX: u32 = 0xfffe;
 /// Conversions round up, but keep zero as zero. The kit requests a zero sleep before each blocking disk
 /// request, so adding a tick would delay every request. Rounding down would make the loop spin before
 /// each deadline.
+///
+/// This board sleeps under an RTOS, and also reports a power-good pin:
+///
+/// ```
+/// use ostrakon_kit::*;
+///
+/// const TICKS: TickRate = TickRate::new(100).unwrap();
+///
+/// struct Controller {
+///     peer_has_power: fn() -> bool,
+///     /// Blocks for so many ticks, or until an interrupt.
+///     wait_for_notification: fn(u32),
+/// }
+///
+/// impl Board for Controller {
+///     fn peer_signal(&mut self) -> Option<PeerSignal> {
+///         Some(if (self.peer_has_power)() { PeerSignal::Alive } else { PeerSignal::Down })
+///     }
+///
+///     fn sleep(&mut self, time_max: Duration) {
+///         TICKS.wait(time_max, self.wait_for_notification);
+///     }
+/// #
+/// #   fn fence_param(&self) -> FenceParam { todo!() }
+/// #   fn fence(&mut self, _: Instant, _: &FenceRequest) -> Option<FenceOutcome> { todo!() }
+/// #   fn follow(&mut self, _: Instant, _: Leadership) -> Option<Remains> { todo!() }
+/// }
+/// ```
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TickRate {

@@ -40,6 +40,9 @@ pub trait Board {
     /// By default, the fence may be a slow power switch, which must act within half of `fence_time_max`. If a
     /// candidate dies during a takeover, its successor then waits for the other half too, or for 5 s more if that
     /// is longer, so that the two do not power each other off.
+    ///
+    /// If one scan of the quorum region takes more than 5 s, keep `fence_time_max` above two scans. Otherwise a
+    /// board with such a switch never fences.
     fn is_fence_immediate(&self) -> bool {
         false
     }
@@ -66,6 +69,9 @@ pub trait Board {
 
     /// Reads the peer's hardware liveness signal, such as a power-good pin. `None` keeps the last level.
     /// Polled after each sleep, so a level change should end the sleep.
+    ///
+    /// Return `Unknown` if you cannot tell any more. In async firmware, a task that owns the pin can store its
+    /// level in an atomic, and wake the run's `sleep`. `TickRate` has an example.
     fn peer_signal(&mut self) -> Option<PeerSignal> {
         None
     }
@@ -124,6 +130,9 @@ pub enum Order {
     Force,
     /// Whether this controller's link is up and it has its address. See `Mount::set_reachable`. The value
     /// persists across remounts. An elector ignores it.
+    ///
+    /// A loss takes effect at once, and also counts towards flapping. After any loss, a standby holds back for
+    /// another 1 to 2 s, or for 11 s after flapping.
     Reachable(bool),
 }
 

@@ -184,6 +184,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Sets whether this leader does useful work even if no other node reaches it. It then does
     /// not yield because its `server_addr` may be wrong.
+    ///
+    /// By default, a leader that no node has ever reached yields. The firmware kit keeps a store node and a voter
+    /// on a serial link active.
     pub const fn set_useful_alone(&mut self, useful: bool) {
         self.useful_alone = useful;
     }

@@ -15,6 +15,55 @@ use crate::server::Memory;
 use crate::server::service::Service;
 
 /// The interface that a port implements. Only [`wait`](Self::wait) may block.
+///
+/// [`crate::platform`] states what a port must guarantee.
+///
+/// ```
+/// use core::mem::MaybeUninit;
+/// use core::net::SocketAddr;
+///
+/// use ostrakon_core::platform::checksum;
+/// use ostrakon_core::{
+///     Config, ConfigError, FenceParam, FixedMemory, Mount, NoService, Platform, Rid, SEED_BYTES,
+///     Unmounted, VoterConfig,
+/// };
+///
+/// /// Room for 8 clients. Of the 24 connections, 16 are for peers that have not proved yet that they
+/// /// know the key.
+/// type Node = Mount<FixedMemory<8, 24>, NoService>;
+///
+/// /// A voter that serves at `addr` when it is elected. `rid` and `seed` are fresh random bytes.
+/// fn node<'a>(
+///     place: &'a mut MaybeUninit<Node>,
+///     board: &impl Platform,
+///     rid: Rid,
+///     seed: [u8; SEED_BYTES],
+///     addr: SocketAddr,
+///     param: FenceParam,
+/// ) -> Result<&'a mut Node, ConfigError> {
+///     let config = Config {
+///         voter: Some(VoterConfig::fencing(addr, param)),
+///         // As many as the board's disk buffer has room for.
+///         transfer_blocks: 1,
+///         checksum: checksum::compact,
+///         ..Config::client(rid)
+///     };
+///     config.check()?;
+///     Ok(Mount::new_in(place, board.now(), config, seed, NoService))
+/// }
+///
+/// fn run(node: &mut Node, board: &mut impl Platform) -> Unmounted {
+///     node.run(board)
+/// }
+/// ```
+///
+/// A `Mount` is large, so keep it in a `static`. `static_cell`'s `StaticCell::uninit` provides `place` without
+/// `unsafe`. `Mount::new_in` needs about 4 KiB of stack on a 32-bit target, and the next mount can reuse the place.
+/// `Mount::new` may need the mount's full size on the stack, as both do in an unoptimized build.
+/// `FixedMemory<8, 12>` saves 1.7 KB, but admits simultaneous clients one after another.
+///
+/// A voter with too little memory for the volume's clients reports `Fault::TableTooLarge`. It keeps voting, but
+/// never becomes a candidate again. An evicted mount ends, so start another one with a new rid.
 #[doc(alias = "port")]
 pub trait Platform {
     /// The time on a monotonic clock that keeps running while the machine is suspended.

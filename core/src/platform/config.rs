@@ -31,6 +31,16 @@ pub struct Config {
     ///
     /// Values below 600 ms also speed up an elector's heartbeat, and values below 500 ms a voter's
     /// doorbell polls. The minimum is 20 ms. If the leader has a longer setting, that one applies to it.
+    ///
+    /// An elector writes its heartbeat six times in this time, and at least every 100 ms. A voter sends its
+    /// heartbeat eight times in this time. A leading voter polls the doorbell every 500 ms. With a shorter
+    /// setting, it polls four times in this time.
+    ///
+    /// A store's leader in firmware waits out read errors for a part of this time, which adds to the failover if
+    /// its disk is really lost.
+    ///
+    /// If a pair's cable is dead, the standby checks on the leader through the disk. Once the leader has
+    /// responded there, it may stall for W, whatever this setting and the peer signal say.
     #[doc(alias = "failure detection timeout")]
     pub silence_max: Duration,
     /// A known client that does not connect within this time is evicted. The server waits for at
@@ -70,6 +80,13 @@ pub struct VoterConfig {
     /// The maximum clock drift, in parts per million. The wait for another host's lease grows by twice this.
     pub clock_error_ppm: u32,
     /// How long a predecessor's fence may take before this leader gives up and lets another try.
+    ///
+    /// With a power fence, a candidate that dies during its takeover makes the next one wait for up to this long.
+    /// Each further reset restarts that wait, so a host must stay up that long once. The last leader does not wait
+    /// if only its own earlier boots have tried to take over.
+    ///
+    /// The firmware kit gives the switch half of this time. The other half, and at least 5 s, covers the time from
+    /// reading the votes to giving the order. So a value below 10 s gives a wait of half the value plus 5 s.
     pub fence_time_max: Duration,
 }
 

@@ -3,6 +3,7 @@
 //! Open the device twice, on one host or on two. Execute the requests from [`Conformance::poll_disk`],
 //! and pass back their completions. The test overwrites the blocks that you give it. Use a scratch
 //! device, or [`Geometry::reserved`](crate::Geometry::reserved) on a volume without a store.
+//! `docs/firmware/testing.md#test-your-disk` has an example.
 //!
 //! The test finds:
 //!

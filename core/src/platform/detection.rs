@@ -8,6 +8,15 @@ use super::time::Duration;
 
 /// What a board's hardware says about the other board of a pair, for example through a power-good pin or
 /// a heartbeat wire. Pass it to `set_peer_signal`.
+///
+/// After `Down`, the standby still checks on the disk before it fences. An elector does that for half of
+/// `silence_max`, and a voter for as long as after a lost heartbeat.
+///
+/// | fault of the signal | cost |
+/// |---|---|
+/// | `Down`, although the leader runs | At most one election. The leader is fenced only if it also stalls just then: an elector for a sixth of `silence_max`, a voter for half of it, or for 1.2 s from a setting of 500 ms on |
+/// | A loose wire | The same, at most once a minute. In between, the standby ignores `Down`. Each check costs some seconds of disk writes |
+/// | Stuck at either level | Detection takes as long as without a signal, or 12 s with a slow heartbeat |
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]

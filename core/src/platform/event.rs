@@ -135,6 +135,9 @@ pub enum Event {
     /// This leader resigns, because it is unreachable or cannot serve the store, and a standby is ready.
     HandingOver,
     /// This leader's standby count. Emitted soon after it begins to lead, and then at each change.
+    ///
+    /// The first one comes about 10 s after a takeover. When a standby unmounts, the leader emits the next one
+    /// before that standby has ended. An elector needs about 0.6 s to tell its leader.
     Spares(Spares),
 }
 
@@ -318,6 +321,9 @@ pub enum Fault {
     SeatTaken,
     /// This voter's disk has failed more than once. This comes again if the trouble gets worse, and
     /// [`Event::DiskReturned`] ends it.
+    ///
+    /// An idle voter probes its disk by reading two blocks every 5 s. A standby store node in firmware also reads
+    /// the quorum region every 20 s, and reports this if it could not complete an election there.
     DiskTrouble(DiskTrouble),
     /// This voter's disk lacks the server's writes, so it is a clone rather than the shared device. The
     /// voter does not lead until [`Event::DiskShared`].

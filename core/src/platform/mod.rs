@@ -37,6 +37,16 @@
 //!
 //! Core has no buffers for connections. The platform offers all bytes that have arrived, and core consumes
 //! only complete messages. The platform keeps the rest, and offers it again with the next bytes.
+//!
+//! - Provide ordered byte streams, such as TCP with Nagle's algorithm disabled. Messages are at most 1 KiB.
+//! - Apply backpressure: withhold a connection's input while more than 1 KiB of its output is queued. Never
+//!   withhold input on `ConnId::CLIENT`.
+//! - Core reuses the `ConnId` of a closed connection. After `Close`, still send the queued bytes.
+//! - If a peer could flood you, limit the bytes passed to core per `wait`, and serve connections round-robin.
+//! - Deliver input only in `wait` or between turns. Interrupt handlers must queue it instead of calling core.
+//! - Core cannot detect a lost link. Feed a `debounce::LinkDebouncer`, and pass its result to
+//!   `Mount::set_reachable`. Without the debouncer, as in C, report a loss at once on a standby, and about 2 s
+//!   later on the leader.
 
 pub mod conformance;
 pub mod debounce;

@@ -31,6 +31,23 @@
 //! assert!(client.is_busy(Lane(0)));
 //! ```
 //!
+//! # Adding the store to a port
+//!
+//! 1. **Format.** Run a `volume::Opener` with a `VolumePlan` that has a store. The smallest store takes about
+//!    1.5 MiB.
+//! 2. **Service.** Give the mount `WithStreams { service, backend, caller }`. The backend is
+//!    `Store::new(areas, Parallel::ONE)`, the caller is `Client::new(application)`, and `()` omits either.
+//!    Every voter needs the backend, or the store is off while it leads.
+//! 3. **Flow control.** Without the kit, implement `Platform::has_room`. Return `true` while at most 1 KiB of
+//!    the connection's output is queued, and give each connection a 4 KiB output buffer.
+//! 4. **Loop.** `Mount::service` returns both ends. After each turn, log what `Store::poll_notice` returns.
+//!    After `Client::begin`, `cancel` or `hold`, the next turn is due at once.
+//!
+//! Only a voter needs `Areas`. For firmware, 40 cache pages serve any volume. The log buffer needs at least 2
+//! blocks, and the store uses one of the 3 or more call slots itself. A leader that lacks the memory or the
+//! feature for a volume hands over as soon as another voter is ready. Until then, its clients get
+//! `Failure::NoStore`.
+//!
 //! # Design
 //!
 //! The leader appends each change to a write-ahead log, and applies it to a cached copy-on-write B+tree,

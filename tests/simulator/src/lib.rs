@@ -89,8 +89,3 @@ pub use run::{Outcome, random_run};
 pub use scenario::{Scenario, voters};
 
 pub use world::World;
-
-/// The porting guide's examples are compiled with the other documentation tests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/firmware/porting.md")]
-struct PortingGuide;

@@ -1,5 +1,5 @@
 /* A store node on lwIP, without an RTOS. It prints its events, and shares the settings that are typed on
- * its console. docs/firmware/ethernet.md explains it. */
+ * its console. docs/firmware/voters.md#lwip explains it. */
 
 #include "board.h"
 #include "ethernet.h"

@@ -140,6 +140,10 @@ fn read_lane(lane: u32) -> Outcome<Lane> {
 /// Registers a copy of the store callbacks. Call it before the first request. Returns PLATFORM_FUNCTION
 /// if a callback is null.
 ///
+/// Encode a request with `ostrakon_store_encode_...`, and send it with `ostrakon_store_begin`. This is only a
+/// client: such a mount cannot serve or format a store, so requests fail with NO_STORE while it leads. The kit
+/// never calls your `has_room`, because its link tracks buffer space.
+///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `user` is null or points to an
 /// `ostrakon_store_user`.

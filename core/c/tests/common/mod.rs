@@ -40,9 +40,9 @@ pub(crate) fn cargo_folder() -> String {
     format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_dir().display())
 }
 
-/// The first block of code in this language that has these words, in the guide or its reference.
+/// The first block of code in this language that has these words, in the guide or the examples' README.
 pub(crate) fn from_guide(language: &str, words: &str) -> String {
-    let pages = ["docs/firmware/c.md", "docs/firmware/c-reference.md"];
+    let pages = ["docs/firmware/c.md", "core/c/examples/README.md"];
     let read = |page| fs::read_to_string(workspace().join(page)).unwrap();
     let guide = pages.map(read).concat();
     let start = format!("{language}\n");

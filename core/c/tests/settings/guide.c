@@ -1,4 +1,4 @@
-/* Drivers for the application of docs/firmware/store.md, with a foreign disk. The application must
+/* Drivers for the application in examples/store.c, with a foreign disk. The application must
  * log each error and keep running, because a reboot loop would leave no way to repair the disk. */
 
 #include <stdlib.h>

@@ -106,19 +106,14 @@ fn each_call_works_and_setting_survives_failover_over_tcp() {
     play(folder.path(), &board).unwrap();
 }
 
-/// Runs `tasks.c`, with the C blocks of the guide to tasks, on the library in `folder`.
+/// Runs `tasks.c`, which includes the example of that name, on the library in `folder`.
 fn run_tasks(folder: &Path) {
-    let guides = concat!(
-        include_str!("../../../../docs/firmware/tasks.md"),
-        include_str!("../../../../docs/firmware/fitting-in.md")
-    );
-    std::fs::write(folder.join("tasks_guide.h"), c_blocks(guides)).unwrap();
     // Lazy binding would use the small stacks.
     succeed(
         compiler()
             .current_dir(folder)
             .arg(format!("{SOURCE}/tests/settings/tasks.c"))
-            .args(["-I.", "ostrakon/libostrakon_c.a", "-pthread"])
+            .args(["ostrakon/libostrakon_c.a", "-pthread"])
             .args(["-Wl,--gc-sections,-z,now", "-o", "tasks"]),
     );
     print!("{}", succeed(&mut Command::new(folder.join("tasks"))));
@@ -195,18 +190,13 @@ fn c_blocks(page: &str) -> String {
         .collect()
 }
 
-/// All C blocks of the guide and its reference.
-fn guide_code() -> String {
-    c_blocks(concat!(
-        include_str!("../../../../docs/firmware/store.md"),
-        include_str!("../../../../docs/firmware/store-reference.md")
-    ))
-}
+/// The program of the store's guide in C.
+const GUIDE_CODE: &str = include_str!("../../examples/store.c");
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn guide_c_code_compiles() {
-    assert_eq!(diagnostics(&guide_code()), None);
+    assert_eq!(diagnostics(GUIDE_CODE), None);
 }
 
 #[test]
@@ -218,7 +208,7 @@ fn guide_application_survives_store_errors() {
     let folder = build(&[]);
     let [source, archive, program] =
         ["app.c", "ostrakon/libostrakon_c.a", "app"].map(|name| folder.path().join(name));
-    std::fs::write(&source, guide_code()).unwrap();
+    std::fs::write(&source, GUIDE_CODE).unwrap();
     succeed(
         compiler()
             .arg(format!("{SOURCE}/tests/settings/guide.c"))

@@ -1,5 +1,4 @@
-/* The code of docs/firmware/tasks.md and docs/firmware/fitting-in.md,
- * and its misuse: first in a superloop, and then with real threads
+/* The code of examples/tasks.c, and its misuse: first in a superloop, and then with real threads
  * on small stacks. One controller runs in virtual time. */
 
 #define _GNU_SOURCE
@@ -9,7 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "tasks_guide.h"
+#include "../../examples/tasks.c"
 
 #define OK(call) expect(call, 0, __LINE__)
 #define FAILS(call, name) expect(call, OSTRAKON_##name, __LINE__)

@@ -56,7 +56,7 @@ pub enum Error {
     NoMaintenance,
     /// The `peer` of a reformat is all zeros, or this controller itself.
     PeerParam,
-    /// This controller does not support the store's format version, given here.
+    /// This controller does not support the store's format version, given here. The store is left unchanged.
     StoreFormat(u32),
     /// The transaction exceeds [`STEPS_MAX`].
     TooManySteps {

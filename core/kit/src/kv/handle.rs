@@ -367,6 +367,7 @@ pub struct Runner<C, D, B, N> {
 impl<C, D, B, N> Runner<C, D, B, N> {
     /// Lets a late runner busy-poll its disk driver while it catches up, instead of yielding for each
     /// request. Use this if other tasks compute for long, unless the driver or the clock depends on them.
+    /// In that case, move the long computations to an executor of lower priority instead.
     pub const fn with_busy_polling(mut self) -> Self {
         self.busy_polls = true;
         self

@@ -40,6 +40,26 @@ const REQUEST_OVERHEAD_BYTES: usize = 64;
 /// # use ostrakon_kit::kv;
 /// let memory: kv::memory!(volume_bytes: 1 << 20) = kv::Memory::EMPTY;
 /// ```
+///
+/// # Changing the declaration
+///
+/// A volume keeps its size and its *request limit*, the size of the largest write or transaction. At each boot,
+/// a node divides its memory to suit the volume.
+///
+/// | change | result |
+/// |---|---|
+/// | A larger `volume_bytes` | The node serves. The capacity stays the same |
+/// | A larger `value_bytes` | The node serves if its memory suffices. A write above the request limit fails with `VolumeMismatch` |
+/// | A smaller `volume_bytes` or `value_bytes` | The node serves the whole volume if its memory still suffices. Any `value_bytes` up to 368 needs the same memory |
+/// | `watches` | The node serves. A watch waits while the leader has no slot for it |
+///
+/// A stored value can exceed a lowered `value_bytes`, so handle `BufferTooSmall`. If the value does not fit the
+/// node's own buffer, its `get` fails with `VolumeMismatch`. You can still overwrite or delete the key.
+///
+/// If its memory is too small, a node on a serial link fails each call at once with `VolumeMismatch`, and never
+/// becomes active. A node on TCP joins any volume of up to 8 clients and the declared size, because a Linux host
+/// may serve a store that the pair cannot. With too little memory, or on a store of a newer release, it votes and
+/// makes calls, but does not serve the store. Its calls fail if it has found no leader 10 s after its start.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __kv_memory {

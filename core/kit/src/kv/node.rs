@@ -22,6 +22,20 @@ use crate::{Board, Clock, Disk, Kit, Network};
 /// Each call runs the node until the response arrives, and idles in [`Board::sleep`]. Between calls,
 /// keep the node running with [`wait`](Self::wait) or [`poll`](Self::poll). Reads are linearizable.
 /// A write that returns `Ok` is durable, and was applied exactly once. [`Error`] lists the failures.
+///
+/// # Disks that a node refuses
+///
+/// | the disk | calls fail with |
+/// |---|---|
+/// | Has a volume that needs more memory, or is not for a pair | `VolumeMismatch` |
+/// | Has a volume without a store | `VolumeMismatch` for reads, and `OutcomeUnknown` for writes |
+/// | Has other data, or no valid superblock | `Volume(Foreign)` or `Volume(Corrupt)` |
+/// | Is of a newer release, or is a Linux replica | `Volume(Version)` or `StoreFormat` |
+/// | Cannot be read, or the driver leaves part of the buffer unfilled | `Volume(Unreadable)` |
+/// | Reads as blank, but does not return what the node writes | `Volume(Unwritable)` |
+///
+/// The node leaves such a disk's data alone, except that it may have written one block, by which the two
+/// controllers agree on who formats. No volume uses that block.
 pub struct Node<C, D, B, N> {
     pub(super) engine: &'static mut Engine,
     #[cfg(feature = "async-link")]
@@ -131,6 +145,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
 
     /// Sets a key to `new` if its value is `old`, and returns whether it did. `None` stands for a key
     /// that does not exist.
+    ///
+    /// For a shared counter, `get` and swap until this succeeds.
     pub fn compare_and_swap(
         &mut self,
         key: &[u8],
@@ -152,6 +168,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
 
     /// Like [`list`](Self::list), but skips the keys below `from`, and stops after `limit` keys. `from` is a
     /// full key, including the prefix, and need not exist. The skipped keys cost no time.
+    ///
+    /// For the newest 20 entries of an event log with keys such as `log/00000042`, start 20 below its counter.
     #[doc(alias("range", "page"))]
     pub fn list_from(
         &mut self,
@@ -173,6 +191,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
 
     /// Starts watching the keys with this prefix, without blocking. The watch reports the existing keys,
     /// and then each [`Change`].
+    ///
+    /// It resumes after a failover. It starts over with `Reset` after a factory reset, a repair or a long
+    /// disconnection, and if it falls behind the store's history.
     pub fn watch(&mut self, prefix: &[u8]) -> Result<Watch, Error> {
         self.engine.watch(prefix).map(Watch)
     }
@@ -209,6 +230,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// Deletes all keys and overwrites their blocks. Both controllers keep running. A reset interrupted
     /// by a power failure resumes automatically.
     ///
+    /// A write that overlaps the reset may fail with `OutcomeUnknown`. The node never resends the reset, because a
+    /// second one would erase the writes since the first.
+    ///
     /// # Errors
     /// [`Error::Damaged`] if a block could not be overwritten. [`Error::OutcomeUnknown`] if the leader
     /// changes before it has acknowledged the reset.
@@ -218,6 +242,17 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
 
     /// Takes over a disk that this pair cannot serve: fences `peer`, erases the disk and formats it. A
     /// volume that works is left untouched. The timeout starts only after formatting.
+    ///
+    /// | the disk | result |
+    /// |---|---|
+    /// | Has other data, no valid superblock, or no copy of the store's label | It is erased |
+    /// | Needs more memory, or has more than 8 clients, a quorum above 2, or no fence | It is erased |
+    /// | Is for electors, has no store or one of format 4, or is a replica | It is erased |
+    /// | Was last led by another machine, whose fence keeps failing | It is erased. Until then, calls fail with `Unavailable` |
+    /// | Has an interrupted offline layout change | `Damaged`. Complete the change on Linux |
+    /// | Is in use, even without a store: by a peer with another declaration or other firmware, or by a Linux host | `VolumeMismatch` |
+    ///
+    /// Only the declared `volume_bytes` are overwritten.
     ///
     /// # Errors
     /// [`Error::VolumeMismatch`] if another node uses the volume. One of a newer release is refused too.
@@ -246,6 +281,13 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// Like [`poll`](Self::poll), but follows each event loop iteration with [`Board::sleep`], for at
     /// most `time_max`. If it is called 1 ms or more late, it catches up: it starts further disk requests
     /// for twice the delay, and for at most 200 ms.
+    ///
+    /// Without that, a failover or a factory reset would be very slow in a busy main loop, because each can need
+    /// thousands of disk requests.
+    ///
+    /// After 100 ms of work, or the end of a catch-up beyond that, the node sleeps for 2 ms, so that tasks of lower
+    /// priority and an idle watchdog run. This covers formatting, maintenance and back-to-back calls. To give those
+    /// tasks more time, let your disk driver sleep during transfers.
     pub fn wait(&mut self, time_max: Duration) -> Result<(), Error> {
         loop {
             let time = self.turn()?;

@@ -24,6 +24,10 @@ pub struct Options {
 
 impl Options {
     /// For a controller with a serial link. The two controllers must have different slots.
+    ///
+    /// The pair publishes 10.0.0.1:7000 or 10.0.0.2:7000 as a placeholder. `ostrakon status` does not connect to
+    /// firmware at these addresses, and reports `unknown` with the state on the disk. So give a pair with TCP
+    /// another port.
     pub const fn serial(slot: Slot) -> Self {
         // The link ignores the address, but logs and `ostrakon status` show it.
         let host = if matches!(slot, Slot::First) { 1 } else { 2 };

@@ -17,6 +17,68 @@ use super::{Change, Damage, Error, Node, PairState, Step, Usage, Watch};
 use crate::{Board, Clock, Disk, Kit, Network};
 
 /// Two mutexes and two binary semaphores of your RTOS, for one node.
+///
+/// The mutexes need not be recursive. Do not use a [`Client`] in a callback or in your `Board`, where it would
+/// deadlock. This example uses the threads of `std`:
+///
+/// ```
+/// use std::sync::{Condvar, Mutex};
+/// use std::{thread, time::Duration};
+///
+/// use ostrakon_kit::kv::{Error, Node, Rtos, SharedNode, Step};
+/// use ostrakon_kit::{Board, Clock, Disk, Network};
+///
+/// struct Semaphore(Mutex<bool>, Condvar);
+///
+/// impl Semaphore {
+///     fn give(&self) {
+///         *self.0.lock().unwrap() = true;
+///         self.1.notify_one();
+///     }
+///     fn take(&self, limit: Duration) {
+///         *self.1.wait_timeout_while(self.0.lock().unwrap(), limit, |given| !*given).unwrap().0 = false;
+///     }
+/// }
+///
+/// static NODE: Mutex<SharedNode> = Mutex::new(SharedNode::EMPTY);
+/// static CALL: Mutex<()> = Mutex::new(());
+/// static RESULT: Semaphore = Semaphore(Mutex::new(false), Condvar::new());
+/// /// Your `Board::sleep` calls `WAKE.take(Duration::from_micros(time_max.0))`.
+/// static WAKE: Semaphore = Semaphore(Mutex::new(false), Condvar::new());
+///
+/// struct Threads;
+///
+/// impl Rtos for Threads {
+///     const SLEEP_ONE_TICK: Option<fn(&Self)> = Some(|_| thread::sleep(Duration::from_millis(1)));
+///
+///     fn lock_node<T>(&self, work: impl FnOnce(&mut SharedNode) -> T) -> T { work(&mut NODE.lock().unwrap()) }
+///     fn lock_call<T>(&self, work: impl FnOnce() -> T) -> T {
+///         let _guard = CALL.lock().unwrap();
+///         work()
+///     }
+///     fn wait_for_result(&self) { RESULT.take(Duration::from_secs(60)) }
+///     fn signal_result(&self) { RESULT.give() }
+///     fn wake_node(&self) { WAKE.give() }
+/// }
+///
+/// /// Reset the machine when this returns.
+/// fn run(node: Node<impl Clock, impl Disk, impl Board, impl Network>) -> Result<(), Error> {
+///     let (store, node_task) = node.share(&Threads)?;
+///     thread::spawn(move || {
+///         let steps = [Step::Put(b"net/address", &[10, 0, 0, 7]), Step::Put(b"net/gateway", &[10, 0, 0, 1])];
+///         if let Err(error) = store.transaction(&steps) {
+///             eprintln!("{error}");
+///         }
+///     });
+///     thread::spawn(move || loop {
+///         thread::sleep(Duration::from_secs(30));
+///         if !store.pair_state().is_standby_ready {
+///             eprintln!("no standby");
+///         }
+///     });
+///     node_task.run().map(drop)
+/// }
+/// ```
 pub trait Rtos {
     /// Blocks the calling task briefly, so that lower priorities run. With it, callers are served in order of
     /// arrival, whatever their priority. A caller that has slept 100 times overtakes the others.

@@ -91,6 +91,16 @@ impl PeerState {
 }
 
 /// Shares a bus fairly between two boards, and resets a peer that hangs on it.
+///
+/// If that peer was the leader, the fence then resets it again.
+///
+/// A peer that hangs three times in quick succession is *suspended*: held in reset for the next 1,024 transfers,
+/// which is enough for a takeover. One more hang renews that. `PinBoard` warns with `Error::PeerHangs` once a
+/// minute. A closure in place of a `ResetLine` cannot hold the peer in reset. The arbiter then calls it whenever
+/// the suspended peer requests the bus, and there is no warning.
+///
+/// If the peer's request stays high despite a reset, the fault may be this board's input. Until the line falls,
+/// the arbiter keeps its own request low, fails each call with `Failed`, and resets the peer at most once a minute.
 pub struct Arbiter<O, I, R, D> {
     is_second: bool,
     /// The level of this board's turn line.

@@ -39,6 +39,19 @@ type TimeLeft<'a> = &'a dyn Fn() -> Result<Duration, DiskError>;
 /// `write_time_max` must cover eight sector writes. [`Driver::write_before`] checks the deadline before
 /// each command. `write` has no clock, so it fails unless one command suffices, and a wrapper must forward
 /// `write_before`. See `docs/firmware/cards.md#sd-cards-on-spi`.
+///
+/// # Wrappers
+///
+/// A wrapper must override `read_before` and `write_before`, and forward `blocks_max`. The kit calls these
+/// overrides instead of `read` and `write`, so they must also arbitrate the bus and add any offset. Also forward
+/// `note_leadership` and `is_drained_by_fence`. Without them, each write has eight sectors, and a new leader waits
+/// for `write_time_max`.
+///
+/// # Zero sectors
+///
+/// Most of a 4 KiB block is often zeros. The driver does not read the empty end of a block that it polls. As the
+/// leader, it does not write zeros over a sector that it has already zeroed. For that it remembers 128 blocks, in
+/// 0.7 KiB of RAM. The log of a volume above 32 MiB has more blocks, so such a volume gains less.
 pub struct Sdmmc<D> {
     sectors: u32,
     has_multi_block_reads: bool,
@@ -79,6 +92,7 @@ impl<D: BlockDevice> Sdmmc<D> {
 
     /// Writes 4 KiB per command, which can reduce wear. Each write is read back, because `SdCard` neither
     /// waits for it nor checks it. The limits of [multi-block reads](Self::with_multi_block_reads) apply.
+    /// Either takes 4 KiB more stack.
     #[must_use]
     pub const fn with_multi_block_writes(mut self) -> Self {
         self.has_multi_block_writes = true;

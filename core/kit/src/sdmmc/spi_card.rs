@@ -54,6 +54,16 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> Sdmmc<SpiCard
     /// After an error, the driver ends any unfinished command, and initializes the card again if it has lost its
     /// state. That request still fails. `set_speed` is called before and after each initialization.
     ///
+    /// | fault | result |
+    /// |---|---|
+    /// | The card has lost its state, after a swap, a brownout or the peer's interrupted boot | It is initialized again. The request fails, so that the kit checks the volume's ID |
+    /// | A board has died within a command | The transfer is ended. A card that awaits data gets a sector with a wrong CRC, which it discards |
+    /// | The card is still programming a sector at a boot | The driver waits up to 600 ms, because a reset command could destroy data |
+    /// | The card rejects a read or write command | The request fails, and no data is sent |
+    ///
+    /// `SdCard` counts its timeouts in delays of 10 µs. A coarser `delay` lengthens them, to three times at
+    /// 32,768 Hz.
+    ///
     /// # Errors
     /// If the card does not respond.
     pub fn on_spi(spi: S, delay: D, set_speed: F) -> Result<Self, Error> {

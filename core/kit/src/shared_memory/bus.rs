@@ -17,7 +17,7 @@ use super::{Area, TRANSFER_BYTES_MAX};
 /// - A completed write is durable. An interrupted one leaves each of its bytes either old or new. The last
 ///   new byte may also have a wrong lowest bit, as after a reset on I²C.
 /// - Do not retry or read back: the kit does both. A write that the chip refuses may return `Ok` or
-///   [`DiskError::Medium`].
+///   [`DiskError::Medium`]. Return `TimedOut` if `limit` expires, and `Failed` for any other error.
 /// - Check that the chip answers before you open it, for example by its device ID. A chip whose reads
 ///   return only zeros or ones looks blank, and gets a label written to it.
 ///

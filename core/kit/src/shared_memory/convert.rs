@@ -42,6 +42,29 @@ const _: () = assert!(BUFFER_BYTES >= TRANSFER_BYTES_MAX + SETTINGS_BYTES_MAX);
 /// Both labels are rewritten if necessary. If the chip has the new layout and both labels, the call neither
 /// writes nor resets the peer.
 ///
+/// The range and the capacity stay the same. The pair has no leader until the next election.
+///
+/// Both boards run the same image, so check the slot, or they would reset each other. Call this function at each
+/// boot until it returns `Ok`. After an error, log it and open the chip as usual.
+///
+/// ```
+/// use ostrakon_kit::pins::ResetPeer;
+/// use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Borrowed, Error, SharedMemory, convert_area};
+/// use ostrakon_kit::volume::Slot;
+///
+/// fn convert(
+///     slot: Slot,
+///     fram: &mut impl SharedMemory,
+///     reset: impl ResetPeer, // Such as `&ResetLine`.
+///     buffer: &mut [u8; BUFFER_BYTES],
+/// ) -> Result<(), Error> {
+///     if slot != Slot::First {
+///         return Ok(());
+///     }
+///     convert_area(Borrowed::new(fram), Area::new(32_768, 0..32_768)?, buffer, reset)
+/// }
+/// ```
+///
 /// # Errors
 /// As for [`open_or_format`](super::MemoryDisk::open_or_format). Also if the settings are corrupt, or `peer`
 /// cannot be held in reset. Corrupt settings, and a `peer` that [can never hold](ResetPeer::can_hold_peer), such as

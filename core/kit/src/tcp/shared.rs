@@ -59,6 +59,51 @@ impl<'a, S: Stack<'a>> Stack<'a> for &RefCell<S> {
 /// addresses. A received frame must wake [`Board::sleep`](crate::Board::sleep).
 ///
 /// The link is down while the NIC has no carrier or the interface has no address. A leader then hands over.
+///
+/// - If another task polls the stack too, it must wake `Board::sleep` after each frame.
+/// - A leader listens only on its `server_addr`. If the interface does not have that address, as behind port
+///   forwarding, it listens on all addresses.
+/// - Start a voter once DHCP has assigned an address. If the address changes, send `Order::Unmount`, and restart
+///   with the new one.
+///
+/// ```
+/// use ostrakon_kit::Network;
+/// use ostrakon_kit::tcp::smoltcp::iface::{Interface, SocketSet};
+/// use ostrakon_kit::tcp::smoltcp::{phy, time};
+/// use ostrakon_kit::tcp::{SharedTcp, Stack, TcpMemory};
+///
+/// struct Net<'a, D> {
+///     card: D,
+///     interface: Interface,
+///     sockets: SocketSet<'a>,
+///     now: fn() -> time::Instant,
+///     phy_has_link: fn(&mut D) -> bool,
+///     /// Serves the DHCP client and the management port.
+///     serve: fn(&mut Interface, &mut SocketSet<'a>),
+/// }
+///
+/// impl<'a, D: phy::Device> Stack<'a> for Net<'a, D> {
+///     fn poll(&mut self) -> Option<time::Duration> {
+///         let now = (self.now)();
+///         self.interface.poll(now, &mut self.card, &mut self.sockets);
+///         (self.serve)(&mut self.interface, &mut self.sockets);
+///         self.interface.poll_delay(now, &self.sockets)
+///     }
+///
+///     fn lend<R>(&mut self, work: impl FnOnce(&mut Interface, &mut SocketSet<'a>) -> R) -> R {
+///         work(&mut self.interface, &mut self.sockets)
+///     }
+///
+///     fn has_carrier(&mut self) -> bool {
+///         (self.phy_has_link)(&mut self.card)
+///     }
+/// }
+///
+/// /// The set needs room for 16 more sockets.
+/// fn network<'a>(net: Net<'a, impl phy::Device>, memory: &'a mut TcpMemory<16>) -> impl Network {
+///     SharedTcp::new(net, memory)
+/// }
+/// ```
 pub struct SharedTcp<'a, S, const SOCKETS: usize> {
     stack: S,
     table: SocketTable<'a, SOCKETS>,

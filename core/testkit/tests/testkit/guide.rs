@@ -131,3 +131,37 @@ fn async_firmware_fails_over() {
     assert_eq!(pair.run_until_working(), peer(active));
     pair.run_until(|pair| pair.timeline().contains("put: Ok(())"));
 }
+
+use ostrakon_core::platform::conformance::{Conformance, Violation};
+use ostrakon_kit::BlockNo;
+
+/// Overwrites the start of the disk. Use a new `seed` for each test.
+fn test_disk(disk: &mut impl Disk, clock: &impl Clock, seed: u64) -> Result<(), Violation> {
+    let limit = Duration::from_secs(4); // Your `write_time_max`.
+    let mut test = Conformance::new(BlockNo(0), disk.transfer_blocks(), limit, seed);
+
+    loop {
+        if let Some(buffer) = disk.buffer()
+            && let Some((_side, request)) = test.poll_disk(clock.now(), buffer)
+        {
+            disk.submit(clock.now(), request);
+        }
+        disk.complete(clock, |id, outcome| test.handle_disk(clock.now(), id, outcome));
+
+        if let Some(result) = test.result() {
+            return result;
+        }
+    }
+}
+
+#[test]
+fn simulated_card_passes_the_disk_test() {
+    let mut pair = Pair::new(1, |hw| {
+        let mut disk = ostrakon_kit::BlockingDisk::new(hw.card, hw.memory([0; 32 << 10])).unwrap();
+        hw.log(format!("disk test: {:?}", test_disk(&mut disk, &hw.clock, 7)));
+    });
+
+    // Two tests at once would overwrite each other's blocks.
+    pair.cut_power(Slot::Second);
+    pair.run_until(|pair| pair.timeline().contains("disk test: Ok(())"));
+}

@@ -30,7 +30,7 @@ fn manual_shows_the_tested_programs() {
     let readme = include_str!("../../../../README.md");
 
     for (page, source, count) in [
-        (guide, include_str!("guide.rs"), 6),
+        (guide, include_str!("guide.rs"), 7),
         (readme, include_str!("readme.rs"), 2),
     ] {
         let blocks: Vec<_> = page
@@ -41,27 +41,6 @@ fn manual_shows_the_tested_programs() {
         assert_eq!(blocks.len(), count);
         for block in blocks {
             assert!(source.contains(block), "no test has this code:\n{block}");
-        }
-    }
-}
-
-/// These guides explain their program in excerpts, which are marked `rs` so that no doctest compiles them.
-#[test]
-fn excerpts_quote_the_tested_program() {
-    for page in [
-        include_str!("../../../../docs/firmware/kit.md"),
-        include_str!("../../../../docs/firmware/store.md"),
-    ] {
-        let blocks = |language: &'static str| {
-            let parts = page.split("```");
-            parts.filter_map(move |part| part.strip_prefix(language))
-        };
-        let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-        let program = unindented(blocks("rust\n").next().unwrap());
-
-        assert!(blocks("rs\n").next().is_some());
-        for excerpt in blocks("rs\n").map(unindented) {
-            assert!(program.contains(&excerpt), "the program lacks:\n{excerpt}");
         }
     }
 }

@@ -442,7 +442,7 @@ fn rejects_world_readable_fence_map() {
 #[test]
 fn porting_guide_script_kills_only_intended_process() {
     let fixture = Fixture::empty();
-    let guide = include_str!("../../../../docs/firmware/c-reference.md");
+    let guide = include_str!("../../../../core/c/examples/README.md");
     let (_, rest) = guide.split_once("#!/bin/sh\n").unwrap();
     let (_, end) = script(&fixture, rest.split_once("```").unwrap().0);
     let mut victim = Command::new("sleep").arg("60").spawn().unwrap();

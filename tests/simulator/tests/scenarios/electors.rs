@@ -78,7 +78,7 @@ fn readiness_ends_before_the_standby_has_left() {
     }
 }
 
-/// `docs/firmware/kit.md#elector-limits-and-timing` has the timeout and the disk requests behind these bounds.
+/// The timeout behind these bounds is in `docs/firmware/failover.md`, and the requests are at `Kit::run_elector`.
 #[test]
 fn takeover_completes_within_documented_time() {
     for (blocks, ms) in [(64, 1_000), (8, 1_200), (1, 3_000)] {

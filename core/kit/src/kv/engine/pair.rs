@@ -28,6 +28,9 @@ pub struct PairState {
     /// Whether the standby is connected, has seen the leader's writes on its disk, can still read that
     /// disk, and is willing to lead. A new leader needs about 10 s to confirm this. The fence is not tested.
     /// It is false on a volume without a store.
+    ///
+    /// If only a Linux host can serve the volume, the store must also have responded to this node since its
+    /// boot. A standby can report itself ready while its peer is still taking over.
     pub is_standby_ready: bool,
 }
 
