@@ -31,7 +31,7 @@ fn manual_shows_the_tested_programs() {
 
     for (page, source, count) in [
         (guide, include_str!("guide.rs"), 7),
-        (readme, include_str!("readme.rs"), 2),
+        (readme, include_str!("readme.rs"), 1),
     ] {
         let blocks: Vec<_> = page
             .split("```rust\n")

@@ -1,4 +1,4 @@
-//! The programs of the README.
+//! The README's firmware program, and a test of it.
 
 use ostrakon_kit::kv::{self, Node, Options, Slot};
 use ostrakon_kit::{Board, Clock, Disk, Duration, Kit, Network};

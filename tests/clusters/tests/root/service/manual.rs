@@ -94,11 +94,11 @@ fn store_tutorial_works_as_written() {
     assert!(printed.contains("Delphi"), "{printed}");
 }
 
-/// The README's examples for Linux: the failover, etcd and the service. A fourth would need its own test.
-fn linux_examples() -> [&'static str; 3] {
+/// The README's examples for Linux: the failover and etcd. A third would need its own test.
+fn linux_examples() -> [&'static str; 2] {
     let section = README.split("\n## ").find(|text| text.starts_with("On Linux"));
     let blocks: Vec<_> = commands(section.unwrap()).collect();
-    blocks.try_into().expect("three examples")
+    blocks.try_into().expect("two examples")
 }
 
 /// Runs an example on free loopback addresses, and checks that it leaves no node behind.
@@ -121,7 +121,7 @@ fn stable_words(line: &str) -> Vec<&str> {
 #[test]
 #[ignore = "needs root"]
 fn readme_failover_fences_the_frozen_leader() {
-    let [failover, _, _] = linux_examples();
+    let [failover, _] = linux_examples();
     assert!(!failover.contains("--seat"), "{failover}");
     let scratch = scratch();
     let printed = run_example(&scratch, failover);
@@ -159,7 +159,7 @@ fn readme_store_serves_etcdctl() {
     if !is_installed("etcdctl") {
         return skipped::note("the README's etcd example", "it needs etcdctl");
     }
-    let [_, etcd, _] = linux_examples();
+    let [_, etcd] = linux_examples();
     // etcdctl's default endpoint is replaced like the other addresses. Its timeouts suit a busy machine.
     let settings = "ETCDCTL_ENDPOINTS=127.0.0.1:2379 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s";
     let printed = run_example(&scratch(), &format!("export {settings}\n{etcd}"));
@@ -171,20 +171,6 @@ fn readme_store_serves_etcdctl() {
 fn crate_readme_works_as_written() {
     let printed = run_example(&scratch(), commands(CRATE_README).next().unwrap());
     assert!(printed.contains("Delphi"), "{printed}");
-}
-
-/// The service example needs two hosts and systemd, so it runs as part of the tutorial, below.
-#[test]
-#[ignore = "needs root"]
-fn tutorial_contains_all_readme_service_commands() {
-    let [_, _, service] = linux_examples();
-    for line in service.lines() {
-        let command = line.split('#').next().unwrap().trim();
-        assert!(
-            commands(TUTORIAL).any(|block| block.contains(command)),
-            "{command}"
-        );
-    }
 }
 
 /// The hosts of the tutorial. Their processes end before their disks and directories go.
