@@ -27,7 +27,7 @@
 //! In your own loop, call `turn` instead. After `unmount`, the run returns an [`Unmounted`].
 //!
 //! [`platform`] states what a port must guarantee, [`elector`] has a complete port, and [`safety`] explains
-//! the election and its rules. `docs/examples.md` in the repository lists all examples.
+//! the election and its rules. `docs/README.md#examples` in the repository lists all examples.
 //!
 //! # Features
 //!

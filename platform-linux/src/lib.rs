@@ -13,7 +13,7 @@
 //! | to know which host leads | [`offline::Volume::open`], [`host::HostOptions::client`], [`host::Host::start`], then [`run`](host::Host::run) |
 //! | your own event loop and fence | Only [`ostrakon_core`] and [`ostrakon_linux_shim`] |
 //!
-//! [`kv`] begins with an example, and `docs/examples.md` in the repository lists complete programs.
+//! [`kv`] begins with an example, and `docs/README.md#examples` in the repository lists complete programs.
 //!
 //! [`disk`], [`net`], [`clock`], [`entropy`], [`machine`] and [`untrusted`] are re-exported from the shim,
 //! which gives core its I/O.

@@ -9,7 +9,7 @@
 //! | leader election on a counter and a blocking disk | `kit` | Fill in an `ostrakon_board`. Then `ostrakon_kit_init_formatting_elector`, [`ostrakon_elector_config_default`], `ostrakon_kit_start`, and `ostrakon_kit_run` or `ostrakon_kit_turn` |
 //! | your own I/O, as with [`ostrakon_core::Platform`] | none; `store` for `ostrakon_store_...`, `durable` for `ostrakon_durable_...` | Fill in an [`ostrakon_platform`]. Then [`ostrakon_config_default`], [`ostrakon_start`], [`ostrakon_run`], [`ostrakon_release`] |
 //!
-//! `docs/examples.md` in the repository lists complete programs.
+//! `docs/README.md#examples` in the repository lists complete programs.
 //!
 //! A *mount* is a node with a network, and an *elector* is a voter without one. The *server* is the
 //! leader. A *rid* is a node's random ID. A *turn* is one event loop iteration. *W* is

@@ -29,7 +29,7 @@
 //! ```
 //!
 //! For a key-value store, give the kit a network such as `link::Link`, and declare a `kv::memory!`. Pass both
-//! to `kv::Node::new`, and call its `get`, `put`, `watch` and `wait`. `docs/examples.md` in the repository
+//! to `kv::Node::new`, and call its `get`, `put`, `watch` and `wait`. `docs/README.md#examples` in the repository
 //! lists complete programs.
 //!
 //! # Features

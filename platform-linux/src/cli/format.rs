@@ -39,7 +39,10 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=VOTERS_MAX as i64))]
     quorum_count: u16,
     /// Maximum number of nodes (clients). Use 0 for firmware without a network (electors); `ostrakon mount`
-    /// refuses such a volume
+    /// refuses such a volume.
+    ///
+    /// Each client costs the leader a file descriptor and half a kilobyte. With thousands, keep
+    /// `net.core.somaxconn` at 2048 or more.
     #[arg(long, value_name = "M", default_value_t = CLIENTS_DEFAULT,
           value_parser = clap::value_parser!(u32).range(..=i64::from(CLIENTS_LIMIT)))]
     clients_max: u32,

@@ -3,6 +3,9 @@
 //! systemd does not restart a unit that exits with a usage error, so no lookup result may cause one: at
 //! boot, DNS may not be up yet, and other name sources then return different addresses. Such results are
 //! reported as host errors instead.
+//!
+//! `localhost` always means 127.0.0.1. The placeholders for the host's own name, 127.0.1.1 and 127.0.0.2, are
+//! refused. Any other loopback address causes a warning.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

@@ -1,4 +1,13 @@
 //! How long a command waits for a hung device.
+//!
+//! Store requests fail after `--timeout-ms`. `dump` and `kv verify` fail after 5 s, and `grow` after 30 s, if the
+//! disk hangs from the start. Other offline tools wait, and every tool waits for a write that it has begun.
+//!
+//! To exit during a hung request to a block device, a command needs io_uring, which a seccomp filter may forbid.
+//! Without it the output arrives in time, but the process logs that it cannot exit yet.
+//!
+//! If only the witness of a replicated store hangs, commands on a voter's host read the replica instead, and a
+//! stopping voter does not wait. An offline tool that needs the witness fails after 5 s.
 
 use std::ffi::OsString;
 use std::path::Path;

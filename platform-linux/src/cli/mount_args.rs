@@ -130,12 +130,22 @@ pub(super) struct Args {
     /// File with per-host fence agent parameters.
     ///
     /// Other users must not be able to read it. Each line is a server address, a rid or param:TEXT, followed
-    /// by key=value pairs. The first matching line is used. Pairs on a * line apply to every host.
+    /// by key=value pairs. The first matching line is used. Pairs on a * line apply to every host. A map is
+    /// limited to 1 MiB and 100 sections, and a line to 100 parameters.
+    ///
+    /// A parameter is a secret if its name contains password, passwd, passphrase, secret, token, community,
+    /// credential, api_key, access_key, auth_key or private_key, or has the word pass, pw, pwd, psk or kg. Case
+    /// and separators do not matter. A name that ends with script, file or path is no secret. The password in
+    /// a URL always is. Secrets are refused in --fence, and hidden in an agent's output. That covers quoting,
+    /// URLs, JSON and Python's escapes, but no other encoding, such as base64.
     #[arg(long, help_heading = help::FENCING, value_name = "FILE")]
     fence_map: Option<PathBuf>,
     /// Timeout for all fence agents together [default: what they declare, at least 30000]
     ///
-    /// The candidate then gives up and lets another voter try.
+    /// The candidate then gives up and lets another voter try. The default is the sum over all agents of 1.5
+    /// times power_timeout, plus power_wait and delay. Raise it for a slow agent whose metadata declares no
+    /// timeouts. ostrakon waits out a host's delay itself, within this time, and gives the agent delay=0. A
+    /// script starts at once, and gets the value as OSTRAKON_MAP_DELAY.
     #[arg(long, help_heading = help::FENCING, value_name = "MS", value_parser = milliseconds(100))]
     fence_timeout_ms: Option<u64>,
     /// How long the leader may act after each lease renewal

@@ -1,6 +1,21 @@
 //! One fence attempt, shared by the event loop and the attempt's threads. The loop passes on whether core
 //! still needs the fence. The threads wait for that before they start an agent, and cancel the agent when the
 //! node withdraws or leaves.
+//!
+//! | event | before the agent starts | while it runs |
+//! |---|---|---|
+//! | The victim stops cleanly | It is skipped | It finishes |
+//! | The node withdraws from the election | It is skipped | It is killed. The next leader waits until the attempt's timeout |
+//! | The node is told to stop | It is skipped | It is killed |
+//! | The node crashes | It never starts | It is killed, but its children only by the unit. The next leader waits for one `fence-timeout` |
+//! | The node freezes | The check is repeated afterwards | It continues, even after the timeout. The next leader waits for one `fence-timeout` |
+//!
+//! A skipped or cancelled fence logs `fence_failed`, without an alert. A stopping node logs that once, and still
+//! accepts a confirmation or a local victim's death. An agent that cannot be killed, as behind `sudo`, counts as
+//! running until the attempt's timeout.
+//!
+//! With `action=reboot`, an agent that has started is never cancelled. A stopping node then waits until its victim
+//! is on again.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -3,6 +3,8 @@
 //! Several hosts may share a power switch that admits one login at a time. Their queries then collide, and
 //! the loser cannot tell that from a wrong password. So each pause is random, which keeps two hosts from
 //! colliding again, and a failure counts only once it has outlasted the other hosts' logins.
+//!
+//! A voter sends an agent one query at a time, and none while it has no leader. A fence never waits for a query.
 
 use ostrakon_core::platform::time::{Duration, Instant};
 

@@ -3,6 +3,8 @@
 //! Other hosts use the same map. If it lacks this host, they cannot fence it. If an agent says that this
 //! host is off, they would switch off the wrong host. A query that fails proves nothing, because only the
 //! other hosts need to reach the device.
+//!
+//! Such a failure therefore counts only while this host has no peer.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, TryRecvError};

@@ -5,6 +5,16 @@
 //!
 //! The *footprint* describes what the leader's service may have used, such as disks, mounts and addresses.
 //! A *leftover* is a part of it that may still be active.
+//!
+//! | a stop is unclean because of | what is left |
+//! |---|---|
+//! | the program | It was killed, and may have left a container that can still write. Or `on-deposed` failed |
+//! | mounts | A device that the service mounted is still in use. A configured disk is mounted, or open for writing |
+//! | open devices | A device that the program opened is still open after 1 s: through AIO, swap or a loop device |
+//! | layers | A RAID, cache, thin pool, snapshot or `pvmove` is active on a configured disk |
+//! | writes | After 8 s, a disk or a network filesystem has dirty data, or does not respond |
+//! | connections | A lost connection may still deliver a write |
+//! | addresses | A permanent address was added while the program or `on-elected` ran. A program with `user` is exempt |
 
 use std::time::Instant;
 

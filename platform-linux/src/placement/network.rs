@@ -1,6 +1,9 @@
 //! Monitors this voter's address, its link, its `--must-reach` routes and the links of its floating IPs.
 //! A thread samples and debounces them, because the system calls may block. The health monitor and
 //! `Member` read the latest `NetworkState`.
+//!
+//! A link or address counts as restored after 1 s, or after 10 s if it was lost twice in a row. An impaired leader
+//! discovers a healthy host through the disk. Without one, it serves its own host over an abstract Unix socket.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

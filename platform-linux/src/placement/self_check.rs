@@ -2,6 +2,10 @@
 //! monitor drives it, and publishes the result. The checks block, so they run in background threads.
 //!
 //! The result never bars a host from an election, because it may be wrong or out of date.
+//!
+//! Every voter but the leader reads its disk every 5 s, and rewrites a free block every 10 s. It reports `disk` if
+//! either fails or hangs, or if reads take over a second. A vote is a disk write, so that host no longer counts
+//! towards the quorum.
 
 use std::collections::BTreeMap;
 use std::fmt;

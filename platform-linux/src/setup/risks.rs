@@ -1,5 +1,21 @@
 //! The findings of `ostrakon check` that put data at risk. Every voter repeats these checks, so that they
 //! reach the cluster's verdict.
+//!
+//! | area | every | findings |
+//! |---|--:|---|
+//! | disks | 20 s | a volatile write cache (except of a loop device), a lost path, unsafe multipath settings, a data disk or its mount point in `/etc/fstab` |
+//! | replicas | 20 s | a replica or witness in memory, or both on one filesystem; a replica that is copy-on-write, below an unmounted mount point, or without a usable undo file |
+//! | fencing | 20 s | an agent that cannot stop the host or the service, an `io-timeout` too short for the target, a write that can outlast a lease |
+//! | the host | 20 s | a missing program of a hook, health check or stop; a writable network share that is soft, or could outlast a lease; suspend; an unsuitable container |
+//! | systemd, iscsid | 5 min | a unit that something else can start, or whose stop is unsafe; an unsuitable watchdog; a lease in a virtual machine; an early iSCSI re-login |
+//! | data disks | 5 min | LVM or RAID autoactivation, an unnamed device of a filesystem; ext4 with `fast_commit` or `mmp`, without `debugfs`, under a lease or reservations, or with `mount` or `fsck` in a hook |
+//!
+//! Only standbys check the data disks, because a read would disturb the leader's clean stop. A check that hangs
+//! for 30 s is a finding too.
+//!
+//! Only `check` warns of the risks that the host cannot confirm: a VM that migrates away from its BMC, long disk
+//! timeouts, unstable device names, DNS for a fence device, ext4 under power fencing, and processes that escape a
+//! voter without root privileges.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

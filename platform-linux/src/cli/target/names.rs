@@ -4,6 +4,9 @@
 //! A bare word can be both a NAME and a relative path. `refuse_ambiguous` decides for all commands
 //! whether it may stand for the configuration, so that a script for a local file does not reach a
 //! configured volume.
+//!
+//! A command that is not a daemon reads only `device`, `copy`, `undo-dir`, `server-addr` and `io-timeout`. With a
+//! `copy`, the offline store commands, `kv verify` and `dump` read that replica instead of the device.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

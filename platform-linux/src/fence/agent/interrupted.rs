@@ -3,6 +3,8 @@
 //! Some agents issue the power-off command and then wait for it to take effect. If that wait is cut
 //! short, a retry sees the pending command and reports success while the host still runs.
 //! `AgentCall::fence` rejects that answer until the first attempt would have finished.
+//!
+//! For an agent without metadata, that is assumed to take 180 s.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

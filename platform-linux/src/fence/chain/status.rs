@@ -1,5 +1,9 @@
 //! Queries hosts' power status through the fence agents. Preflight checks and the self-tests use
 //! this to verify addresses, passwords, plugs and timeouts without fencing anything.
+//!
+//! `check` estimates a fence as three status calls, plus `power_wait` and `delay`. If that exceeds the agent's
+//! share of `fence-timeout`, it names the value to set. With an agent that does not use `ipmitool`, most of the
+//! time may be a single login, so the finding is only a warning unless even one call does not fit.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};

@@ -3,6 +3,10 @@
 //!
 //! A reserved disk may reject MODE SENSE from an unregistered host. If that host scans the disk, as it
 //! does at boot, its kernel assumes write-through, and `fsync` flushes nothing.
+//!
+//! The node rescans such a path and reloads the devices stacked on it, without taking the locks of LVM or
+//! `multipathd`. If that fails, the operator can refresh the device with `echo 1 >/sys/block/PATH/device/rescan`,
+//! or with a tool such as `cryptsetup refresh`. After an interrupted reload, `dmsetup clear NAME` is needed.
 
 use std::fs::File;
 use std::io;

@@ -1,6 +1,12 @@
 //! Makes a leader without a service hand over if it cannot do the cluster's job, and another voter can.
 //!
 //! Core handles a lost network and a store that does not fit, and `Member` a service that fails.
+//!
+//! | the leader | hands over to | after |
+//! |---|---|--:|
+//! | runs no service | a host with the service, unless any host has mounted its data by hand | 1 s |
+//! | has a failed etcd gateway | a healthy standby with a gateway | 15 s |
+//! | cannot read the store's first blocks | a healthy standby | 15 s |
 
 use ostrakon_core::platform::time::{Duration, Instant};
 

@@ -4,6 +4,11 @@
 //! The listener is needed because a firewall that rejects a connection looks like a port without one. A
 //! leader also *knocks* on it when it has news, because it can only respond to requests. The standby then
 //! asks at once. A knock carries no data, so a forged one costs only those requests.
+//!
+//! With replicas, the replication port of a standby in seat 1 is tested too. Voters with an etcd gateway also
+//! connect to each other's client port: the first non-local IP address in `advertise-client-urls` or
+//! `listen-client-urls`. A firewall may admit only clients there, so a host reports `port` only if it can reach a
+//! peer's client port, and that peer cannot reach its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};

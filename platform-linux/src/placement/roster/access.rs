@@ -1,6 +1,22 @@
 //! Which clients an etcd gateway admits, and whether it would reject those of another host.
 //!
 //! No host knows which names its clients use, or which CAs they trust. So the gateways are compared.
+//!
+//! A host that admits fewer clients than another reports `setup`, is no successor, and fails `check` and `drill`.
+//! `move` still works, because such a difference is normal during a CA rotation.
+//!
+//! | compared | this host is reported if |
+//! |---|---|
+//! | URLs | it lacks TLS, or a non-local `http` or `https` URL, that another host has. Ports may differ |
+//! | own names | its certificate lacks its address, host name, advertised name or `localhost`, while another's has the equivalent |
+//! | shared names | it lacks a further name that another's has, such as a load balancer's, and has no other DNS name or address in its place |
+//! | server CA | its chain does not reach another's root, unless each host has its issuer in `trusted-ca-file` |
+//! | client CA | its `trusted-ca-file` lacks one of another's CAs, or only it requires client certificates |
+//! | restrictions | it has a different revocation list, list of allowed names or cipher suites, or fewer TLS versions, or only it lacks `client-cert-auth` |
+//! | admitted clients | authentication is off, and it lacks another's `allow-any-client`, or one of its `allow-local-users`. A UID may stand for any user |
+//!
+//! DNS is not consulted, so a host's alias is checked only if it is in `advertise-client-urls`. Shared names are
+//! compared only in certificates with up to about ten names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

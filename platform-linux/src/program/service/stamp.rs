@@ -3,6 +3,9 @@
 //! Before the program starts, the steward (the process that mounts a service's filesystems) writes a *stamp*
 //! to an extended attribute of each filesystem's root directory. The hosts tell each other of the newest
 //! stamp (`placement::stamps`). Only a filesystem that demonstrably lacks it is refused.
+//!
+//! The leader announces a stamp once it is durable. Each host keeps the newest one that it has heard of in
+//! `/var/lib/ostrakon/VOLUME.NODE/stamp`.
 
 use std::fs::File;
 use std::io;

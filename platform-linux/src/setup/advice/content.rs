@@ -144,6 +144,8 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         );
     }
 
+    // After a power cut, Linux 6.12 sometimes cannot replay a journal with `fast_commit`. With `mmp`, the
+    // filesystem stays marked as under repair if a host dies while the journal is rescued.
     for (is_on, feature) in [(features.fast_commit, "fast_commit"), (features.mmp, "mmp")] {
         if is_on {
             about.risk(

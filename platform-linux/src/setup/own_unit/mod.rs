@@ -1,6 +1,14 @@
 //! Checks a configuration against the systemd unit that will run ostrakon. The unit's sandbox allows less
 //! than the shell that runs `ostrakon check`, so this module models its mounts, and repeats the file and
 //! startup checks on a thread with the unit's groups and capabilities.
+//!
+//! The unit lacks `CAP_DAC_OVERRIDE`, so it cannot read another user's private files. A drop-in can also block the
+//! daemon's own files: locks in `/run/ostrakon`, state in `/var/lib/ostrakon` and `/var/lib/ostrakon-mounts`, or a
+//! replica's undo file. `check` fails for those only if the locks are certainly blocked.
+//!
+//! `check` picks the unit from the keys, or else takes the enabled one, or `ostrakon-etcd@` if NAME contains
+//! "etcd". With another user, another root directory or a bind mount from elsewhere, it warns that it has not
+//! checked the files.
 
 mod credentials;
 mod files;

@@ -1,6 +1,6 @@
 //! The partial-failure matrix: each component and failure mode, on the leader and on the standby.
 //!
-//! Each row starts two or three real hosts, injects one fault, and checks the promises of docs/faults.md:
+//! Each row starts two or three real hosts, injects one fault, and checks the promises of docs/failover-time.md#partial-failures:
 //!
 //! 1. If some host could serve, one does, within the stated time.
 //! 2. If one more fault would stop the service, the log, `status` and the metrics say so.
@@ -40,7 +40,7 @@ const STATUS_TIME: Duration = Duration::from_secs(10);
 /// Only catches hangs. The documented time limits are checked afterwards.
 const WAIT_TIME: Duration = Duration::from_secs(180);
 
-/// Fails one component of one host at a time, and checks the guarantees of docs/faults.md.
+/// Fails one component of one host at a time, and checks the guarantees of docs/failover-time.md#partial-failures.
 ///
 /// Needs root, nft and openssl.
 #[derive(Parser, Debug)]

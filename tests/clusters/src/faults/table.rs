@@ -312,7 +312,7 @@ impl Row {
         }
     }
 
-    /// The times of the table in docs/faults.md.
+    /// The times of the table in docs/failover-time.md#partial-failures.
     pub(super) fn serve_time(self) -> Duration {
         use Fault::*;
         let has_fence = matches!(self.program, Program::Run | Program::Mount);

@@ -184,8 +184,8 @@ fn redis_fails_over_after_whole_host_is_killed() {
 /// The commands of the manual, run in a shell exactly as they are printed.
 #[test]
 #[ignore = "needs root"]
-fn manual_commands_work_as_written() {
-    const TEST: &str = "the manual's example of two hosts on one machine";
+fn redis_fails_over_between_two_namespaces() {
+    const TEST: &str = "two hosts in network namespaces";
     if !has_redis(TEST) {
         return;
     }
@@ -204,9 +204,7 @@ fn manual_commands_work_as_written() {
             return skipped::note(TEST, &format!("no namespaces, which take root: {printed:?}"));
         }
     }
-    let manual = include_str!("../../../../docs/services.md");
-    let mut blocks = manual.split("```").skip(1).step_by(2);
-    let typed = blocks.find(|block| block.contains("ip netns add one")).unwrap();
+    let typed = include_str!("two_namespaces.sh");
     let fixture = Fixture::on_disk();
     let dir = fixture.image().parent().unwrap().to_owned();
     fs::write(dir.join("typed"), typed).unwrap();

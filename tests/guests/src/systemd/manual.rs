@@ -44,9 +44,13 @@ impl Manual {
         let replication = Page::read("docs/two-copies.md")?;
         let storage = Page::read("docs/storage.md")?;
         let etcd = Page::read("docs/etcd.md")?;
-        let setups = Page::read("docs/set-ups.md")?;
+        let tutorial = Page::read("docs/two-hosts.md")?;
+        let services = Page::read("docs/services.md")?;
+        let reservations = Page::read("docs/reservations.md")?;
+
         // The page requires this variant for tgt.
-        let fence = replace(&setups.block("fence = [\"scsi\"]")?, "scsi", "scsi:volatile")?;
+        let fence = replace(&reservations.block("fence = [")?, "scsi", "scsi:volatile")?;
+        let power_fence = "fence = [\"agent:fence_ipmilan\"]\nfence-map = \"/etc/ostrakon/fences\"";
         Ok(Self {
             create_share: replication.span("install -d")?,
             exports: replication.line("/srv/nas 10.0.0.")?,
@@ -56,16 +60,12 @@ impl Manual {
             replicated: replication.tutorial("mirror create", "/mnt/nas/witness")?,
             shared_disk: etcd.tutorial("format", "/dev/disk/by-id/SHARED")?,
             service: Service {
-                udev_rule: Page::read("docs/reservations.md")?.block("max_write_same_blocks")?,
-                prepare: setups.span("systemctl mask")?,
-                format: setups.span("ostrakon format")?,
-                configuration: replace(
-                    &setups.block("[program]")?,
-                    "# Your setup's lines go here.",
-                    &fence,
-                )?,
-                host_configuration: setups.span("server-addr =")?,
-                start: setups.span("systemctl enable")?,
+                udev_rule: reservations.block("max_write_same_blocks")?,
+                prepare: Page::read("docs/hazards.md")?.span("systemctl mask")?,
+                format: tutorial.line("ostrakon format")?,
+                configuration: replace(&services.block("/usr/local/bin/app")?, power_fence, &fence)?,
+                host_configuration: services.span("server-addr =")?,
+                start: replace(&tutorial.line("systemctl enable")?, "@pg", "@app")?,
             },
         })
     }

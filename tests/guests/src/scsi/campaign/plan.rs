@@ -42,7 +42,7 @@ enum Mounter {
     Ostrakon,
 }
 
-/// How both hosts are set up. docs/set-ups.md allows each setup.
+/// How both hosts are set up. docs/fences.md allows each setup.
 #[derive(Debug)]
 pub(super) struct Setup {
     fence: Fence,

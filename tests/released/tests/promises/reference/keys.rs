@@ -1,4 +1,4 @@
-//! Generates docs/configuration-keys.md from the parser's keys, and the help of the option that each one sets.
+//! Generates docs/configuration-keys.md from the parser's keys, and the short help of the option that each sets.
 
 use clap::{Arg, ArgAction, Command};
 use ostrakon_linux::cli::{self, ConfigKey};
@@ -9,9 +9,10 @@ const INTRODUCTION: &str = "\
 # Configuration keys
 
 These are all keys of `NAME.toml` and `NAME.host.toml`. [Configuration](configuration.md) explains the files.
-The descriptions come from the man pages, so they name other keys as options: `--server-addr` is the key `server-addr`,
-and `--lease-ms` is `lease`. They give times in milliseconds, but a duration in a file needs a unit, as in `\"4s\"`.
-Where an option may be repeated, its key takes a list or a table. A switch is `true` or `false`.
+For the details of a key, look up its option in `man ostrakon-mount`, `ostrakon-run` or `ostrakon-etcd`.
+
+The descriptions name keys as options: `--server-addr` is the key `server-addr`, and `--lease-ms` is `lease`.
+They give times in milliseconds, but a duration in a file needs a unit, as in `\"4s\"`.
 ";
 
 /// Each section's table, which at the top level is the first daemon that takes the key, its title and its first words.
@@ -141,27 +142,27 @@ fn describe(root: &Command, key: &ConfigKey) -> (String, String) {
     }
 
     let option = option_of(root, key).map(|(_, option)| option);
-    let help = option.and_then(|option| option.get_long_help().or(option.get_help()));
+    let help = option.and_then(Arg::get_help);
     let (Some(option), Some(help)) = (option, help) else {
         panic!("{key:?} needs a doc comment on its option, or a row in WITHOUT_HELP");
     };
 
-    let mut sentences: Vec<String> = help.to_string().split("\n\n").map(sentence).collect();
-    for choice in option.get_possible_values() {
-        if let Some(help) = choice.get_help()
-            && !option.is_hide_possible_values_set()
-        {
-            sentences.push(format!(
-                "`{}`: {}",
-                choice.get_name(),
-                sentence(&help.to_string())
-            ));
-        }
+    let mut help = help.to_string();
+    let choices: Vec<String> = option
+        .get_possible_values()
+        .iter()
+        .filter(|choice| choice.get_help().is_some())
+        .map(|choice| format!("`{}`", choice.get_name()))
+        .collect();
+    if !choices.is_empty() && !option.is_hide_possible_values_set() {
+        help += &format!(": {}", choices.join(", "));
     }
+
+    let mut description = sentence(&help);
     if key.option.trim_end_matches("-ms") != key.name {
-        sentences.push(format!("Option: `--{}`.", key.option));
+        description += &format!(" Option: `--{}`.", key.option);
     }
-    (value(option), sentences.join(" "))
+    (value(option), description)
 }
 
 /// clap drops the last period of a short help text, and puts a computed default in brackets.

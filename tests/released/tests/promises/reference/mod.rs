@@ -1,6 +1,6 @@
-//! The manual's pages that are generated from the definitions of the command line.
+//! The parts of the manual that are generated from the definitions of the command line.
 //!
-//! With `OSTRAKON_BLESS=1`, each test rewrites its page.
+//! With `OSTRAKON_BLESS=1`, each test rewrites its part.
 
 mod exit_codes;
 mod keys;
@@ -14,12 +14,19 @@ const BLESS: &str = "OSTRAKON_BLESS=1 cargo test --workspace --test promises ref
 
 #[test]
 fn configuration_keys_are_up_to_date() -> Result<()> {
-    check("docs/configuration-keys.md", &keys::page())
+    check("docs/configuration-keys.md", &(notice() + &keys::page()))
 }
 
 #[test]
 fn exit_codes_are_up_to_date() -> Result<()> {
-    check("docs/exit-codes.md", &exit_codes::page())
+    const PAGE: &str = "docs/status.md";
+    let text = fs::read_to_string(workspace().join(PAGE)).during(PAGE)?;
+
+    // The table is the paragraph after the notice.
+    let notice = notice();
+    let (before, rest) = text.split_once(&notice).expect("the page has the notice");
+    let (_, after) = rest.split_once("\n\n").expect("text follows the table");
+    check(PAGE, &format!("{before}{notice}{}\n{after}", exit_codes::table()))
 }
 
 #[test]
@@ -28,14 +35,17 @@ fn a_stale_page_fails_with_the_command_that_rewrites_it() {
     assert!(message.contains(BLESS), "{message}");
 }
 
-fn check(page: &str, text: &str) -> Result<()> {
+fn notice() -> String {
+    format!("<!-- Generated from the sources by: {BLESS} -->\n\n")
+}
+
+fn check(page: &str, generated: &str) -> Result<()> {
     let path = workspace().join(page);
-    let generated = format!("<!-- Generated from the sources by: {BLESS} -->\n\n{text}");
     if std::env::var_os("OSTRAKON_BLESS").is_some() {
-        fs::write(&path, &generated).during(page)?;
+        fs::write(&path, generated).during(page)?;
     }
 
-    compare(page, &fs::read_to_string(&path).during(page)?, &generated)
+    compare(page, &fs::read_to_string(&path).during(page)?, generated)
 }
 
 fn compare(page: &str, found: &str, generated: &str) -> Result<()> {
