@@ -293,6 +293,12 @@ impl Paths {
             ),
         };
 
+        if let Some(path) = completed.kept_undo_file {
+            message += &format!(
+                "\nThe undo file is kept as {}. It holds keys, so delete it once you no longer need the lost data",
+                printable(path.as_os_str().as_encoded_bytes())
+            );
+        }
         if let Some(error) = completed.witness_error {
             message += &format!(
                 "\nWarning: the replica is changed, but the witness could not be updated ({error}). Keep the other \

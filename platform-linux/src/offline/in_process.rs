@@ -2,7 +2,7 @@
 //!
 //! A replicated volume has a *replica* on each of two hosts, and a *witness* device that breaks ties. The
 //! caller guarantees that no voter runs, so these functions open no socket to check that. They may create
-//! a lock file in the runtime directory, and a promotion removes the replica's undo file.
+//! a lock file in the runtime directory, and a promotion without a loss removes the replica's undo file.
 
 use std::fmt::Display;
 use std::path::Path;

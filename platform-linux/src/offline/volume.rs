@@ -106,8 +106,7 @@ impl Volume {
         };
 
         if let Some((identity, Label::Copy(label))) = &mirror {
-            // Ignore an unusable undo file, so that the replica can still be salvaged.
-            device.set_saved_blocks(mirror::saved_blocks(&device, *identity, label).and_then(Result::ok));
+            device.set_saved_blocks(mirror::remaining_blocks(&device, *identity, label));
         }
 
         let expected = match mirror {

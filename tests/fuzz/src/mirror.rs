@@ -188,11 +188,14 @@ fn check_decoders(bytes: &[u8]) {
     );
     if let Ok(block) = Block::try_from(bytes) {
         let entry = codec.undo_entry(UndoId::MIN, at, block);
-        let saved = codec.read_undo_entry(UndoId::MIN, at, &entry);
+        let saved = codec.read_undo_entry(UndoId::MIN, at, &entry, || block);
         assert!(saved == Some(block) || label.is_none() && saved == Some([0; BLOCK_BYTES]));
         assert!(label.is_none() || !Codec::is_undo_header(&block));
+
+        let as_entry = codec.read_undo_entry(UndoId::MIN, at, &block, || block);
+        assert!(label.is_none() || as_entry == Some([0; BLOCK_BYTES]));
     }
-    assert!(label.is_none() || codec.read_undo_entry(UndoId::MIN, at, bytes).is_none());
+    assert!(label.is_none() || codec.read_undo_header(bytes).is_none());
     let own = identify([bytes, &[]], checksum).filter(|(identity, _)| *identity == IDENTITY);
     assert_eq!(own.map(|(_, label)| label), label);
 }

@@ -20,10 +20,10 @@ use crate::world::{MS, SECOND, World, trace};
 
 /// What an export holds.
 #[derive(Clone, PartialEq, Eq)]
-struct Keys {
+pub(crate) struct Keys {
     revision: u64,
-    lines: Vec<String>,
-    is_intact: bool,
+    pub(crate) lines: Vec<String>,
+    pub(crate) is_intact: bool,
 }
 
 impl Keys {
@@ -52,7 +52,7 @@ pub(crate) struct Damage {
 }
 
 impl World {
-    fn keys(&mut self, host: usize) -> Option<Keys> {
+    pub(crate) fn keys(&mut self, host: usize) -> Option<Keys> {
         self.with_images(host, false, |_, images| Keys::of(&images.replica))
     }
 

@@ -25,7 +25,7 @@ const WRITES_MAX: u64 = 40;
 pub(crate) struct Images {
     pub(crate) witness: PathBuf,
     pub(crate) replica: PathBuf,
-    undo: PathBuf,
+    pub(crate) undo: PathBuf,
     _directory: TempDir,
 }
 

@@ -35,6 +35,7 @@ mod resync;
 mod run;
 mod stats;
 mod tails;
+mod undo_damage;
 mod volume;
 mod world;
 

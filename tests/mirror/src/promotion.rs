@@ -28,7 +28,10 @@ impl World {
         let Some(Label::Copy(label)) = volume::label(&self.hosts[host].replica) else {
             return false;
         };
-        let has_undo = |id| *self.hosts[host].undo.block(UNDO_HEADER.0) == self.codec.undo_header(id);
+        let has_undo = |id| {
+            self.codec
+                .is_undo_header_of(id, self.hosts[host].undo.block(UNDO_HEADER.0))
+        };
         label.is_consistent || label.undo.is_some_and(has_undo)
     }
 

@@ -68,9 +68,12 @@ impl World {
         };
         let id = label
             .undo
-            .filter(|&id| *undo.block(UNDO_HEADER.0) == self.codec.undo_header(id));
+            .filter(|&id| self.codec.is_undo_header_of(id, undo.block(UNDO_HEADER.0)));
         let is_unchanged = |at: u64| {
-            let saved = id.and_then(|id| self.codec.read_undo_entry(id, BlockNo(at), undo.block(at)));
+            let saved = id.and_then(|id| {
+                self.codec
+                    .read_undo_entry(id, BlockNo(at), undo.block(at), || *replica.block(at))
+            });
             intact_or_empty(at, saved.unwrap_or(*replica.block(at))) == intact_or_empty(at, *before.block(at))
         };
         let is_promotable = (label.is_consistent || id.is_some()) && self.store_blocks().all(is_unchanged);

@@ -93,6 +93,8 @@ pub enum Episode {
     LostLogTail,
     /// The source of a resync is lost while the target's undo disk is full.
     FullUndoDisk,
+    /// The source of a resync is lost, and the target's undo file is damaged. The run ends with the promotion.
+    CorruptUndoFile,
     /// One or both hosts crash in the middle of a record. The next leader crashes before any other write.
     /// Or a replica loses the end of an acknowledged record.
     HalfWrittenPut,
@@ -163,6 +165,7 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             LostLogTail,
             LostLogTail,
             FullUndoDisk,
+            CorruptUndoFile,
         ]);
         let episode = config.sole_episode().or(drawn).unwrap_or(FaultBurst);
         let host = world.dice.below(2) as usize;
@@ -191,6 +194,10 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
                 return world.violation.map_or(Ok(world.stats), Err);
             }
             FullUndoDisk => world.lose_source_with_full_undo_disk(host),
+            CorruptUndoFile => {
+                world.promote_with_corrupt_undo_file(host);
+                return world.violation.map_or(Ok(world.stats), Err);
+            }
             HalfWrittenPut if world.dice.one_in(4) => {
                 world.lose_end_of_record();
                 return world.violation.map_or(Ok(world.stats), Err);

@@ -25,6 +25,8 @@ pub struct Stats {
     pub interrupted_puts: u64,
     /// Replicas that were checked for a promotion in the middle of a resync.
     pub interrupted_resyncs: u64,
+    /// Promotions that were tried with a damaged undo file.
+    pub damaged_undo_files: u64,
     /// Acknowledged puts.
     pub puts: u64,
     /// Completed promotions.
@@ -60,6 +62,7 @@ impl AddAssign for Stats {
         self.lost_log_tails += other.lost_log_tails;
         self.interrupted_puts += other.interrupted_puts;
         self.interrupted_resyncs += other.interrupted_resyncs;
+        self.damaged_undo_files += other.damaged_undo_files;
         self.puts += other.puts;
         self.promotions += other.promotions;
         self.upgrades += other.upgrades;

@@ -135,6 +135,7 @@ mod slow {
                 && stats.lost_log_tails > 0
                 && stats.interrupted_puts > 0
                 && stats.interrupted_resyncs > 0
+                && stats.damaged_undo_files > 0
                 && stats.promotions > 0
                 && stats.exports > 0
                 && stats.upgrades > 0

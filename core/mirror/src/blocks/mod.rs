@@ -24,7 +24,7 @@ use ostrakon_core::{BlockNo, Geometry, VolumeId};
 pub use self::bitmap::BITMAP;
 pub(crate) use self::bitmap::Bitmap;
 pub use self::history::{ReplicaHistories, SeatHistories, WitnessView, history_blocks, seat_history_block};
-pub use self::undo::UNDO_HEADER;
+pub use self::undo::{UNDO_HEADER, UndoHeader};
 
 use crate::rules::{Head, PairId, Rank, Slot, Standing, WitnessId, checked_counter};
 
@@ -60,6 +60,9 @@ const UNDO_ID_SHIFT: u32 = 16;
 /// The version of the history blocks. A label or status record names them in a field that releases before
 /// 0.8.0 ignore and rewrite as zero, which invalidates them.
 const HISTORY_VERSION: u16 = 4;
+
+/// The version of an undo file's header that states the file's length.
+const UNDO_LENGTH_VERSION: u16 = 5;
 
 /// The offset of the volume's id in a header.
 const VOLUME_FROM: usize = 16;
@@ -272,8 +275,12 @@ pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Lab
 
 impl Codec {
     fn write(&self, kind: Kind, at: BlockNo, fields: &[u64]) -> Block {
+        self.write_version(kind, kind.version(), at, fields)
+    }
+
+    fn write_version(&self, kind: Kind, version: u16, at: BlockNo, fields: &[u64]) -> Block {
         let mut block = [0; BLOCK_BYTES];
-        let version = kind.version().to_le_bytes();
+        let version = version.to_le_bytes();
         let kind = (kind as u16).to_le_bytes();
         let volume = self.identity.volume.0;
         let mirror = self.identity.mirror;

@@ -80,13 +80,47 @@ fn format_version_3_matches_documented_bytes() {
 
     let [saved, empty] = [label, block].map(|old| CODEC.undo_entry(id, LABELS[0], old));
     assert_eq!((saved[16], &saved[17..]), (label[16] ^ 10, &label[17..]));
-    assert_eq!(
-        [CODEC.undo_header(id), empty].map(|block| [block[8], block[10], block[64]]),
-        [[3, 6, 10], [3, 7, 10]]
-    );
-    let read = |id: UndoId| [saved, empty].map(|entry| CODEC.read_undo_entry(id, LABELS[0], &entry));
+    assert_eq!([empty[8], empty[10], empty[64]], [3, 7, 10]);
+    let read = |id| [saved, empty].map(|entry| CODEC.read_undo_entry(id, LABELS[0], &entry, || block));
     assert_eq!(read(id), [Some(label), Some([0; BLOCK_BYTES])]);
-    assert_eq!(read(UndoId::MIN), [None; 2]);
+    assert_eq!(read(UndoId::MIN), [Some([0; BLOCK_BYTES]); 2]);
+
+    for (blocks, version) in [(0, 3), (77, 5)] {
+        let header = UndoHeader { id, blocks };
+        let mut bytes = CODEC.undo_header(header);
+        assert_eq!(
+            [8, 10, 64, 72].map(|at| bytes[at]),
+            [version, 6, 10, blocks as u8]
+        );
+        assert_eq!(CODEC.read_undo_header(&bytes), Some(header));
+        bytes[72] ^= 1;
+        assert_eq!(CODEC.read_undo_header(&bytes), None);
+    }
+}
+
+#[test]
+fn corrupt_undo_entry_is_a_corrupt_block_and_a_torn_one_is_unchanged() {
+    let at = BlockNo(500);
+    let [old, new] = [1, 2].map(|byte| {
+        let mut block = CODEC.write(Kind::Slot, at, &[byte.into()]);
+        block[200..].fill(byte);
+        CODEC.with_checksum(block)
+    });
+    let entry = CODEC.undo_entry(UndoId::MIN, at, old);
+    let read = |entry, current| CODEC.read_undo_entry(UndoId::MIN, at, &entry, || current);
+    assert_eq!(read(entry, new), Some(old));
+    assert_eq!(read([0; BLOCK_BYTES], new), None);
+
+    for offset in (0..BLOCK_BYTES).step_by(512) {
+        let mut flipped = entry;
+        flipped[offset] ^= 1;
+        assert_eq!(read(flipped, new), Some([0; BLOCK_BYTES]));
+
+        let mut torn = entry;
+        torn[offset..][..512].fill(0);
+        assert_eq!(read(torn, old), None);
+        assert_eq!(read(torn, new), Some([0; BLOCK_BYTES]));
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use ostrakon_core::{BlockNo, DiskError, Duration, Instant};
 
 use super::reads::{ReadPolicy, Reader};
 use super::{IoPurpose, Replica};
-use crate::blocks::{UNDO_HEADER, UndoId};
+use crate::blocks::{UNDO_HEADER, UndoHeader, UndoId, store};
 use crate::io::{Device, Io};
 use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::report::ReplicaTrouble;
@@ -94,7 +94,8 @@ impl Replica {
             );
         }
 
-        let header = io.settings.codec.undo_header(id).to_vec();
+        let blocks = store(&io.settings.state.geometry).end.max(self.extent());
+        let header = io.settings.codec.undo_header(UndoHeader { id, blocks }).to_vec();
         self.track(
             now,
             io.write(Device::Undo, UNDO_HEADER, header, true),
@@ -186,7 +187,8 @@ impl Replica {
             // After a read error, the file stays until a write needs it.
             (UndoStep::Verify(id), _) => {
                 self.undo.is_suspect |= bytes.is_none();
-                self.undo.has_failed = bytes.is_some_and(|found| found != io.settings.codec.undo_header(id));
+                self.undo.has_failed =
+                    bytes.is_some_and(|found| !io.settings.codec.is_undo_header_of(id, found));
                 self.label_step_done();
             }
             (UndoStep::Lookup(key, _) | UndoStep::Save(key), None) => {
@@ -212,7 +214,8 @@ impl Replica {
         }
     }
 
-    /// Existing entries are written again unchanged, because they may not be durable yet.
+    /// Existing entries are written again unchanged, because they may not be durable yet. So are corrupt
+    /// ones: the replica may hold the resync's data in their place.
     fn save(&mut self, now: Instant, io: &mut Io, key: Ticket, mut old: Blocks, entries: &[u8]) {
         let Some((undo, blocks)) = self.unsaved(key) else {
             return;
@@ -225,10 +228,8 @@ impl Replica {
             .zip(old.bytes.as_chunks_mut().0)
             .zip(entries.as_chunks().0)
         {
-            *block = if io
-                .rules()
-                .keeps_undo_entry(codec.read_undo_entry(undo, at, entry).is_some())
-            {
+            let exists = codec.read_undo_entry(undo, at, entry, || *block).is_some();
+            *block = if io.rules().keeps_undo_entry(exists) {
                 *entry
             } else {
                 codec.undo_entry(undo, at, *block)

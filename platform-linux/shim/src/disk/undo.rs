@@ -14,7 +14,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::store::{Block, SeatNumber};
-use ostrakon_mirror::blocks::{Codec, UNDO_HEADER, UndoId};
+use ostrakon_mirror::blocks::{Codec, UNDO_HEADER, UndoHeader, UndoId};
 use rustix::fs::{OFlags, StatVfs};
 use rustix::io::Errno;
 
@@ -65,6 +65,12 @@ fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> 
     file.read_exact_at(present, offset)
 }
 
+fn read_header(file: &File) -> io::Result<Block> {
+    let mut header = [0; BLOCK_BYTES];
+    read_sparse(file, UNDO_HEADER, &mut header)?;
+    Ok(header)
+}
+
 fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options
         // Do not follow a symbolic link, and do not block if the path is a FIFO.
@@ -74,12 +80,11 @@ fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
 
 /// Fails with `EEXIST` if an unrelated file has this name, so that it is never deleted.
 fn exists(path: &Path) -> io::Result<bool> {
-    let mut header: Block = [0; BLOCK_BYTES];
     let file = match open(path, File::options().read(true)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         opened => opened?,
     };
-    read_sparse(&file, UNDO_HEADER, &mut header)?;
+    let header = read_header(&file)?;
 
     // A crash between creating the file and writing its header leaves it empty, but it is still ours.
     let is_unwritten = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
@@ -220,13 +225,25 @@ impl UndoFile {
         remove(&new_path)
     }
 
+    /// Where [`keep`](Self::keep) leaves the file of a promotion at this revision.
+    pub fn kept_path(&self, revision: u64) -> PathBuf {
+        self.path().with_added_extension(format!("kept-{revision}"))
+    }
+
+    /// Gives the file a second name, which no voter deletes.
+    pub fn keep(&self, revision: u64) -> io::Result<()> {
+        let kept = self.kept_path(revision);
+        fs::hard_link(self.path(), &kept)?;
+        durable::sync_with_name(&File::open(&kept)?, &kept)
+    }
+
     /// Deletes the old file, and durably creates one with this header. An all-zero header only deletes.
     fn replace(&self, header: &[u8]) -> io::Result<()> {
         let _exclusive = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
         self.remove()?;
-        if header == [0; BLOCK_BYTES] {
+        let Some(UndoHeader { blocks, .. }) = self.codec.read_undo_header(header) else {
             return Ok(());
-        }
+        };
 
         let path = self.new_path();
         if self.directory.is_some() {
@@ -237,7 +254,10 @@ impl UndoFile {
         }
 
         let file = open(&path, File::options().write(true).create_new(true).mode(0o600))?;
+        // The header is durable first, because a long file without it would pass for an unrelated one.
         file.write_all_at(header, 0)?;
+        file.sync_data()?;
+        file.set_len(blocks.max(1) * BLOCK_BYTES as u64)?;
         durable::sync_with_name(&file, &path)
     }
 
@@ -248,9 +268,30 @@ impl UndoFile {
         File::open(directory)?.sync_all()
     }
 
+    fn is_truncated(&self, file: &File) -> io::Result<bool> {
+        let header = self.codec.read_undo_header(&read_header(file)?);
+        let blocks = file.metadata()?.len() / BLOCK_BYTES as u64;
+        Ok(blocks < header.map_or(1, |header| header.blocks))
+    }
+
+    /// A truncated file reads as empty, so the mirror treats it like one with a wrong header.
+    fn read_for_mirror(&self, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> {
+        let file = self.open(File::options().read(true))?;
+        if self.is_truncated(&file)? {
+            bytes.fill(0);
+            return Ok(());
+        }
+        read_sparse(&file, first, bytes)
+    }
+
     fn save(&self, first: BlockNo, bytes: &[u8]) -> io::Result<()> {
         let _shared = self.replacing.read().unwrap_or_else(PoisonError::into_inner);
-        let file = self.open(File::options().write(true))?;
+        let file = self.open(File::options().read(true).write(true))?;
+
+        // A write could extend the file again, and so hide that entries are missing.
+        if self.is_truncated(&file)? {
+            return Err(Errno::NODATA.into());
+        }
         if rustix::fs::fstatvfs(&file).is_ok_and(|found| usable_bytes(&found) < bytes.len() as u64) {
             return Err(Errno::NOSPC.into());
         }
@@ -262,26 +303,26 @@ impl UndoFile {
     /// Opens the file for an offline tool. Fails unless it is the one that the replica's label names.
     pub fn saved_blocks(&self, id: UndoId) -> io::Result<SavedBlocks> {
         let file = self.open(File::options().read(true))?;
-        let mut header = [0; BLOCK_BYTES];
-        read_sparse(&file, UNDO_HEADER, &mut header)?;
+        let header = read_header(&file)?;
 
-        if header == self.codec.undo_header(id) {
-            Ok(SavedBlocks {
-                file,
-                codec: self.codec,
-                id,
-            })
-        } else {
-            Err(io::Error::other("it is corrupt, or belongs to another resync"))
-        }
+        let defect = match self.codec.read_undo_header(&header) {
+            Some(found) if found.id != id => return Err(io::Error::other("it belongs to another resync")),
+            Some(_) => self.is_truncated(&file)?.then_some("it is truncated"),
+            None if Codec::is_undo_header(&header) => Some("its header is corrupt"),
+            None => return Err(io::Error::other("it has no header")),
+        };
+        Ok(SavedBlocks {
+            file,
+            codec: self.codec,
+            id,
+            defect,
+        })
     }
 }
 
 impl BlockIo for UndoFile {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
-        self.open(File::options().read(true))
-            .and_then(|file| read_sparse(&file, first, bytes))
-            .map_err(io_error)
+        self.read_for_mirror(first, bytes).map_err(io_error)
     }
 
     /// The deadline protects blocks that another host may write next. Only this host writes its undo file.
@@ -299,31 +340,51 @@ impl BlockIo for UndoFile {
     }
 }
 
-/// An open undo file whose header matches its replica's label.
+/// An open undo file that its replica's label names.
 #[derive(Debug)]
 pub struct SavedBlocks {
     file: File,
     codec: Codec,
     id: UndoId,
+    defect: Option<&'static str>,
 }
 
 impl SavedBlocks {
+    /// Fails if entries may be missing. Those that are left can still be salvaged.
+    pub fn complete(self) -> io::Result<Self> {
+        match self.defect {
+            Some(defect) => Err(io::Error::other(defect)),
+            None => Ok(self),
+        }
+    }
+
     /// For each of these blocks, its content before the resync. `None` if the resync has not changed it.
-    pub fn read(&self, first: BlockNo, count: usize) -> Result<Vec<Option<Box<Block>>>, IoError> {
-        let mut entries: Vec<u8> = vec![0; count * BLOCK_BYTES];
-        read_sparse(&self.file, first, &mut entries).map_err(io_error)?;
-        let decode = |(at, entry): (u64, &[u8])| {
-            self.codec
-                .read_undo_entry(self.id, BlockNo(at), entry)
-                .map(Box::new)
+    /// `current` returns a block as the replica has it now.
+    pub fn read(
+        &self,
+        first: BlockNo,
+        count: usize,
+        current: impl Fn(BlockNo) -> Block,
+    ) -> Result<Vec<Option<Box<Block>>>, IoError> {
+        let mut entries: Vec<Block> = vec![[0; BLOCK_BYTES]; count];
+        read_sparse(&self.file, first, entries.as_flattened_mut()).map_err(io_error)?;
+
+        let decode = |(at, entry): (BlockNo, &Block)| {
+            if at == UNDO_HEADER {
+                return None;
+            }
+            let saved = self.codec.read_undo_entry(self.id, at, entry, || current(at));
+            saved.map(Box::new)
         };
-        Ok((first.0..).zip(entries.chunks(BLOCK_BYTES)).map(decode).collect())
+        Ok((first.0..).map(BlockNo).zip(&entries).map(decode).collect())
     }
 
     /// Turns blocks that were just read from the replica into those from before the resync.
     pub(super) fn overlay(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         let (blocks, _) = bytes.as_chunks_mut::<BLOCK_BYTES>();
-        for (saved, block) in self.read(first, blocks.len())?.into_iter().zip(blocks) {
+        let saved = self.read(first, blocks.len(), |at| blocks[(at.0 - first.0) as usize])?;
+
+        for (saved, block) in saved.into_iter().zip(blocks) {
             if let Some(saved) = saved {
                 *block = *saved;
             }

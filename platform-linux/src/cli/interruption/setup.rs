@@ -9,7 +9,7 @@ use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::{FenceParam, LogEntry, encode_quorum};
 use ostrakon_core::store::Block;
 use ostrakon_harness::released;
-use ostrakon_mirror::blocks::{CopyLabel, LABELS, Label, UNDO_HEADER, UndoId};
+use ostrakon_mirror::blocks::{CopyLabel, LABELS, Label, UNDO_HEADER, UndoHeader, UndoId};
 use ostrakon_mirror::rules::Standing;
 
 use super::trial::Shell;
@@ -125,7 +125,11 @@ fn resynced_blocks(replica: &Volume) -> impl Iterator<Item = BlockNo> {
 
 fn save_blocks(replica: &Volume) {
     let codec = mirror::codec(replica.mirror().unwrap().0);
-    write(UNDO_FILE, UNDO_HEADER, &codec.undo_header(UNDO_ID));
+    let header = UndoHeader {
+        id: UNDO_ID,
+        blocks: resynced_blocks(replica).last().unwrap().0 + 1,
+    };
+    write(UNDO_FILE, UNDO_HEADER, &codec.undo_header(header));
     for at in resynced_blocks(replica) {
         let old = mirror::read(replica.device(), at, 1).unwrap();
         write(

@@ -16,7 +16,7 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ostrakon_core::BlockNo;
@@ -267,6 +267,24 @@ impl LockedReplica {
         // Reopened, because the old `Volume` still reads through the undo file.
         self.volume = Volume::on(self.volume.into_device())?;
         Ok(self)
+    }
+
+    /// Whether the undo file lacks the entry of a checkpoint record, as if its disk had zeroed it. The store
+    /// then shows a checkpoint of the resync, which is ahead of all that this replica had.
+    pub(super) fn shows_resynced_checkpoint(&self) -> bool {
+        !self.label.is_consistent && self.volume.log_position().revision > self.position().revision
+    }
+
+    /// Keeps the undo file for an expert, who may recover more from it. Returns where it is, also in a rerun.
+    pub(super) fn keep_undo_file(&self, revision: u64) -> Option<PathBuf> {
+        let file = UndoStorage::assumed(self.volume.device().path(), self.identity, self.label.seat?).file;
+        if self.label.undo.is_some() {
+            // If this fails, the file still has its first name until the voter starts.
+            let _ = file.keep(revision);
+        }
+        [file.kept_path(revision), file.path()]
+            .into_iter()
+            .find(|path| path.exists())
     }
 
     /// Deletes an undo file that the label no longer names. It still holds keys.

@@ -52,7 +52,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{Codec, CopyLabel, Identity, LABELS, Label, StatusRecord};
 pub(crate) use promote::{Outcome, Promotion, promote, promote_stopped};
 pub(crate) use rekey::rekey;
-pub(crate) use rollback::saved_blocks;
+pub(crate) use rollback::remaining_blocks;
 pub(crate) use undo::{Undone, undo};
 pub(crate) use undo_storage::{UndoStorage, assume_undo_dir};
 pub(crate) use upgrade::{upgrade, upgrade_stopped};

@@ -7,7 +7,7 @@
 //!
 //! A *seat* is the number of a host, 1 or 2. Rules such as C17 are in `docs/internals/two-copies.md`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{ReplicaHistories, other};
@@ -184,6 +184,8 @@ pub(crate) enum Outcome {
 pub(crate) struct Completed {
     pub(crate) outcome: Outcome,
     pub(crate) witness_error: Option<MirrorError>,
+    /// The undo file, if the promotion has lost data, and so has not deleted it.
+    pub(crate) kept_undo_file: Option<PathBuf>,
 }
 
 /// A completed promotion.
@@ -238,7 +240,16 @@ fn open_promotable(witness: &Path, replica: &Path) -> Result<(LockedReplica, Ins
     if let Some(why) = locked.volume.inconsistency() {
         return Err(MirrorError::refused(why));
     }
+
     let inspection = locked.inspect()?;
+    let is_rerun = locked.label.head.pair == Some(UNDER_PROMOTION);
+    if !is_rerun && inspection.lost_blocks().next().is_some() && locked.shows_resynced_checkpoint() {
+        return Err(MirrorError::refused(format!(
+            "{} cannot be promoted: its resync is unfinished, and its undo file lacks blocks that the resync has \
+             overwritten. Restore that file, or save what is left with `ostrakon kv export --salvage`",
+            replica.display()
+        )));
+    }
     Ok((locked, inspection))
 }
 
@@ -254,6 +265,7 @@ fn confirm(witness: &Path, mut locked: LockedReplica, inspection: &Inspection) -
     Ok(Completed {
         outcome: Outcome::Confirmed(inspection.kept_revision()),
         witness_error: locked.write_status_record(witness).err(),
+        kept_undo_file: None,
     })
 }
 
@@ -366,13 +378,21 @@ fn promote_locked(
         ..old.with(Standing::Behind)
     })?;
 
+    let kept_undo_file = if has_lost_data {
+        locked.keep_undo_file(kept_revision)
+    } else {
+        None
+    };
+
     // An unfinished resync has mixed both replicas' blocks, and the counters can only be advanced in a
     // consistent store (C12).
     if let Some(saved) = saved_blocks(locked.volume.device(), locked.identity, &locked.label) {
         locked = locked.roll_back(&saved.map_err(|error| MirrorError::refused(error.to_string()))?)?;
     }
-    // If this fails, the voter deletes the file when it starts.
-    let _ = locked.remove_unused_undo_file();
+    if kept_undo_file.is_none() {
+        // If this fails, the voter deletes the file when it starts.
+        let _ = locked.remove_unused_undo_file();
+    }
 
     let mut epoch: u64 = 0;
     let plan = |store: StorePosition| {
@@ -426,6 +446,7 @@ fn promote_locked(
             was_informed: locked.is_informed,
         }),
         witness_error: published.err(),
+        kept_undo_file,
     })
 }
 

@@ -5,24 +5,35 @@
 
 use std::io;
 
+use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, store};
 
 use super::make::chunks;
 use super::{ERASE_REPLICA, Result, UndoStorage, device_error, write};
-use crate::disk::{DeviceFile, SavedBlocks};
+use crate::disk::{AlignedBuffer, DeviceFile, SavedBlocks};
 use crate::offline::Volume;
 use crate::problem::Problem;
 
-/// Opens the undo file. `None` unless the label names one. An error includes the file's path.
-pub(crate) fn saved_blocks(
+/// What is left of the undo file, so that even a replica with a defective one can be salvaged.
+pub(crate) fn remaining_blocks(
+    device: &DeviceFile,
+    identity: Identity,
+    label: &CopyLabel,
+) -> Option<SavedBlocks> {
+    let file = UndoStorage::assumed(device.path(), identity, label.seat?).file;
+    file.saved_blocks(label.undo?).ok()
+}
+
+/// Opens the undo file for a rollback. `None` unless the label names one. An error includes the file's path.
+pub(super) fn saved_blocks(
     device: &DeviceFile,
     identity: Identity,
     label: &CopyLabel,
 ) -> Option<io::Result<SavedBlocks>> {
     let file = UndoStorage::assumed(device.path(), identity, label.seat?).file;
-    let explain = |error: io::Error| io::Error::other(format!("{}: {error}", file.path().display()));
-    Some(file.saved_blocks(label.undo?).map_err(explain))
+    let saved = file.saved_blocks(label.undo?).and_then(SavedBlocks::complete);
+    Some(saved.map_err(|error| io::Error::other(format!("{}: {error}", file.path().display()))))
 }
 
 impl Volume {
@@ -42,7 +53,7 @@ impl Volume {
                 format!(
                     "Restore that file, or name its directory with --undo-dir. If it is lost, and `kv \
                      verify` passes on the other host, stop this host's voter, run {ERASE_REPLICA}, and \
-                     start the voter"
+                     start the voter. Otherwise save what is left with `ostrakon kv export --salvage`"
                 ),
             )),
             None => Some(Problem::new(
@@ -61,11 +72,20 @@ pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     let blocks = store(&volume.state().geometry);
     let extent = volume.replica_label().map_or(0, |label| label.extent);
 
+    let current = |at: BlockNo| {
+        let mut buffer = AlignedBuffer::blocks(1);
+        let mut block = [0; BLOCK_BYTES];
+        if device.read_physical(at, buffer.bytes_mut()).is_ok() {
+            block.copy_from_slice(buffer.bytes());
+        }
+        block
+    };
+
     // The superblock keeps its old size after an online growth. The label's extent covers the added blocks,
     // which the resync may have overwritten too (C15).
     for (first, count) in chunks(blocks.start..blocks.end.max(extent)) {
         let blocks = saved
-            .read(first, count as usize)
+            .read(first, count as usize, current)
             .map_err(|error| device_error(device, first, error))?;
         for (at, block) in (first.0..).zip(blocks) {
             block.map_or(Ok(()), |block| write(device, BlockNo(at), &*block))?;

@@ -58,12 +58,10 @@ fn promoted(rig: &Rig) -> Option<Block> {
     let id = rig
         .label(1)
         .undo
-        .filter(|&id| host.undo.block(UNDO_HEADER) == CODEC.undo_header(id))?;
-    let saved = host
-        .undo
-        .durable
-        .get(&test_block())
-        .and_then(|entry| CODEC.read_undo_entry(id, test_block(), entry));
+        .filter(|&id| CODEC.is_undo_header_of(id, &host.undo.block(UNDO_HEADER)))?;
+    let saved = host.undo.durable.get(&test_block()).and_then(|entry| {
+        CODEC.read_undo_entry(id, test_block(), entry, || host.replica.block(test_block()))
+    });
     Some(saved.unwrap_or(host.replica.block(test_block())))
 }
 

@@ -10,7 +10,7 @@ use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
-use ostrakon_mirror::blocks::{Codec, CopyLabel, LABELS, Label, UndoId, identify};
+use ostrakon_mirror::blocks::{Codec, CopyLabel, LABELS, Label, UndoHeader, UndoId, identify};
 use ostrakon_mirror::rules::Standing;
 
 use super::{await_output, expect_output, has_town, paired};
@@ -33,7 +33,12 @@ pub(super) fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
     };
     let id = UndoId::MIN;
     let undo = File::create(path.with_extension("undo")).unwrap();
-    undo.write_all_at(&codec.undo_header(id), 0).unwrap();
+    let header = UndoHeader {
+        id,
+        blocks: blocks.len() as u64,
+    };
+    undo.write_all_at(&codec.undo_header(header), 0).unwrap();
+    undo.set_len(header.blocks * BLOCK_BYTES as u64).unwrap();
     let mixed = CopyLabel {
         head: label.head.with(Standing::Behind),
         is_consistent: false,
@@ -55,10 +60,7 @@ pub(super) fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
 
 #[test]
 fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
-    let (mut hosts, _) = paired()?;
-    (0..2).try_for_each(|host| hosts.stop(host))?;
-    hosts.delete(1, Device::Copy)?;
-    let undo = overwrite_with_undo(&hosts, 0);
+    let (mut hosts, undo, _) = survivor()?;
     hosts.run(0, "kv verify COPY")?;
     for expected in ["Athens", r#""out_of_date":true"#] {
         expect_output(&hosts, 0, 10, "kv export COPY --salvage", expected)?;
@@ -81,6 +83,62 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
     (0..2).try_for_each(|host| hosts.boot(host))?;
     hosts.wait_until_in_sync()?;
     has_town(&hosts, 1, "Athens")
+}
+
+/// Host 0 has only its half-resynced replica and its undo file, which is returned with its content.
+fn survivor() -> Result<(Mirrored, PathBuf, Vec<u8>)> {
+    let (mut hosts, _) = paired()?;
+    (0..2).try_for_each(|host| hosts.stop(host))?;
+    hosts.delete(1, Device::Copy)?;
+
+    let undo = overwrite_with_undo(&hosts, 0);
+    let bytes = fs::read(&undo).unwrap();
+    Ok((hosts, undo, bytes))
+}
+
+#[test]
+fn defective_undo_file_is_refused_and_still_salvaged() -> Result<()> {
+    let (hosts, undo, bytes) = survivor()?;
+    let replica = fs::read(hosts.path(0, Device::Copy)).unwrap();
+    let mut flipped = bytes.clone();
+    flipped[200] ^= 1;
+
+    for (content, cause, has_entries) in [
+        (&bytes[..bytes.len() - 1], "it is truncated", true),
+        (&bytes[..BLOCK_BYTES], "it is truncated", false),
+        (&flipped[..], "its header is corrupt", true),
+    ] {
+        fs::write(&undo, content).unwrap();
+        expect_output(&hosts, 0, 3, PROMOTE, cause)?;
+        assert!(fs::read(&undo).unwrap() == content);
+        assert!(fs::read(hosts.path(0, Device::Copy)).unwrap() == replica);
+
+        if has_entries {
+            expect_output(&hosts, 0, 10, "kv export COPY --salvage", "Athens")?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn promotion_that_loses_data_keeps_the_undo_file() -> Result<()> {
+    let (mut hosts, undo, mut bytes) = survivor()?;
+    for entry in bytes.as_chunks_mut::<BLOCK_BYTES>().0 {
+        if matches!(Origin::of(entry), Some(Origin::Page(_))) {
+            entry[200] ^= 1;
+        }
+    }
+    fs::write(&undo, &bytes).unwrap();
+
+    expect_output(&hosts, 0, 10, PROMOTE, ".undo.kept-")?;
+    hosts.boot(0)?;
+    hosts.run(0, "kv put WITNESS town Delphi")?;
+
+    let files = fs::read_dir(undo.parent().unwrap()).unwrap();
+    let mut paths = files.map(|entry| entry.unwrap().path());
+    let kept = paths.find(|path| path.to_string_lossy().contains(".undo.kept-"));
+    assert!(fs::read(kept.unwrap()).unwrap() == bytes);
+    Ok(())
 }
 
 /// A host waits only some seconds for its peer, and a stall of one second ends a pairing.
