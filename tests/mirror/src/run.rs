@@ -16,6 +16,8 @@
 //!   miss a write, and no operator is needed. If both do, a resync may destroy only what was exported, or a
 //!   single last commit.
 //! - In `full-undo-disk`, the source is lost while the target's undo file fails.
+//! - In `corrupt-undo-file`, entries are corrupted or zeroed, or the file is truncated. A promotion must keep all keys, report its
+//!   loss, or refuse.
 //! - In `half-written-put`, hosts crash in the middle of a record, which must need no operator, or a
 //!   replica loses the end of an acknowledged one.
 //! - In `mixed-releases`, a host without histories shares only the witness with its peer, and replicas
