@@ -17,14 +17,15 @@ use crate::setup::Options;
 ///
 /// This command joins the cluster as a voter, like `ostrakon mount`, whose man page explains --fence.
 /// When this host is elected, it first fences former leaders. Then it starts serving, runs
-/// --on-elected, and starts PROGRAM. When this host no longer leads, or leaves, PROGRAM gets
-/// --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence lease this happens before
+/// --on-elected, and starts PROGRAM. When this host no longer leads, or leaves, PROGRAM's process
+/// group gets --stop-signal. Once its first process has ended, asked or not, all other processes get that
+/// signal too. Those that take too long get SIGKILL. With --fence lease this happens before
 /// the lease expires. Then --on-deposed runs. If ostrakon itself dies, even by SIGKILL, PROGRAM is
 /// killed at once.
 ///
-/// PROGRAM runs in its own pid and mount namespaces. When it ends, every process that it started is
-/// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if PROGRAM
-/// ended in time and left nothing behind: no device in use, no IP address, and no lost disk path.
+/// PROGRAM runs in its own pid and mount namespaces. When its last process has ended, every filesystem
+/// that it mounted is unmounted. This host stops cleanly only if PROGRAM's first process
+/// ended in time and PROGRAM left nothing behind: no device in use, no IP address, and no lost disk path.
 /// Otherwise the next leader fences this host, or waits until its lease expires. docs/clean-stop.md
 /// lists what this check misses. It misses an address that a --user other than root adds.
 ///

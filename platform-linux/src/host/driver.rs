@@ -151,6 +151,7 @@ impl<S: Service> Host<S> {
                 program,
                 lease,
                 write_time_max,
+                base_time,
                 lock,
                 environment,
                 Arc::clone(&wake),

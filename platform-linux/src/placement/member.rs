@@ -187,6 +187,7 @@ impl Member {
             RunnerEvent::Gone(_) => Activity::Idle,
             RunnerEvent::Condition(Condition::Launched)
             | RunnerEvent::Stamp(_)
+            | RunnerEvent::Lingering(_)
             | RunnerEvent::Failed(_)
             | RunnerEvent::Limited(_) => return None,
         })

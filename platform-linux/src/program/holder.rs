@@ -21,9 +21,10 @@ use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::keeper;
 use super::runner::send_command;
-use super::supervisor::KILL_PAUSE;
+use super::supervisor::pause_between_kills;
 use super::wire::{Ending, Report, RunDeadline, SupervisorCommand};
 use crate::clock;
+use crate::stderr_log::log_error;
 use crate::sys::{kernel, processes};
 
 /// How the program of a lock has ended.
@@ -120,7 +121,9 @@ impl Holder {
 
     /// Ends the program, the supervisor and the keeper, and waits until they are gone.
     fn kill_all(&mut self) {
-        let pause = || std::thread::sleep(clock::std_duration(KILL_PAUSE));
+        let begun = clock::now();
+        let pause = || pause_between_kills(begun);
+
         // The supervisor takes the end of its input as an order to kill the program at once.
         let _ = self.supervisor.stream.shutdown(Shutdown::Write);
 
@@ -167,17 +170,20 @@ impl Drop for Holder {
 }
 
 impl HolderSocket {
-    /// Sends a signal to the program's process group.
+    /// Sends a signal to the program's process group, and later to the processes that outlive its first one.
     pub(crate) fn signal(&self, signal: i32) {
         send_command(&self.stream, SupervisorCommand::Signal(signal));
     }
 
-    /// Blocks until the program's first process has ended.
+    /// Blocks until the program's last process has ended, or the program must be killed.
     pub(crate) fn wait(&self) -> HolderEnd {
         for line in BufReader::new(&*self.stream).lines().map_while(Result::ok) {
             match line.parse() {
-                Ok(Report::Stopped) => self.is_program_gone.store(true, Ordering::SeqCst),
-                Ok(Report::Ended(ending)) => return HolderEnd::Ended(ending),
+                Ok(Report::Notice(text)) => log_error(text),
+                Ok(Report::Ended(ending)) => {
+                    self.is_program_gone.store(true, Ordering::SeqCst);
+                    return HolderEnd::Ended(ending);
+                }
                 Ok(Report::Failed(why)) => return HolderEnd::Failed(why),
                 Ok(Report::Expired) => return HolderEnd::Expired,
                 _ => {}

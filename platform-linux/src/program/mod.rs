@@ -24,11 +24,13 @@
 //! - `supervisor`: the supervisor's side.
 //! - [`service`]: the filesystems, addresses and checks of a program.
 //! - [`Holder`], `keeper`: the same supervisor for the program of `ostrakon lock`, without confinement.
+//! - `stop`, `job`: which processes get the stop signal, and when those of a lock's program do.
 //! - `process`, `signal`: the variables and the stop signal of a program.
 //! - `wire`: the messages between node and supervisor.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 
 mod holder;
+mod job;
 mod keeper;
 mod monitor;
 pub(crate) mod namespace;
@@ -36,6 +38,7 @@ mod process;
 mod runner;
 pub(crate) mod service;
 mod signal;
+mod stop;
 mod supervisor;
 mod wire;
 

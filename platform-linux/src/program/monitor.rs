@@ -219,10 +219,13 @@ impl RunMonitor {
                 Ok(Report::Stopped) => summary.left = None,
                 Ok(Report::Condition(condition)) => (self.emit)(RunnerEvent::Condition(condition)),
                 Ok(Report::NotStopped(why)) => summary.left = Some(why),
-                Ok(Report::Ended(ending)) => {
+                Ok(Report::Over) => {
                     drop(renewal.take());
                     // Remove the addresses before the unmount. `await_exit` retries, and reports a failure.
                     self.remove_addresses();
+                }
+                Ok(Report::Notice(text)) => (self.emit)(RunnerEvent::Lingering(text)),
+                Ok(Report::Ended(ending)) => {
                     summary.failed = !self.is_expected_exit(ending);
                     (self.emit)(RunnerEvent::Ended(ending));
                 }

@@ -54,6 +54,8 @@ pub enum RunnerEvent {
     Stopping(Ballot),
     /// The program's first process has ended.
     Ended(Ending),
+    /// Other processes have outlived the first one for long, or are killed. The text says which.
+    Lingering(String),
     /// No process of the program is left. The kernel now writes its cache of these devices, and
     /// unmounts them.
     Unmounting(Vec<PathBuf>),
@@ -129,10 +131,21 @@ struct Run {
     since: Instant,
     /// The kill deadline, once the program was asked to stop.
     stop_by: Option<Instant>,
+    /// When the processes that outlive the first one are killed, if that is before `stop_by`.
+    remainder_until: Instant,
     /// No process of the program is left.
     is_over: Arc<AtomicBool>,
     /// Whether the step-down's deadline is at least `write_time_max` after the kill.
     may_wait_after_kill: Arc<AtomicBool>,
+}
+
+impl Run {
+    fn limit_remainder(&mut self, until: Instant) {
+        if until < self.remainder_until {
+            self.remainder_until = until;
+            send_command(&self.socket, SupervisorCommand::LimitRemainder(until));
+        }
+    }
 }
 
 pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
@@ -151,6 +164,8 @@ pub(crate) struct Runner {
     lease: Option<Duration>,
     /// The longest time that a write can stay in flight.
     write_time_max: Duration,
+    /// The part of a step-down that is reserved for hooks and for the proof of a clean stop.
+    cleanup_time: Duration,
     lock: Arc<MountLock>,
     emit: EventSink,
     events: mpsc::Receiver<RunnerEvent>,
@@ -168,6 +183,7 @@ impl Runner {
         options: ProgramOptions,
         lease: Option<Duration>,
         write_time_max: Duration,
+        cleanup_time: Duration,
         lock: Arc<MountLock>,
         environment: Vec<(&'static str, String)>,
         wake: Arc<dyn Fn() + Send + Sync>,
@@ -193,6 +209,7 @@ impl Runner {
             environment,
             lease,
             write_time_max,
+            cleanup_time,
             lock,
             emit: Arc::new(emit),
             events,
@@ -222,10 +239,12 @@ impl Runner {
 
         let failure = match &event {
             RunnerEvent::Ended(ending) => self
-                .handle_exit(now)
+                .handle_exit(now, self.options.stop_time(StopKind::Unplanned))
                 .then(|| format!("the program ended with {ending}")),
             // Without a run, not even the supervisor could be started.
-            RunnerEvent::Failed(why) => (self.run.is_none() || self.handle_exit(now)).then(|| why.clone()),
+            RunnerEvent::Failed(why) => {
+                (self.run.is_none() || self.handle_exit(now, Duration::ZERO)).then(|| why.clone())
+            }
             RunnerEvent::Condition(Condition::Failed(why)) if !is_left_alone => {
                 self.pause_before_restart(now);
                 self.stop(now, Instant::NEVER, StopKind::Unplanned);
@@ -239,6 +258,7 @@ impl Runner {
             | RunnerEvent::Stamp(_)
             | RunnerEvent::Condition(_)
             | RunnerEvent::Stopping(_)
+            | RunnerEvent::Lingering(_)
             | RunnerEvent::Unmounting(_)
             | RunnerEvent::Limited(_) => None,
         };
@@ -251,15 +271,16 @@ impl Runner {
     }
 
     /// Returns whether the exit was unrequested, and then schedules the restart. Other processes of the
-    /// program may still exist.
-    fn handle_exit(&mut self, now: Instant) -> bool {
+    /// program may still exist, and have `stop_time` to end.
+    fn handle_exit(&mut self, now: Instant, stop_time: Duration) -> bool {
         let Some(run) = &mut self.run else { return false };
         // The exit was requested, either explicitly or because the lease was about to expire.
         if run.stop_by.is_some() || now >= run.deadline.warn_at() {
             return false;
         }
 
-        run.stop_by = Some(now);
+        run.stop_by = Some(now + stop_time);
+        run.limit_remainder(now + stop_time);
         self.pause_before_restart(now);
         true
     }
@@ -348,6 +369,9 @@ impl Runner {
     pub(crate) fn stop(&mut self, now: Instant, by: Instant, kind: StopKind) {
         let timeout_at = now + self.options.stop_time(kind);
         let Some(run) = &mut self.run else { return };
+
+        // The wait for the last process must leave time for a clean stop. A deposed leader has none to spare.
+        run.limit_remainder(Instant(by.0.saturating_sub(self.cleanup_time.0)));
 
         // A killed program's writes may land for another `write_time_max`. The monitor can only prove a
         // clean stop after a kill if `by` leaves time to wait for them.
@@ -444,6 +468,7 @@ impl Runner {
             deadline,
             since: now,
             stop_by: None,
+            remainder_until: Instant::NEVER,
             is_over,
             may_wait_after_kill,
         });
@@ -470,16 +495,17 @@ pub(super) fn send_command(socket: &UnixStream, order: SupervisorCommand) {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Rid, VolumeId};
+    use ostrakon_core::bounds::DEPOSED_TIME;
+    use ostrakon_core::format::ids::{Rid, Term, VolumeId};
 
     use super::*;
     use crate::program::service::{Health, Service};
     use crate::runtime::RuntimeDir;
 
-    #[test]
-    fn supervisor_start_failure_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let lock = RuntimeDir::at(folder.path()).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
+    const CLEANUP_TIME: Duration = Duration::from_secs(10);
+
+    fn runner(folder: &std::path::Path) -> Runner {
+        let lock = RuntimeDir::at(folder).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
         let options = ProgramOptions {
             has_deposed_hook: false,
             command: vec!["true".into()],
@@ -500,7 +526,58 @@ mod tests {
             disks: crate::leftovers::Disks::All,
         };
         let lock = Arc::new(lock.unwrap());
-        let mut runner = Runner::new(options, None, Duration::ZERO, lock, Vec::new(), Arc::new(|| ()));
+        Runner::new(
+            options,
+            None,
+            Duration::ZERO,
+            CLEANUP_TIME,
+            lock,
+            Vec::new(),
+            Arc::new(|| ()),
+        )
+    }
+
+    #[test]
+    fn wait_for_the_last_process_leaves_time_for_the_cleanup() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut runner = runner(folder.path());
+        let (socket, supervisor) = UnixStream::pair().unwrap();
+        let now = Instant(100_000_000);
+        runner.run = Some(Run {
+            ballot: Ballot {
+                term: Term(1),
+                rid: Rid::new(1).unwrap(),
+            },
+            socket,
+            deadline: RunDeadline::ENDLESS,
+            since: now,
+            stop_by: None,
+            remainder_until: Instant::NEVER,
+            is_over: Arc::default(),
+            may_wait_after_kill: Arc::default(),
+        });
+
+        // A switchover, during which another host deposes this one.
+        let stop_time = Duration::from_secs(90);
+        runner.stop(now, now + stop_time + CLEANUP_TIME, StopKind::Planned);
+        runner.stop(now, now + DEPOSED_TIME, StopKind::Planned);
+        drop(runner);
+
+        let limits: Vec<_> = io::read_to_string(supervisor)
+            .unwrap()
+            .lines()
+            .filter_map(|line| match line.parse() {
+                Ok(SupervisorCommand::LimitRemainder(until)) => Some(until.since(now)),
+                _ => None,
+            })
+            .collect();
+        assert_eq!(limits, [stop_time, Duration::ZERO]);
+    }
+
+    #[test]
+    fn supervisor_start_failure_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut runner = runner(folder.path());
         let failed = RunnerEvent::Failed("no thread".to_owned());
         (runner.emit)(failed.clone());
         assert_eq!(

@@ -5,6 +5,9 @@
 //! Where permitted, it is pid 1 of a pid namespace, so nothing in there outlives it. Otherwise it adopts
 //! the program's orphans as a *subreaper*, and kills its children until none is left.
 //!
+//! The program has ended when its last process has. Those that outlive the first one are its *remainder*, which
+//! [`super::stop`] asks to end. A kill of only the remainder counts as an end in time.
+//!
 //! The program of `ostrakon lock` has such a supervisor too, which is always a subreaper.
 //!
 //! A hostile program can stall the supervisor with long mount tables, many children or kernel locks. So
@@ -12,7 +15,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -28,7 +31,9 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatu
 use rustix::thread::ClockId;
 use signal_hook::consts;
 
+use super::job::{Job, JobRemainder};
 use super::namespace::{self, Mounts};
+use super::stop::{self, SCAN_INTERVAL, Stop, WaitNotice};
 use super::wire::{Ending, Lines, Report, RunDeadline, SupervisorCommand};
 use super::{ProcessSettings, service};
 use crate::leftovers;
@@ -53,7 +58,10 @@ pub(super) const STILL_OPEN: u8 = 5;
 pub(super) const KILLED_WITHOUT_SHARES: u8 = 6;
 
 /// Pause between two rounds of killing. A killed process needs about this long to end.
-pub(super) const KILL_PAUSE: Duration = Duration::from_millis(1);
+const KILL_PAUSE: Duration = Duration::from_millis(1);
+
+/// The same for a process that withstands the kill, such as one of another user.
+const KILL_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// How often the thread that kills checks whether the time of the kill has changed.
 const KILL_CHECK: Duration = Duration::from_millis(200);
@@ -92,6 +100,33 @@ pub(super) enum Mode<'a> {
     Lock(OwnedFd),
 }
 
+/// How far the program has got.
+enum Phase {
+    NotStarted,
+    /// The first process runs.
+    Running(Program),
+    /// The first process has ended in time.
+    Remainder(Remainder),
+    /// The first process has reached its kill time.
+    Killed,
+}
+
+enum Program {
+    /// A service that is only a program.
+    Bare(Stop),
+    /// The steward writes the exit code of the program's first process to this socket, as one byte. One byte in
+    /// response lets it stop the remainder.
+    Steward(UnixStream),
+    Job(Job),
+}
+
+enum Remainder {
+    Bare(Stop, WaitNotice),
+    /// Lasts only as long as the steward, because nothing else watches the filesystems.
+    Steward,
+    Job(JobRemainder),
+}
+
 struct Supervisor {
     command: Vec<OsString>,
     /// Whether this is [`Mode::Lock`].
@@ -113,13 +148,18 @@ struct Supervisor {
     has_unseen_mounts: bool,
     /// When the program is asked to end, and when it is killed, unless the node sends a later deadline.
     deadline: RunDeadline,
-    /// The program's first process, which leads its process group. `None` once it was reaped.
-    program: Option<Pid>,
+    phase: Phase,
+    /// The steward or the program's first process, which leads its session. `None` once it was reaped.
+    child: Option<Pid>,
+    /// When the remainder is listed again.
+    scan_at: Instant,
+    /// When the remainder is killed, unless the whole program is killed earlier.
+    remainder_until: Instant,
     /// Whether the program was asked to end.
     stop_requested: bool,
     /// When the program is killed, unless `deadline` comes first. `Instant(0)` kills it at once.
     stop_at: Instant,
-    /// The earlier of `stop_at` and the kill time of `deadline`, shared with the killer thread.
+    /// The result of [`Self::kill_at()`], shared with the killer thread.
     kill_at: Arc<AtomicU64>,
 }
 
@@ -204,7 +244,10 @@ impl Supervisor {
             mounts,
             has_unseen_mounts: false,
             deadline: RunDeadline::ENDLESS,
-            program: None,
+            phase: Phase::NotStarted,
+            child: None,
+            scan_at: Instant(0),
+            remainder_until: Instant::NEVER,
             stop_requested: false,
             stop_at: Instant::NEVER,
             kill_at,
@@ -212,7 +255,12 @@ impl Supervisor {
     }
 
     fn kill_at(&self) -> Instant {
-        self.stop_at.min(self.deadline.kill_at())
+        let kill_at = self.stop_at.min(self.deadline.kill_at());
+        match self.phase {
+            // What is left of an expiring lease is needed to write back and unmount the filesystems.
+            Phase::Remainder(_) => kill_at.min(self.remainder_until).min(self.deadline.warn_at()),
+            Phase::NotStarted | Phase::Running(_) | Phase::Killed => kill_at,
+        }
     }
 
     /// Runs until no process of the program is left.
@@ -220,70 +268,159 @@ impl Supervisor {
         loop {
             self.read_commands();
             self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
+            let has_waited = matches!(self.phase, Phase::Remainder(_));
 
             // One child in each round, because the program may create orphans faster than this loop
             // reaps them.
             let child = rustix::process::wait(WaitOptions::NOHANG).ok().flatten();
-            let ended = child.is_some_and(|(pid, status)| self.handle_exit(pid, status));
+            self.read_steward();
+            if let Some((pid, status)) = child {
+                self.handle_exit(pid, status);
+            }
+
             let now = clock::now();
-            let late = now >= self.kill_at();
-
-            if ended || late {
-                // An exit that is seen only after the kill time may be the work of the killer thread.
-                let killed = late && (ended || self.program.is_some());
-                if killed && self.is_for_lock {
+            if now >= self.kill_at() || matches!(self.phase, Phase::Killed) {
+                if self.is_for_lock {
                     self.report(&Report::Expired);
+                } else if has_waited {
+                    let text = "killing the program's remaining processes, which have not stopped in time";
+                    self.report(&Report::Notice(text.to_owned()));
                 }
-                if !late {
-                    self.scan_nested_namespaces();
+                return self.finish();
+            }
+            if self.has_ended() {
+                if let Phase::Remainder(Remainder::Job(job)) = &self.phase {
+                    self.report(&Report::Ended(job.ending()));
                 }
-                // A kill without a prior stop request means that nested namespaces were never scanned.
-                self.has_unseen_mounts |= killed && !self.stop_requested && self.mounts.is_some();
-
-                // Other processes may outlive the first. The exit code names the worst finding.
-                self.kill_all()?;
-                return Ok(if self.mounts.is_some() && !await_closed_devices() {
-                    STILL_OPEN
-                } else if self.has_unseen_mounts {
-                    UNSEEN_MOUNTS
-                } else if killed && self.mounts.is_some() && mounted::shares().is_empty() {
-                    KILLED_WITHOUT_SHARES
-                } else if killed {
-                    KILLED
-                } else {
-                    IN_TIME
-                });
+                return self.finish();
             }
 
             if now >= self.deadline.warn_at() {
                 self.request_stop();
             }
-            self.wait(now, child.is_some())?;
+            self.scan_remainder(now);
+            self.wait(clock::now(), child.is_some())?;
         }
     }
 
-    /// Reports the end of the program's first process. Returns whether `pid` was that process.
-    fn handle_exit(&mut self, pid: Pid, status: WaitStatus) -> bool {
+    fn has_ended(&self) -> bool {
+        match self.phase {
+            Phase::Remainder(Remainder::Steward) => self.child.is_none(),
+            Phase::Remainder(_) => !has_children(),
+            Phase::NotStarted | Phase::Running(_) | Phase::Killed => false,
+        }
+    }
+
+    /// Kills what is left, and returns the exit code, which names the worst finding.
+    fn finish(&mut self) -> io::Result<u8> {
+        let killed = matches!(self.phase, Phase::Running(_) | Phase::Killed);
+        // A kill without a prior stop request means that nested namespaces were never scanned.
+        self.has_unseen_mounts |= killed && !self.stop_requested && self.mounts.is_some();
+
+        self.kill_all()?;
+        Ok(if self.mounts.is_some() && !await_closed_devices() {
+            STILL_OPEN
+        } else if self.has_unseen_mounts {
+            UNSEEN_MOUNTS
+        } else if killed && self.mounts.is_some() && mounted::shares().is_empty() {
+            KILLED_WITHOUT_SHARES
+        } else if killed {
+            KILLED
+        } else {
+            IN_TIME
+        })
+    }
+
+    fn handle_exit(&mut self, pid: Pid, status: WaitStatus) {
         let ending = match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => Ending::Code(code),
             (None, Some(signal)) => Ending::Signal(signal),
-            (None, None) => return false,
+            (None, None) => return,
         };
-        let is_program = self.program == Some(pid);
-        if is_program {
-            self.program = None;
-            if self.is_for_lock && !has_children() {
-                self.report(&Report::Stopped);
+        if self.child == Some(pid) {
+            self.child = None;
+            self.handle_first_exit(pid, ending);
+        }
+    }
+
+    /// Checks whether the steward has seen the end of the program's first process.
+    fn read_steward(&mut self) {
+        let mut code = [0];
+        if let (Phase::Running(Program::Steward(socket)), Some(steward)) = (&mut self.phase, self.child)
+            && socket.read_exact(&mut code).is_ok()
+        {
+            // The log should name this signal, because it may have come from the out-of-memory killer.
+            let killed = Ending::Signal(consts::SIGKILL);
+            let ending = if code == [killed.exit_code()] {
+                killed
+            } else {
+                Ending::Code(code[0].into())
+            };
+            self.handle_first_exit(steward, ending);
+        }
+    }
+
+    /// Continues with the remainder, unless that has already begun.
+    fn handle_first_exit(&mut self, session: Pid, ending: Ending) {
+        let now = clock::now();
+        let program = match std::mem::replace(&mut self.phase, Phase::Killed) {
+            Phase::Running(program) => program,
+            other => {
+                self.phase = other;
+                return;
             }
+        };
+        if !self.is_for_lock {
             self.report(&Report::Ended(ending));
         }
-        is_program
+        // An exit that is seen only after the kill time may be the work of the killer thread.
+        if now >= self.kill_at() {
+            return;
+        }
+
+        self.scan_nested_namespaces();
+        self.phase = Phase::Remainder(match program {
+            Program::Bare(stop) => Remainder::Bare(stop, WaitNotice::default()),
+            Program::Job(job) => Remainder::Job(job.into_remainder(now, session, ending)),
+            Program::Steward(mut socket) => {
+                // Fails if the steward has ended.
+                let _ = socket.write_all(&[0]);
+                Remainder::Steward
+            }
+        });
+        self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
+    }
+
+    /// Signals the processes of the remainder that are due.
+    fn scan_remainder(&mut self, now: Instant) {
+        let Phase::Remainder(remainder) = &mut self.phase else {
+            return;
+        };
+        if now < self.scan_at {
+            return;
+        }
+
+        let notice = match remainder {
+            Remainder::Bare(stop, notice) => {
+                let remaining = stop.remaining();
+                stop.signal_remaining(&remaining, self.signal);
+                notice.poll(now, &remaining)
+            }
+            Remainder::Job(job) => job.poll(now),
+            Remainder::Steward => None,
+        };
+        self.scan_at = clock::now() + SCAN_INTERVAL;
+        if let Some(notice) = notice {
+            self.report(&notice);
+        }
     }
 
     /// Kills all processes of the program, and reports what it had mounted. The filesystems are
     /// unmounted when this process ends.
     fn kill_all(&mut self) -> io::Result<()> {
+        let begun = clock::now();
         kill_others();
+        self.report(&Report::Over);
         if let Some(mounts) = &mut self.mounts
             && clock::now() >= self.deadline.kill_at()
         {
@@ -300,10 +437,10 @@ impl Supervisor {
         };
         loop {
             match rustix::process::wait(options) {
-                Ok(Some((pid, status))) => drop(self.handle_exit(pid, status)),
+                Ok(Some((pid, status))) => self.handle_exit(pid, status),
                 Ok(None) => {
                     kill_others();
-                    std::thread::sleep(clock::std_duration(KILL_PAUSE));
+                    pause_between_kills(begun);
                 }
                 Err(Errno::INTR) => {}
                 Err(Errno::CHILD) => break,
@@ -336,9 +473,13 @@ impl Supervisor {
         } else {
             self.deadline.warn_at()
         };
-        let due = if busy { now } else { self.kill_at().min(warn_at) };
+        let due = match self.phase {
+            _ if busy => now,
+            Phase::Remainder(_) => self.kill_at().min(self.scan_at),
+            _ => self.kill_at().min(warn_at),
+        };
         // The timeout does not advance while the host is suspended, and a lock expires meanwhile.
-        let holds_lock = self.is_for_lock && self.program.is_some();
+        let holds_lock = self.is_for_lock && !matches!(self.phase, Phase::NotStarted);
         let wait_max = if holds_lock { LOCK_WAIT_MAX } else { WAIT_MAX };
         let timeout = timespec(due.since(now).min(wait_max));
 
@@ -349,13 +490,16 @@ impl Supervisor {
         if let Some(mounts) = &self.mounts {
             fds.push(mounts.table().changes());
         }
+        if let Phase::Running(Program::Steward(socket)) = &self.phase {
+            fds.push(PollFd::new(socket, PollFlags::IN));
+        }
         match rustix::event::poll(&mut fds, Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),
         }
 
-        // The third entry is the mount table.
-        let has_mounted = fds.get(2).is_some_and(|table| !table.revents().is_empty());
+        // The third entry is the mount table, if there is one.
+        let has_mounted = self.mounts.is_some() && !fds[2].revents().is_empty();
         drop(fds);
         if has_mounted {
             self.report_mounts()?;
@@ -408,16 +552,22 @@ impl Supervisor {
                 self.request_stop();
                 self.stop_at = self.stop_at.min(stop_at);
             }
+            SupervisorCommand::LimitRemainder(until) => self.remainder_until = until,
             SupervisorCommand::Signal(signal) => {
-                if let (Some(program), Some(signal)) = (self.program, Signal::from_named_raw(signal)) {
-                    // Fails if the program has ended, which the next round notices.
-                    let _ = if self.is_for_lock {
-                        rustix::process::kill_process_group(program, signal)
-                    } else {
-                        rustix::process::kill_process(program, signal)
-                    };
+                if let Some(signal) = Signal::from_named_raw(signal) {
+                    self.forward(signal);
                 }
             }
+        }
+    }
+
+    fn forward(&mut self, signal: Signal) {
+        match (&mut self.phase, self.child) {
+            (Phase::Running(Program::Job(job)), Some(first)) => job.forward(clock::now(), first, signal),
+            (Phase::Remainder(Remainder::Job(job)), _) => job.forward(clock::now(), signal),
+            // Fails if the program has ended, which the next round notices.
+            (Phase::Running(_), Some(child)) => drop(rustix::process::kill_process(child, signal)),
+            _ => {}
         }
     }
 
@@ -432,7 +582,10 @@ impl Supervisor {
             self.spawn_confined(program, arguments)
         };
         match started {
-            Ok(child) => self.program = Some(Pid::from_child(&child)),
+            Ok((child, program)) => {
+                self.child = Some(Pid::from_child(&child));
+                self.phase = Phase::Running(program);
+            }
             Err(error) => {
                 self.report(&Report::Failed(error.to_string()));
                 self.stop_at = Instant(0);
@@ -441,7 +594,7 @@ impl Supervisor {
     }
 
     /// Starts the program of a lock.
-    fn spawn_unconfined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
+    fn spawn_unconfined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<(Child, Program)> {
         let mut command = Command::new(program);
         command.env("OSTRAKON_LOCK_TOKEN", self.lock_token.to_string());
         kernel::start_before(command.args(arguments), self.kill_at());
@@ -450,18 +603,24 @@ impl Supervisor {
         // Without these privileges, a busy host can delay the kill.
         let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
         let _ = memory_lock::lock_memory(false);
-        Ok(child)
+        Ok((child, Program::Job(Job::new())))
     }
 
     /// Starts a leader's service, without io_uring.
-    fn spawn_confined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<Child> {
-        // A steward (the helper that starts a service's parts) reports to the node on our stdin.
-        let (mut command, input) = if service::is_steward(&self.command) {
-            (Command::new(program), Stdio::inherit())
+    fn spawn_confined(&self, program: &OsStr, arguments: &[OsString]) -> io::Result<(Child, Program)> {
+        let (mut command, program) = if service::is_steward(&self.command) {
+            // A steward (the helper that starts a service's parts) reports to the node on our stdin.
+            let (socket, theirs) = UnixStream::pair()?;
+            socket.set_nonblocking(true)?;
+            let mut command = Command::new(program);
+            command.arg(service::STEWARD_ARGUMENT).stdin(Stdio::inherit());
+            kernel::pass_descriptor(&mut command, theirs.into()).args(&arguments[1..]);
+            (command, Program::Steward(socket))
         } else {
-            (ProcessSettings::inherited().command(program), Stdio::null())
+            let mut command = ProcessSettings::inherited().command(program);
+            command.args(arguments).stdin(Stdio::null());
+            (command, Program::Bare(Stop::below(rustix::process::getpid())))
         };
-        command.args(arguments).stdin(input);
 
         let prepared = kernel::disable_io_uring().map_err(|error| {
             io::Error::other(format!(
@@ -482,17 +641,20 @@ impl Supervisor {
         if is_protected {
             let _ = fs::write(OOM_SCORE, &protection);
         }
-        started
+        Ok((started?, program))
     }
 
     /// Asks the program to end, if it was not asked before.
     fn request_stop(&mut self) {
-        if !std::mem::replace(&mut self.stop_requested, true)
-            && let Some(program) = self.program
-        {
-            self.scan_nested_namespaces();
-            // Fails if the program has ended, which the next round notices.
-            let _ = rustix::process::kill_process_group(program, self.signal);
+        let is_repeated = std::mem::replace(&mut self.stop_requested, true);
+        let (false, Phase::Running(_), Some(child)) = (is_repeated, &self.phase, self.child) else {
+            return;
+        };
+
+        self.scan_nested_namespaces();
+        match &mut self.phase {
+            Phase::Running(Program::Bare(stop)) => stop.signal_group(child, self.signal),
+            _ => stop::signal_group(child, self.signal),
         }
     }
 
@@ -512,6 +674,12 @@ impl Supervisor {
         // Never block, because the node may be frozen. But a lost report may have named a device.
         self.has_unseen_mounts |= sent != Ok(line.len());
     }
+}
+
+/// Pauses a kill that has `begun` earlier. The pause grows, so that an unkillable process costs little CPU time.
+pub(super) fn pause_between_kills(begun: Instant) {
+    let pause = clock::now().since(begun).divided(10);
+    std::thread::sleep(clock::std_duration(pause.max(KILL_PAUSE).min(KILL_PAUSE_MAX)));
 }
 
 /// Returns whether each device that the program opened was closed in time.

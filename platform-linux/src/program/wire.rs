@@ -22,6 +22,8 @@ pub(super) enum SupervisorCommand {
     Deadline(RunDeadline),
     /// Ask the program to end with its stop signal, and kill it after this time.
     Stop(Duration),
+    /// From this time on, kill the program as soon as its first process has ended.
+    LimitRemainder(Instant),
     /// Pass this signal on to the program.
     Signal(i32),
 }
@@ -60,8 +62,12 @@ impl RunDeadline {
 pub(super) enum Report {
     /// The program could not be started, or has lost one of its filesystems.
     Failed(String),
-    /// The program's first process has ended. The others are being killed.
+    /// The first process of a service has ended, or the last one of a lock's program.
     Ended(Ending),
+    /// Every process of a service has ended, or was sent SIGKILL.
+    Over,
+    /// A message for the operator about the processes that have outlived the first one.
+    Notice(String),
     /// Block devices that the program has mounted.
     Mounted(BTreeSet<Device>),
     /// The filesystems were stamped, or one of them is refused.
@@ -70,8 +76,7 @@ pub(super) enum Report {
     Prepared,
     /// The health of the service.
     Condition(Condition),
-    /// The agent or systemd has confirmed the stop of the program, or it was never started. For a lock, this
-    /// precedes `Ended` if the program has left no process behind.
+    /// The agent or systemd has confirmed the stop of the program, or it was never started.
     Stopped,
     /// The stop is not confirmed, so the program may still run. The text says why.
     NotStopped(String),
@@ -135,6 +140,7 @@ impl fmt::Display for SupervisorCommand {
                 )
             }
             Self::Stop(grace) => write!(f, "stop {}", grace.0),
+            Self::LimitRemainder(until) => write!(f, "limit {}", until.0),
             Self::Signal(signal) => write!(f, "signal {signal}"),
         }
     }
@@ -144,8 +150,11 @@ impl FromStr for SupervisorCommand {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
-        let unknown =
-            || format!("invalid command {line:?}: expected start, token, right, stop or signal with numbers");
+        let unknown = || {
+            format!(
+                "invalid command {line:?}: expected start, token, right, stop, limit or signal with numbers"
+            )
+        };
         let mut words = line.split(' ');
         let verb = words.next().unwrap_or_default();
         let numbers: Result<Vec<u64>, _> = words.map(str::parse).collect();
@@ -160,6 +169,7 @@ impl FromStr for SupervisorCommand {
                 kill: Duration(kill),
             })),
             ("stop", &[grace]) => Ok(Self::Stop(Duration(grace))),
+            ("limit", &[until]) => Ok(Self::LimitRemainder(Instant(until))),
             ("signal", &[signal]) => i32::try_from(signal).map(Self::Signal).map_err(|_| unknown()),
             _ => Err(unknown()),
         }
@@ -180,6 +190,8 @@ impl fmt::Display for Report {
             Self::Stamp(outcome) => {
                 with_reason("stamp", &serde_json::to_string(outcome).map_err(|_| fmt::Error)?)
             }
+            Self::Notice(text) => with_reason("notice", text),
+            Self::Over => f.write_str("over"),
             Self::Stopped => f.write_str("stopped"),
             Self::Expired => f.write_str("expired"),
             Self::Prepared => f.write_str("prepared"),
@@ -209,6 +221,8 @@ impl FromStr for Report {
             ("stamp", _) => serde_json::from_str(rest).map(Self::Stamp).map_err(|_| unknown()),
             ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
             ("launched", None) => Ok(Self::Condition(Condition::Launched)),
+            ("notice", _) => Ok(Self::Notice(rest.to_owned())),
+            ("over", None) => Ok(Self::Over),
             ("stopped", None) => Ok(Self::Stopped),
             ("expired", None) => Ok(Self::Expired),
             ("prepared", None) => Ok(Self::Prepared),
@@ -264,6 +278,7 @@ mod tests {
             SupervisorCommand::Deadline(right),
             SupervisorCommand::Deadline(RunDeadline::ENDLESS),
             SupervisorCommand::Stop(Duration(5)),
+            SupervisorCommand::LimitRemainder(Instant(9)),
             SupervisorCommand::Signal(1),
         ] {
             assert_eq!(order.to_string().parse(), Ok(order));
@@ -274,6 +289,8 @@ mod tests {
             Report::NotStopped("the stop failed".to_owned()),
             Report::Stamp(StampOutcome::Refused("/srv/a b is a clone".to_owned())),
             Report::Prepared,
+            Report::Over,
+            Report::Notice("waiting for gzip".to_owned()),
             Report::Stopped,
             Report::Condition(Condition::Healthy),
             Report::Condition(Condition::Failing("once".to_owned())),

@@ -21,7 +21,7 @@ const ERRORS: [&str; 10] = [
 ];
 
 /// The operator should investigate.
-const WARNINGS: [&str; 22] = [
+const WARNINGS: [&str; 23] = [
     "check_failed",
     "client_evicted",
     "client_fenced",
@@ -38,6 +38,7 @@ const WARNINGS: [&str; 22] = [
     "not_in_map",
     "page_cache",
     "program_limited",
+    "program_lingering",
     "set_up_warning",
     "slow_disk",
     "unfit",

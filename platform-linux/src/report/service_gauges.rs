@@ -59,6 +59,7 @@ impl ServiceGauges {
             RunnerEvent::Started(..)
             | RunnerEvent::Stopping(_)
             | RunnerEvent::Ended(_)
+            | RunnerEvent::Lingering(_)
             | RunnerEvent::Unmounting(_)
             | RunnerEvent::Gone(_)
             | RunnerEvent::Failed(_) => Health::NotReady,

@@ -1,24 +1,121 @@
-//! Inspects processes through `/proc/<pid>/stat`, mainly to verify that a process group has exited. Field
-//! numbers are those of proc_pid_stat(5).
+//! Inspects processes through `/proc`, mainly to find those that a program has left. Field numbers are those of
+//! proc_pid_stat(5).
 
-use std::{fs, io};
+use std::os::fd::OwnedFd;
+use std::{fmt, fs, io};
 
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal};
 
 use super::inspect::{self, entries};
+use crate::untrusted::printable;
+
+/// Names a process even after its pid is reused.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ProcessId {
+    pub(crate) pid: Pid,
+    /// `None` if `/proc` hides the processes of other users.
+    start_ticks: Option<u64>,
+}
+
+/// A live process in a tree.
+#[derive(Debug)]
+pub(crate) struct Process {
+    pub(crate) id: ProcessId,
+    /// `None` for the root of the tree.
+    pub(crate) parent: Option<Pid>,
+    pub(crate) group: Pid,
+    pub(crate) session: Pid,
+}
+
+impl Process {
+    fn find(pid: Pid, parent: Option<Pid>) -> Option<Self> {
+        let stat = stat_of(pid.as_raw_pid()).unwrap_or_default();
+        if has_ended(&stat) {
+            return None;
+        }
+
+        let start_ticks = field(&stat, 22).and_then(|ticks| ticks.parse().ok());
+        Some(Self {
+            id: ProcessId { pid, start_ticks },
+            parent,
+            group: rustix::process::getpgid(Some(pid)).ok()?,
+            session: rustix::process::getsid(Some(pid)).ok()?,
+        })
+    }
+
+    /// Opens another read end of this process's stdin, if that is a pipe, and not merely our own stdin.
+    pub(crate) fn input_pipe(&self) -> Option<OwnedFd> {
+        let stdin = format!("/proc/{}/fd/0", self.id.pid.as_raw_pid());
+        let target = fs::read_link(&stdin).ok()?;
+        let is_pipe = target.as_os_str().as_encoded_bytes().starts_with(b"pipe:");
+        if !is_pipe || fs::read_link("/proc/self/fd/0").is_ok_and(|own| own == target) {
+            return None;
+        }
+
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        rustix::fs::open(&stdin, flags, Mode::empty()).ok()
+    }
+
+    /// Whether this is the end of a pipeline that has all its input, and so is about to finish by itself. The
+    /// leader of a session never counts.
+    pub(crate) fn drains_a_pipe(&self) -> bool {
+        self.session != self.id.pid && self.input_pipe().is_some_and(|pipe| !has_writer(&pipe))
+    }
+}
+
+/// Whether any process has the other end of this pipe open.
+pub(crate) fn has_writer(pipe: &OwnedFd) -> bool {
+    let mut fds = [PollFd::new(pipe, PollFlags::IN)];
+    let polled = rustix::event::poll(&mut fds, Some(&Timespec::default()));
+    polled.is_err() || !fds[0].revents().contains(PollFlags::HUP)
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pid = self.id.pid.as_raw_pid();
+        match fs::read(format!("/proc/{pid}/comm")) {
+            Ok(name) => write!(f, "{} (pid {pid})", printable(name.trim_ascii_end())),
+            Err(_) => write!(f, "pid {pid}"),
+        }
+    }
+}
+
+/// These processes and their descendants, parents first. Zombies are excluded.
+pub(crate) fn trees(roots: Vec<Pid>) -> Vec<Process> {
+    let mut pending: Vec<_> = roots.into_iter().map(|root| (root, None)).collect();
+    let mut found = Vec::new();
+    while let Some((pid, parent)) = pending.pop() {
+        found.extend(Process::find(pid, parent));
+        pending.extend(children(pid).into_iter().map(|child| (child, Some(pid))));
+    }
+    found
+}
+
+/// A field of the result of [`stat_of`].
+fn field(stat: &str, number: usize) -> Option<&str> {
+    stat.split_whitespace().nth(number - 3)
+}
+
+fn has_ended(stat: &str) -> bool {
+    // The state is the main thread's, which may exit first, so check the thread count too.
+    matches!(field(stat, 3), Some("Z" | "X")) && matches!(field(stat, 20), Some("0" | "1"))
+}
+
+/// Each process with its [`stat_of`].
+fn all() -> impl Iterator<Item = (Pid, String)> {
+    entries("/proc".as_ref()).filter_map(|process| {
+        let pid = process.file_name()?.to_str()?.parse().ok()?;
+        Some((Pid::from_raw(pid)?, stat_of(pid)?))
+    })
+}
 
 /// The process group of each live process. Zombies are excluded.
 fn groups() -> impl Iterator<Item = i32> {
-    entries("/proc".as_ref()).filter_map(|process| {
-        let stat = stat_of(process.file_name()?.to_str()?.parse().ok()?)?;
-        let field = |number: usize| stat.split_whitespace().nth(number - 3);
-        // The state is the main thread's, which may exit first, so check the thread count too.
-        let has_ended = ["Z", "X"].contains(&field(3)?) && ["0", "1"].contains(&field(20)?);
-        if has_ended {
-            return None;
-        }
-        field(5)?.parse().ok()
-    })
+    all()
+        .filter(|(_, stat)| !has_ended(stat))
+        .filter_map(|(_, stat)| field(&stat, 5)?.parse().ok())
 }
 
 pub(crate) fn is_group_alive(group: i32) -> bool {
@@ -50,6 +147,10 @@ pub(crate) fn require_child_lists() -> io::Result<()> {
 
 /// The children of all threads of a process, including zombies.
 pub(crate) fn children(parent: Pid) -> Vec<Pid> {
+    if matches!(fs::exists("/proc/thread-self/children"), Ok(false)) {
+        return search_children(parent);
+    }
+
     let threads = fs::read_dir(format!("/proc/{}/task", parent.as_raw_pid()));
     let mut children = Vec::new();
     for thread in threads.into_iter().flatten().flatten() {
@@ -60,6 +161,15 @@ pub(crate) fn children(parent: Pid) -> Vec<Pid> {
         );
     }
     children
+}
+
+/// For a kernel without `CONFIG_PROC_CHILDREN`. This is slow, and can miss a process that keeps forking.
+fn search_children(parent: Pid) -> Vec<Pid> {
+    let parent = parent.as_raw_pid().to_string();
+    all()
+        .filter(|(_, stat)| field(stat, 4) == Some(&parent))
+        .map(|(pid, _)| pid)
+        .collect()
 }
 
 /// Sends SIGKILL to these processes and their descendants, parents first. That also reaches those below a process
@@ -73,13 +183,13 @@ pub(crate) fn kill_trees(mut pending: Vec<Pid>) {
 
 /// Whether `ancestor` has started or adopted this process, or one of its ancestors.
 pub(crate) fn descends_from(pid: Pid, ancestor: Pid) -> bool {
-    let parent = |&pid: &i32| stat_of(pid)?.split_whitespace().nth(4 - 3)?.parse().ok();
+    let parent = |&pid: &i32| field(&stat_of(pid)?, 4)?.parse().ok();
     std::iter::successors(parent(&pid.as_raw_pid()), parent).any(|found| found == ancestor.as_raw_pid())
 }
 
 /// Start time of a process, in ticks since the machine started.
 pub(crate) fn start_ticks(pid: i32) -> Option<u64> {
-    stat_of(pid)?.split_whitespace().nth(22 - 3)?.parse().ok()
+    field(&stat_of(pid)?, 22)?.parse().ok()
 }
 
 /// Fields of a process from its `stat` file in `/proc`, from the third on. The second is the name
@@ -104,6 +214,24 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
+
+    #[test]
+    fn finds_children_with_and_without_the_kernels_list() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "(echo; read -r nothing); :"]);
+        let mut child = shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+        let shell = Pid::from_child(&child);
+        let parents: Vec<_> = trees(vec![shell]).iter().map(|process| process.parent).collect();
+        assert_eq!(parents, [None, Some(shell)]);
+        assert_eq!(search_children(shell), children(shell));
+        child.wait().unwrap();
+    }
 
     #[test]
     fn detects_live_process_with_non_utf8_name() {

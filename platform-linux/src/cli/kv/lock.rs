@@ -46,7 +46,13 @@ Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
 ///
 /// The lock is the key LOCK in the store. PROGRAM receives a fencing token in OSTRAKON_LOCK_TOKEN,
 /// which increases with each holder. PROGRAM and all its descendants are killed before the lock can expire,
-/// or when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are forwarded to its process group.
+/// or when the key is deleted.
+///
+/// The lock is held until PROGRAM's last process has ended. A daemon, which has a session of its own, gets
+/// SIGTERM 3 s after the other processes have ended, and SIGKILL 5 s later.
+///
+/// SIGTERM, SIGINT, SIGQUIT and SIGHUP are forwarded to PROGRAM's process group. If PROGRAM then ends, its
+/// other processes get the signal too, and are killed after 90 s.
 ///
 /// A frozen host cannot kill PROGRAM, so after it resumes PROGRAM may briefly overlap with the next
 /// holder. Only a resource that checks the token is safe from that.
@@ -155,10 +161,13 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
         until,
     };
 
-    let ended = run_program(&session, args, held, &mut holder, &signal_target);
+    // The lock is renewed until `events` is dropped. A process of another user may outlast the kill.
+    let (sender, events) = mpsc::channel();
+    let ended = run_program(&session, args, held, &mut holder, &signal_target, sender, &events);
     if let Some(holder) = &mut holder {
         holder.kill_program();
     }
+    drop(events);
     *signal_target.slot() = Program::Ended;
 
     // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
@@ -234,13 +243,15 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs the program until its first process ends. The inner error says why it must be killed instead.
+/// Runs the program until its last process ends. The inner error says why it must be killed instead.
 fn run_program(
     session: &Session,
     args: &Args,
     Held { lock, tenure, until }: Held<'_>,
     prepared: &mut Option<Holder>,
     signal_target: &SignalTarget,
+    sender: Sender<LockEvent>,
+    events: &Receiver<LockEvent>,
 ) -> io::Result<Result<Ending, String>> {
     // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
@@ -260,7 +271,6 @@ fn run_program(
     *slot = Program::Running(holder.socket());
     drop(slot);
 
-    let (sender, events) = mpsc::channel();
     let store = session.share();
     let own = lock.clone();
     let confirmed = sender.clone();
@@ -272,7 +282,7 @@ fn run_program(
     // Without these privileges, a busy host can delay the kill.
     let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
     let _ = memory_lock::lock_memory(false);
-    supervise(&events, holder, until, tenure)
+    supervise(events, holder, until, tenure)
 }
 
 fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, sender: &Sender<LockEvent>) {

@@ -118,7 +118,7 @@ pub(in crate::cli) struct Args {
     /// There is no automatic failback.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
     preferred_nodes: Vec<String>,
-    /// How long PROGRAM may take to exit before it is killed. Default: 90000, or what the OCF agent recommends.
+    /// How long PROGRAM's processes may take to exit before they are killed. Default: 90000, or what the OCF agent recommends.
     ///
     /// After a failure, such as a failed check or a lost link, the default is 10000. If another host is
     /// taking over, PROGRAM has at most 2 s plus --io-timeout-ms, because the new leader then fences this

@@ -23,7 +23,7 @@ const ABSENT_ATTRIBUTE: &str = "user.ostrakon.absent";
 
 /// Checks filesystems in its own thread. A check may hang with its disk, and must not hold up the other
 /// checks of the service.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct FilesystemErrors(Arc<Mutex<Option<String>>>);
 
 impl FilesystemErrors {

@@ -1,5 +1,5 @@
-//! Waits for a foreground program to exit, and forwards signals to it. Runs in the *steward*, the process
-//! that has started the service and is the program's parent.
+//! Waits for the processes of a foreground program, and forwards signals to them. Runs in the *steward*, the
+//! process that has started the service and is the program's parent.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -7,13 +7,17 @@ use std::process::Child;
 use std::time::Duration;
 
 use rustix::process::{
-    Pid, PidfdFlags, Signal, getpid, kill_process, kill_process_group, pidfd_open, pidfd_send_signal,
+    Pid, PidfdFlags, Signal, getpid, getppid, kill_process, pidfd_open, pidfd_send_signal,
 };
 use signal_hook::consts::{SIGCHLD, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use super::filesystem_errors::FilesystemErrors;
 use super::notify::{NotifySocket, is_of_service};
+use super::steward::report;
+use crate::clock;
 use crate::program::Ending;
+use crate::program::stop::{SCAN_INTERVAL, Stop, WaitNotice};
 use crate::sys::child::wait_for_end;
 
 /// How often signals are passed on to a process that is no child of the steward.
@@ -27,19 +31,21 @@ pub(super) struct Foreground {
     /// The program gets this signal in place of SIGTERM.
     stop_signal: Signal,
     stop_requested: bool,
+    stop: Stop,
 }
 
 impl Foreground {
-    pub(super) const fn new(signals: Signals, stop_signal: Signal) -> Self {
+    pub(super) fn new(signals: Signals, stop_signal: Signal) -> Self {
         Self {
             signals,
             stop_signal,
             stop_requested: false,
+            stop: Stop::below(getppid().unwrap_or(Pid::INIT)),
         }
     }
 
     /// Waits for the child, and then for each process that a forking program names with `MAINPID=`.
-    pub(super) fn wait(mut self, first: Child, notify: Option<&NotifySocket>) -> io::Result<Ending> {
+    pub(super) fn wait(&mut self, first: Child, notify: Option<&NotifySocket>) -> io::Result<Ending> {
         let mut ended = Pid::from_child(&first);
         let mut ending = self.wait_for_child(first)?;
         while let Some(main) = notify.and_then(|notify| notify.state().main)
@@ -50,6 +56,23 @@ impl Foreground {
             ending = later;
         }
         Ok(ending)
+    }
+
+    /// Stops the processes that have outlived the first one, and waits for them. The supervisor kills them at the
+    /// timeout, or when this returns early because a filesystem has failed and nothing can be saved.
+    pub(super) fn stop_remainder(mut self, errors: &FilesystemErrors) {
+        let mut notice = WaitNotice::default();
+        let mut pause = Duration::from_millis(1);
+        while !self.stop.orphans().is_empty() && errors.latest().is_ok() {
+            let remaining = self.stop.remaining();
+            self.stop.signal_remaining(&remaining, self.stop_signal);
+            if let Some(notice) = notice.poll(clock::now(), &remaining) {
+                report(&notice);
+            }
+
+            std::thread::sleep(pause);
+            pause = clock::std_duration(SCAN_INTERVAL).min(pause * 2);
+        }
     }
 
     fn wait_for_child(&mut self, mut child: Child) -> io::Result<Ending> {
@@ -66,10 +89,10 @@ impl Foreground {
 
             for signal in self.signals.wait().filter(|&signal| signal != SIGCHLD) {
                 self.stop_requested |= signal == SIGTERM;
-                let _ = match Signal::from_named_raw(signal) {
-                    Some(other) if signal != SIGTERM => kill_process(pid, other),
-                    _ => kill_process_group(pid, self.stop_signal),
-                };
+                match Signal::from_named_raw(signal) {
+                    Some(other) if signal != SIGTERM => drop(kill_process(pid, other)),
+                    _ => self.stop.signal_group(pid, self.stop_signal),
+                }
             }
         }
     }
@@ -91,11 +114,14 @@ impl Foreground {
                 .filter(|&signal| signal != SIGCHLD)
             {
                 self.stop_requested |= signal == SIGTERM;
-                let forwarded = match Signal::from_named_raw(signal) {
-                    Some(other) if signal != SIGTERM => other,
-                    _ => self.stop_signal,
-                };
-                let _ = pidfd_send_signal(&process, forwarded);
+                match Signal::from_named_raw(signal) {
+                    Some(other) if signal != SIGTERM => drop(pidfd_send_signal(&process, other)),
+                    _ => {
+                        self.stop.record(|found| found.id.pid == main);
+                        let _ = pidfd_send_signal(&process, self.stop_signal);
+                        let _ = pidfd_send_signal(&process, Signal::CONT);
+                    }
+                }
             }
         }
         Some(FAILURE)

@@ -60,7 +60,8 @@ pub(crate) use user::find_group;
 
 use super::{AnySignal, StopSignal};
 
-/// The internal first argument that makes ostrakon run as a steward. The program follows.
+/// The internal first argument that makes ostrakon run as a steward. The supervisor adds the descriptor of a
+/// socket between the two, and the program follows.
 pub(crate) const STEWARD_ARGUMENT: &str = "__steward";
 
 /// The steward's variable with the service as JSON. Other users could read an argument, and the

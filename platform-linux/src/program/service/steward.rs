@@ -3,9 +3,11 @@
 //! descendants.
 //!
 //! Its stdin is the supervisor's socket to the node, to which it only writes reports. SIGTERM asks it to
-//! stop the program.
+//! stop the program. It outlives the program's last process, so that the filesystems are watched until then.
 
 use std::ffi::OsString;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::net::SendFlags;
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
 use super::filesystem::{self, Filesystem};
@@ -25,23 +27,26 @@ use super::launch::Action;
 use super::notify::NotifySocket;
 use super::{Launch, Ready, Service, StampCheck, StampOutcome, User, conflict};
 use crate::program::ProcessSettings;
-use crate::program::wire::{Condition, Ending, Report};
+use crate::program::wire::{Condition, Report};
+use crate::sys::kernel;
 
 /// Exit code if the service could not be started.
 const FAILED: u8 = 1;
 
 /// Runs as steward with the arguments after [`super::STEWARD_ARGUMENT`]. Returns the exit code of
 /// the program.
-pub(crate) fn run(arguments: impl Iterator<Item = OsString>) -> u8 {
+pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+    let Some(supervisor) = arguments
+        .next()
+        .and_then(|number| kernel::take_passed_descriptor(&number))
+    else {
+        return FAILED;
+    };
+
     let service = serde_json::from_str(&std::env::var(super::SERVICE_VARIABLE).unwrap_or_default());
     let served = service
         .map_err(|error| error.to_string())
-        .and_then(|service| serve(&service, arguments));
-    if served == Ok(Ending::Signal(SIGKILL).exit_code()) {
-        // The program died by SIGKILL, so die the same way. The node's log then names the signal, which may
-        // have come from the out-of-memory killer.
-        let _ = signal_hook::low_level::raise(SIGKILL);
-    }
+        .and_then(|service| serve(&service, &supervisor.into(), arguments));
     served.unwrap_or_else(|why| {
         report(&Report::Failed(why));
         FAILED
@@ -57,7 +62,11 @@ pub(super) fn report(report: &Report) {
     );
 }
 
-fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u8, String> {
+fn serve(
+    service: &Service,
+    supervisor: &UnixStream,
+    program: impl Iterator<Item = OsString>,
+) -> Result<u8, String> {
     let signals = Signals::new([SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH]);
     let mut signals = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
 
@@ -71,7 +80,7 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
     prepared?;
 
     match service.launch {
-        Launch::Exec => run_in_foreground(service, program, signals),
+        Launch::Exec => run_in_foreground(service, supervisor, program, signals),
         Launch::Ocf(_) | Launch::Unit(_) => run_by_agent(service, signals),
     }
 }
@@ -160,6 +169,7 @@ fn stamp_filesystems(service: &Service) -> Result<(), String> {
 
 fn run_in_foreground(
     service: &Service,
+    supervisor: &UnixStream,
     mut program: impl Iterator<Item = OsString>,
     mut signals: Signals,
 ) -> Result<u8, String> {
@@ -188,11 +198,19 @@ fn run_in_foreground(
         .process_group(0)
         .spawn()
         .map_err(|error| error.to_string())?;
-    watch_health(service, notify.clone())?;
+    let errors = watch_health(service, notify.clone())?;
 
     let stop_signal = ProcessSettings::inherited().stop_signal(service);
-    let ending = Foreground::new(signals, stop_signal.signal()).wait(child, notify.as_deref());
-    ending.map(Ending::exit_code).map_err(|error| error.to_string())
+    let mut foreground = Foreground::new(signals, stop_signal.signal());
+    let ending = foreground.wait(child, notify.as_deref());
+    let code = ending.map_err(|error| error.to_string())?.exit_code();
+
+    // The supervisor must inspect the remaining processes before they end, so wait for its response.
+    let mut supervisor = supervisor;
+    if supervisor.write_all(&[code]).is_ok() && supervisor.read_exact(&mut [0]).is_ok() {
+        foreground.stop_remainder(&errors);
+    }
+    Ok(code)
 }
 
 /// Starts the program through an OCF agent or systemd, and stops it on SIGTERM. The stop also runs after
@@ -210,7 +228,7 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
     let started = check_action(service, Action::Start, start).and_then(|()| {
         report(&Report::Condition(Condition::Launched));
-        watch_health(service, None)
+        watch_health(service, None).map(drop)
     });
 
     if started.is_ok() && !stop_requested {
@@ -238,12 +256,13 @@ fn check_action(service: &Service, action: Action, ended: Result<ExitStatus, Str
     result.map_err(|why| format!("the program's {} action {why}", action.verb()))
 }
 
-fn watch_health(service: &Service, notify: Option<Arc<NotifySocket>>) -> Result<(), String> {
+fn watch_health(service: &Service, notify: Option<Arc<NotifySocket>>) -> Result<FilesystemErrors, String> {
     let service = service.clone();
     FilesystemErrors::watch(service.filesystems.clone(), service.health.interval)
         .and_then(|errors| {
-            thread::Builder::new().spawn(move || health::watch(&service, notify.as_deref(), &errors))
+            let shared = errors.clone();
+            thread::Builder::new().spawn(move || health::watch(&service, notify.as_deref(), &shared))?;
+            Ok(errors)
         })
-        .map(drop)
         .map_err(|error| format!("cannot create the health check thread: {error}"))
 }

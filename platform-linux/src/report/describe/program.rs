@@ -50,6 +50,9 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
                 ending.to_string(),
             )
         }
+        RunnerEvent::Lingering(text) => {
+            new_description("program_lingering", json!({ "message": text }), text.clone())
+        }
         RunnerEvent::Unmounting(devices) => {
             let devices: Vec<_> = devices
                 .iter()

@@ -269,6 +269,7 @@ fn of_program() -> impl Iterator<Item = Notice> {
         RunnerEvent::Stopping(BALLOT),
         RunnerEvent::Ended(Ending::Code(1)),
         RunnerEvent::Ended(Ending::Signal(9)),
+        RunnerEvent::Lingering(words()),
         RunnerEvent::Unmounting(vec![words().into()]),
         RunnerEvent::Gone(End::Left(words())),
         RunnerEvent::Failed(words()),

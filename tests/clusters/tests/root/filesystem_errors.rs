@@ -27,8 +27,11 @@ fn service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
         let Some(rig) = DiskRig::new("an ext4 that refuses writes") else {
             return;
         };
-        let write = format!("echo durable >$FOLDER/file; sync $FOLDER/file; {fault}");
-        let mut first = host(&rig, 0, "errors=remount-ro", &["--on-exit=leave"], &write);
+        // The background process can save nothing, so the stop must not wait for it.
+        let write =
+            format!("(trap '' TERM; sleep 300) & echo durable >$FOLDER/file; sync $FOLDER/file; {fault}");
+        let options = ["--on-exit=leave", "--stop-timeout-ms=86400000"];
+        let mut first = host(&rig, 0, "errors=remount-ro", &options, &write);
         let failure = first.wait("service_failed").to_string();
         assert!(failure.contains("refuses writes"), "{failure}");
         first.wait_exit();

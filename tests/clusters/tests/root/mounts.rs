@@ -43,6 +43,27 @@ fn relative_path_follows_mount_over_working_directory() {
     }
 }
 
+/// A process that outlives the first one would otherwise write to the local disk until the stop timeout.
+#[test]
+#[ignore = "needs root"]
+fn lost_mount_point_kills_processes_that_outlive_the_first() {
+    let Some(rig) = DiskRig::new("a mount point that is lost during a stop") else {
+        return;
+    };
+    let dir = rig.path("folder0");
+    let filesystem = format!("--filesystem={}={dir}", rig.disks[0]);
+    let options = [AGENT, &[&filesystem, "--stop-timeout-ms=86400000"]].concat();
+    let mut host = rig.host(0, &options, "(trap '' TERM; echo runs >>$W; sleep 300); :");
+    rig.wait_for("runs");
+
+    host.signal(Signal::TERM);
+    host.wait("program_ended");
+    fs::rename(&dir, rig.path("renamed")).unwrap();
+    let failure = host.wait("program_failed").to_string();
+    assert!(failure.contains("no longer mounted"), "{failure}");
+    assert_eq!(host.wait_exit().code(), Some(0));
+}
+
 #[test]
 #[ignore = "needs root"]
 fn service_mounts_two_subvolumes_of_one_btrfs() {

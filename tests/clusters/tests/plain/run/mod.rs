@@ -1,6 +1,7 @@
 //! Tests of `ostrakon run`, which runs a program on exactly one host.
 
 mod isolation;
+mod remainder;
 mod stop_timeout;
 
 use std::fs;

@@ -6,6 +6,7 @@ mod hyphens;
 mod import;
 mod linux;
 mod lock_descendants;
+mod lock_remainder;
 mod locks;
 mod long_keys;
 mod lost;

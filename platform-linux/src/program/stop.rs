@@ -1,0 +1,182 @@
+//! Gives each process of a program its stop signal once. Services and the jobs of locks share this rule:
+//!
+//! 1. The signal goes to the process group of the program's first process.
+//! 2. When that process has ended, the signal goes to each remaining process that has not had it, in any session.
+//! 3. A process that is started as part of the stop, such as a command in a shell's trap, is left to finish.
+//!
+//! The caller waits for the last process, and decides when to kill.
+
+use std::collections::{HashMap, HashSet};
+use std::os::fd::OwnedFd;
+use std::thread;
+
+use ostrakon_core::platform::time::{Duration, Instant};
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+
+use super::wire::Report;
+use crate::clock;
+use crate::sys::processes::{self, Process, ProcessId};
+
+/// How often the remaining processes are listed. The kernel reports neither an adoption nor a new session.
+pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A longer wait for the remaining processes is reported.
+const SILENT_TIME: Duration = Duration::from_secs(2);
+
+/// The most processes that a message names.
+const NAMES_MAX: usize = 8;
+
+/// The most pipes that one stop keeps open.
+const PIPES_MAX: usize = 16;
+
+/// One stop of a program.
+pub(super) struct Stop {
+    /// The parent of the program's orphans.
+    supervisor: Pid,
+    /// The processes that existed when a signal was sent.
+    known: HashMap<ProcessId, Delivery>,
+    /// The inodes of the pipes that were kept open.
+    pipes: HashSet<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    Due,
+    Sent,
+}
+
+impl Stop {
+    pub(super) fn below(supervisor: Pid) -> Self {
+        Self {
+            supervisor,
+            known: HashMap::new(),
+            pipes: HashSet::new(),
+        }
+    }
+
+    /// Asks a process group to end.
+    pub(super) fn signal_group(&mut self, group: Pid, signal: Signal) {
+        self.record(|process| process.group == group);
+        signal_group(group, signal);
+    }
+
+    /// Records who is about to get the signal. Afterwards, they could not be told from the processes that
+    /// their handlers start.
+    pub(super) fn record(&mut self, is_recipient: impl Fn(&Process) -> bool) {
+        for process in processes::trees(processes::children(self.supervisor)) {
+            if is_recipient(&process) {
+                self.add_recipient(&process);
+            } else {
+                self.known.entry(process.id).or_insert(Delivery::Due);
+            }
+        }
+    }
+
+    /// In `app | logger`, the logger ends first. Its pipe is kept open, or else the application's next line of
+    /// output would kill it with SIGPIPE before it has saved its data.
+    fn add_recipient(&mut self, process: &Process) {
+        self.known.insert(process.id, Delivery::Sent);
+
+        if self.pipes.len() < PIPES_MAX
+            && let Some(pipe) = process.input_pipe()
+            && let Ok(stat) = rustix::fs::fstat(&pipe)
+            && self.pipes.insert(stat.st_ino)
+        {
+            // Without a thread, the pipe is just closed.
+            let _ = thread::Builder::new().spawn(move || keep_open(&pipe));
+        }
+    }
+
+    /// The supervisor's children, apart from a steward that calls this. Once the first process has ended, the
+    /// program is over exactly if there is none.
+    pub(super) fn orphans(&self) -> Vec<Pid> {
+        let mut orphans = processes::children(self.supervisor);
+        orphans.retain(|&orphan| orphan != getpid());
+        orphans
+    }
+
+    /// The processes that have outlived the first one, parents first.
+    pub(super) fn remaining(&self) -> Vec<Process> {
+        processes::trees(self.orphans())
+    }
+
+    /// Signals those of the `remaining` processes that have had no signal, and are no part of another's stop.
+    pub(super) fn signal_remaining(&mut self, remaining: &[Process], signal: Signal) {
+        let mut stopping = HashSet::new();
+        for process in remaining {
+            let is_stopping = match self.known.get(&process.id) {
+                Some(&delivery) => delivery == Delivery::Sent,
+                None if self.known.is_empty() => false,
+                None => {
+                    process.parent.is_some_and(|parent| stopping.contains(&parent)) || process.drains_a_pipe()
+                }
+            };
+            if is_stopping {
+                stopping.insert(process.id.pid);
+            }
+        }
+
+        let recipients: Vec<_> = remaining
+            .iter()
+            .filter(|process| !stopping.contains(&process.id.pid))
+            .collect();
+        for process in &recipients {
+            self.add_recipient(process);
+        }
+        for process in recipients {
+            // Fails if the process has ended, or belongs to another user.
+            let _ = kill_process(process.id.pid, signal);
+            let _ = kill_process(process.id.pid, Signal::CONT);
+        }
+    }
+}
+
+/// Returns when the pipe's writers have ended, or might block. This never reads, which could take data from a
+/// reader that still lives.
+fn keep_open(pipe: &OwnedFd) {
+    // The kernel fills a pipe in pages, so it may be full at half its capacity.
+    let unread_max = rustix::pipe::fcntl_getpipe_size(pipe).unwrap_or(0) as u64 / 4;
+    while processes::has_writer(pipe)
+        && rustix::io::ioctl_fionread(pipe).is_ok_and(|unread| unread < unread_max)
+    {
+        thread::sleep(clock::std_duration(SCAN_INTERVAL));
+    }
+}
+
+/// Also resumes the group, because a stopped process cannot handle a signal.
+pub(super) fn signal_group(group: Pid, signal: Signal) {
+    // Fails if the group has ended, which its parent notices.
+    let _ = kill_process_group(group, signal);
+    let _ = kill_process_group(group, Signal::CONT);
+}
+
+/// Tells the operator, once, which processes hold up the end of a program.
+#[derive(Default)]
+pub(super) struct WaitNotice {
+    due_at: Option<Instant>,
+}
+
+impl WaitNotice {
+    /// The first call begins the wait.
+    pub(super) fn poll(&mut self, now: Instant, awaited: &[Process]) -> Option<Report> {
+        let due_at = self.due_at.get_or_insert(now + SILENT_TIME);
+        if now < *due_at || awaited.is_empty() {
+            return None;
+        }
+
+        *due_at = Instant::NEVER;
+        Some(Report::Notice(format!(
+            "waiting for the program's remaining processes: {}",
+            names(awaited)
+        )))
+    }
+}
+
+/// Lists processes for a message.
+pub(super) fn names(processes: &[Process]) -> String {
+    let mut names: Vec<_> = processes.iter().take(NAMES_MAX).map(Process::to_string).collect();
+    if processes.len() > NAMES_MAX {
+        names.push(format!("and {} more", processes.len() - NAMES_MAX));
+    }
+    names.join(", ")
+}
