@@ -307,6 +307,12 @@ impl LaneState {
 impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     fn begin_stream(&mut self) {
         self.has_greeted = false;
+        // A factory reset ends all sessions, and then closes the connections. If the next write relied on the old
+        // session and lost its connection too, its outcome would be unknown. A session that still exists is kept.
+        if self.renews_sessions {
+            self.session = Session::Unopened;
+        }
+
         for lane in 0..LANES as u8 {
             let state = self.touch_lane(Lane(lane));
             // The old connection may have delivered the request, and lost only the response.
