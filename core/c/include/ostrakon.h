@@ -267,7 +267,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_KIT)
 // Size of a kit, excluding its elector, mount and link.
-#define OSTRAKON_KIT_BASE_BYTES 528
+#define OSTRAKON_KIT_BASE_BYTES 576
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -787,7 +787,7 @@ enum ostrakon_pin
     OSTRAKON_PIN_PEER_REQUEST = 2,
     // Input with a pull-down.
     OSTRAKON_PIN_PEER_TURN = 3,
-    // Open-drain output to the peer's reset input. It starts high, and is read back.
+    // Open-drain output to the peer's reset input. It starts high, and is read in every turn.
     OSTRAKON_PIN_RESET = 4,
     // Output that is low while this controller holds the bus. Ignore it if there is no bus buffer.
     OSTRAKON_PIN_BUFFER_ENABLE = 5,
@@ -1176,6 +1176,13 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_LEASE = 173,
     // A warning, at most once a minute: the peer keeps hanging on the bus, and is held in reset.
     OSTRAKON_KIT_ERROR_PEER_HANGS = 174,
+    // A warning: the reset line reads low while the peer runs. Until it has been high, this board confirms no
+    // fence, and is not ready.
+    OSTRAKON_KIT_ERROR_RESET_LINE = 180,
+    // A warning, once per kit: the chip has layout 1, in which one stray write can destroy the settings.
+    OSTRAKON_KIT_ERROR_OLD_LAYOUT = 181,
+    // A warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
+    OSTRAKON_KIT_ERROR_WRITES_DROPPED = 182,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -2169,7 +2176,7 @@ typedef struct ostrakon_link_counters {
 #if defined(OSTRAKON_KIT)
 // The memory of a pin board. Keep it in a static, because the kit uses it until the machine is reset.
 typedef struct ostrakon_pin_board {
-    uint64_t opaque[56];
+    uint64_t opaque[58];
 } ostrakon_pin_board;
 #endif
 
@@ -2193,7 +2200,7 @@ typedef struct ostrakon_pins {
     uint32_t hold_max_us;
     // 1 if no write outlives the peer's reset, so that a failover need not wait for W. This holds for an
     // FRAM. For an SD card, it needs a driver that waits until the card is not busy before each command. It must be
-    // the same on both controllers.
+    // the same on both controllers. With 1, the kit repeats a failed `disk_write`, so the disk must have no write cache.
     uint32_t is_drained;
     // The pulse length that the peer's reset input needs. Values below 1000, such as 0, mean 25000.
     uint32_t reset_pulse_us;

@@ -9,8 +9,9 @@
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
+use crate::rewrite::Found;
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
-use crate::swap_guard::{PROBES_MAX, SwapGuard};
+use crate::swap_guard::SwapGuard;
 use crate::{Clock, Disk, Error};
 
 /// A blocking driver for the shared disk.
@@ -70,7 +71,8 @@ pub trait Driver {
     }
 
     /// The form of [`write`](Self::write) that the kit calls. `time_left` fails once the deadline has
-    /// passed, so a driver without a clock can check it before each command.
+    /// passed, so a driver without a clock can check it before each command. It may also fail after a long wait, unless
+    /// [`begin_hold`](Self::begin_hold) has returned `true`. The kit then checks the volume's ID, and calls again.
     ///
     /// A wrapper around such a driver must override this and `read_before`, or the deadline is checked only
     /// once, and `Sdmmc` refuses the write. The override replaces `write`, so it must do all that `write` does, such as arbitration:
@@ -122,6 +124,27 @@ pub trait Driver {
     fn is_drained_by_fence(&self) -> bool {
         false
     }
+
+    /// Whether the device has no write cache, and a read succeeds only after all earlier writes have ended. The kit
+    /// then repeats a failed write, because that cannot land later. A wrapper should forward this call.
+    fn has_ordered_writes(&self) -> bool {
+        self.is_drained_by_fence()
+    }
+
+    /// Takes a shared bus, and keeps it until [`end_hold`](Self::end_hold), for at most one read of a block and one
+    /// write. The kit checks the volume's ID in between, so that the write cannot reach a swapped card.
+    ///
+    /// Returns `true` if these calls will not wait for a bus. A wrapper should forward both methods, or implement
+    /// them if it arbitrates.
+    ///
+    /// # Errors
+    /// If the bus is not free within `limit`.
+    fn begin_hold(&mut self, _limit: Duration) -> Result<bool, DiskError> {
+        Ok(false)
+    }
+
+    /// Releases the bus, after each successful [`begin_hold`](Self::begin_hold).
+    fn end_hold(&mut self) {}
 }
 
 /// A [`Disk`] backed by a blocking [`Driver`]. It executes one request at a time.
@@ -136,7 +159,9 @@ pub trait Driver {
 /// | It keeps failing, while a superblock stays readable | The block counts as bad, as after `DiskError::Medium`. Elections work around it |
 /// | The next read fails too | An elector or a plain voter retries it every 5 ms for that time. With the default W, its leader outlasts 500 ms of read errors |
 /// | The check of the volume's ID fails, or reads return wrong bytes | The next request waits for up to two thirds of `silence_max`, and at most 2 s. Its W starts afterwards |
-/// | A write or flush fails | The leader steps down. The kit never repeats it, because it may still land |
+/// | A write fails, and the driver [has ordered writes](Driver::has_ordered_writes) | The kit checks the volume's ID, and repeats it within its deadline. It gets up to eight attempts in 250 ms, and two if they are slower |
+/// | Any other write, or a flush, fails | The leader steps down. The kit never repeats it, because it may still land |
+/// | The check just before a write fails | It is repeated for 250 ms, and at least three times. Then the write fails |
 /// | A request takes longer than W | It fails. A store node also passes `WriteTime` to `Board::warn`, at most once a minute |
 /// | All requests fail for W | The node ends with `DiskLost`. A store node allows at least 2 s |
 ///
@@ -177,95 +202,162 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         })
     }
 
-    /// Executes a request and returns its length in bytes. The deadline is checked before each driver
-    /// call and at the end, so a late success is reported as a timeout.
-    fn execute(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<usize, DiskError> {
-        let time_left = || request.time_left(clock);
-        let shift = sector_shift(self.driver.sector_bytes());
-        let bytes = request.prepare_buffer(self.buffer, self.driver.sectors() >> shift)?;
-
+    /// Makes one attempt at a request. The deadline is checked before each driver call and at the end, so a late
+    /// success is reported as a timeout.
+    fn execute(
+        &mut self,
+        clock: &impl Clock,
+        request: &mut PendingRequest,
+        buffer: &mut [u8],
+    ) -> Result<(), DiskError> {
         // Retry an outstanding flush first. The peer can already read the unflushed write, so a power
         // failure must not undo it.
         if self.needs_flush {
-            self.needs_flush = self.driver.flush(time_left()?).is_err();
+            self.needs_flush = self.driver.flush(request.time_left(clock)?).is_err();
         }
 
-        let sector = request.first_block << shift;
-        self.needs_flush |= request.action == DiskOp::WriteAndFlush;
-        match request.action {
-            DiskOp::Read => {
-                request.mark_unfilled(bytes);
-                self.driver.read_before(sector, bytes, time_left)?;
-                request.check_filled(bytes)?;
-            }
-            DiskOp::Write | DiskOp::WriteAndFlush => self.driver.write_before(sector, bytes, time_left)?,
-            DiskOp::Flush => {}
+        if request.action == DiskOp::Read {
+            return self.read(clock, request, buffer).map(drop);
         }
-
-        if matches!(request.action, DiskOp::WriteAndFlush | DiskOp::Flush) {
-            self.driver.flush(time_left()?)?;
+        if request.is_write() {
+            let is_held = self.driver.begin_hold(request.time_left(clock)?)?;
+            let result = self.check_and_write(clock, request, buffer, is_held);
+            self.driver.end_hold();
+            result?;
+        }
+        if request.action != DiskOp::Write {
+            self.driver.flush(request.time_left(clock)?)?;
             self.needs_flush = false;
         }
+        request.time_left(clock)?;
 
-        time_left()?;
-        Ok(bytes.len())
-    }
-}
-
-impl<D: Driver> BlockingDisk<'_, D> {
-    /// Like `execute`, and shows the result to the swap guard.
-    fn execute_guarded(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<usize, DiskError> {
-        let length = self.execute(clock, request);
-        if length.is_err() {
-            self.driver.note_leadership(None);
-        }
-
-        let result = length.map(|length| &self.buffer[..length]);
-        self.guard.record(|| clock.now(), request, result);
-        length
-    }
-
-    /// Fails a write unless the disk still holds the bound volume.
-    fn confirm_volume(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<(), DiskError> {
-        let mut probes = 0;
-        while let Some(probe) = self
+        if let Some(probe) = self
             .guard
-            .probe_before(|| clock.now(), request, self.driver.sector_bytes())
+            .read_back(|| clock.now(), request, self.driver.sector_bytes())
         {
-            if probes == PROBES_MAX {
-                return Err(DiskError::Failed);
-            }
-            probes += 1;
-            // Stop at the deadline. The probe would fail without reading, and the guard would then move on
-            // from an anchor that may be intact.
-            probe.time_left(clock)?;
-
-            // The probe overwrites the start of the write's data, so save that on the stack or in the
-            // buffer's unused part. The guard records the result, which decides whether the loop ends.
-            if probe.bytes() == SECTOR_BYTES {
-                self.probe_with_stack::<SECTOR_BYTES>(clock, &probe);
-            } else if cfg!(feature = "voter") {
-                self.probe_with_stack::<BLOCK_BYTES>(clock, &probe);
-            } else if self.buffer.len() >= request.bytes() + BLOCK_BYTES {
-                let spare = request.bytes();
-                self.buffer.copy_within(..BLOCK_BYTES, spare);
-                let _ = self.execute_guarded(clock, &probe);
-                self.buffer.copy_within(spare..spare + BLOCK_BYTES, 0);
-            } else {
-                // An elector's stack has no space for a block, and a plain client never writes.
-                return Err(DiskError::Failed);
-            }
+            let found = self.probe(clock, &probe, buffer, request.bytes());
+            self.guard
+                .record_read_back(clock.now(), found.map(|(found, _)| found));
         }
         Ok(())
     }
 
+    /// The first sector of a request, and its part of `buffer`.
+    fn locate<'b>(
+        &self,
+        request: &PendingRequest,
+        buffer: &'b mut [u8],
+    ) -> Result<(u64, &'b mut [u8]), DiskError> {
+        request.locate(buffer, self.driver.sector_bytes(), self.driver.sectors())
+    }
+
+    /// Returns whether the data confirms the volume.
+    fn read(
+        &mut self,
+        clock: &impl Clock,
+        request: &PendingRequest,
+        buffer: &mut [u8],
+    ) -> Result<bool, DiskError> {
+        let (sector, bytes) = self.locate(request, buffer)?;
+        let time_left = || request.time_left(clock);
+        request.mark_unfilled(bytes);
+        let result = self
+            .driver
+            .read_before(sector, bytes, time_left)
+            .and_then(|()| request.check_filled(bytes))
+            .and_then(|()| time_left());
+
+        let is_confirmed = self
+            .guard
+            .record_read(|| clock.now(), request, result.map(|_| &*bytes));
+        result.map(|_| is_confirmed)
+    }
+
+    /// Writes, if the disk still holds the bound volume.
+    fn check_and_write(
+        &mut self,
+        clock: &impl Clock,
+        request: &mut PendingRequest,
+        buffer: &mut [u8],
+        is_held: bool,
+    ) -> Result<(), DiskError> {
+        let stop = request.rewrite.stop_to_check(request.first_block, buffer);
+        if let Some(probe) =
+            self.guard
+                .probe_before(|| clock.now(), request, stop, self.driver.sector_bytes())
+        {
+            let found = match self.probe(clock, &probe, buffer, request.bytes()) {
+                Ok((found, true)) => Some(found),
+                _ => None,
+            };
+            request.time_left(clock)?;
+            if !request.rewrite.after_probe(found, stop.is_some())? {
+                return Ok(());
+            }
+        }
+
+        let (sector, bytes) = self.locate(request, buffer)?;
+        let is_bound = self.guard.is_bound();
+        let wait_limit = request.rewrite.wait_limit(is_bound && !is_held);
+        self.needs_flush |= request.action == DiskOp::WriteAndFlush;
+        let result = self
+            .driver
+            .write_before(sector, bytes, || wait_limit.check(request.time_left(clock)?));
+        match result {
+            Ok(()) => self.guard.record_write(|| clock.now()),
+            Err(_) => request
+                .rewrite
+                .note_failure(&wait_limit, is_bound && self.driver.has_ordered_writes()),
+        }
+        result
+    }
+
+    /// Reads while `buffer` begins with a write's data of this length. Returns what it has found, and whether that
+    /// confirms the volume.
+    fn probe(
+        &mut self,
+        clock: &impl Clock,
+        probe: &PendingRequest,
+        buffer: &mut [u8],
+        length: usize,
+    ) -> Result<(Found, bool), DiskError> {
+        // The probe overwrites the start of the data, so save that on the stack or in the buffer's unused part.
+        let (data, spare) = buffer.split_at_mut_checked(length).ok_or(DiskError::Failed)?;
+        if probe.bytes() == SECTOR_BYTES {
+            self.probe_with_stack::<SECTOR_BYTES>(clock, probe, data)
+        } else if cfg!(feature = "voter") {
+            self.probe_with_stack::<BLOCK_BYTES>(clock, probe, data)
+        } else {
+            // An elector's stack has no space for a block, and a plain client never writes.
+            let saved = spare.get_mut(..BLOCK_BYTES).ok_or(DiskError::Failed)?;
+            self.probe_and_restore(clock, probe, data, saved)
+        }
+    }
+
     // Not inlined, so that the saved bytes are on the stack only during a probe of this size.
     #[inline(never)]
-    fn probe_with_stack<const BYTES: usize>(&mut self, clock: &impl Clock, probe: &PendingRequest) {
-        let mut saved = [0; BYTES];
-        saved.copy_from_slice(&self.buffer[..BYTES]);
-        let _ = self.execute_guarded(clock, probe);
-        self.buffer[..BYTES].copy_from_slice(&saved);
+    fn probe_with_stack<const BYTES: usize>(
+        &mut self,
+        clock: &impl Clock,
+        probe: &PendingRequest,
+        data: &mut [u8],
+    ) -> Result<(Found, bool), DiskError> {
+        self.probe_and_restore(clock, probe, data, &mut [0; BYTES])
+    }
+
+    fn probe_and_restore(
+        &mut self,
+        clock: &impl Clock,
+        probe: &PendingRequest,
+        data: &mut [u8],
+        saved: &mut [u8],
+    ) -> Result<(Found, bool), DiskError> {
+        let bytes = data.get_mut(..saved.len()).ok_or(DiskError::Failed)?;
+        saved.copy_from_slice(bytes);
+        let is_confirmed = self.read(clock, probe, bytes);
+        let found = Found::compare(saved, bytes);
+        bytes.copy_from_slice(saved);
+        Ok((found, is_confirmed?))
     }
 }
 
@@ -319,30 +411,35 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
 
     fn complete(&mut self, clock: &impl Clock, on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
         let now = clock.now();
-        let request = match &self.pending {
+        let mut attempt = match &self.pending {
             Some(request) if request.not_before <= now => request.attempt(),
             _ => return,
         };
 
-        let length = self
-            .confirm_volume(clock, &request)
-            .inspect_err(|_| self.driver.note_leadership(None))
-            .and_then(|()| self.execute_guarded(clock, &request));
+        let buffer = core::mem::take(&mut self.buffer);
+        let error = self.execute(clock, &mut attempt, buffer).err();
+        self.buffer = buffer;
+        if error.is_some() {
+            self.guard.record_failure();
+            self.driver.note_leadership(None);
+        }
 
-        let error = length.err();
         let now = clock.now();
         self.failures.record(&|| now, error);
+        let Some(request) = &mut self.pending else { return };
+        request.rewrite = attempt.rewrite;
         // `end_attempt` returns `true` if the request stays pending for another attempt.
-        if let Some(request) = &mut self.pending
-            && !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete)
-        {
-            self.pending = None;
+        if !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete) {
             self.pending = self.guard.data_probe(now);
         }
     }
 
     fn next_deadline(&self) -> Option<Instant> {
         self.pending.as_ref().map(|request| request.not_before)
+    }
+
+    fn take_warning(&mut self) -> Option<Error> {
+        self.guard.take_warning()
     }
 
     fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}

@@ -155,7 +155,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
             elector.set_peer_signal(clock.now(), signal);
         }
 
-        loop {
+        let now = loop {
             let now = clock.now();
             match self.board.next_order(now) {
                 Some(Order::Fenced(victim, outcome)) => {
@@ -165,9 +165,12 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 Some(Order::Force) => elector.force(),
                 // Reachability concerns the network, and an elector has none.
                 Some(Order::Reachable(_)) => {}
-                None => break,
+                None => break now,
             }
-        }
+        };
+
+        let is_fence_faulty = self.check_hardware(now, elector.take_sign_of_life());
+        elector.set_fence_faulty(is_fence_faulty);
 
         // An elector writes nothing before it has read the superblock.
         if !self.is_volume_bound

@@ -88,6 +88,18 @@ pub enum Error {
     /// and is not reported as a ready standby. A voter without the store steps down if it cannot listen.
     #[cfg(feature = "kv")]
     CannotListen,
+    /// Warning: the reset line reads low while the peer runs. Until it has been high, this board confirms no fence,
+    /// and is not ready.
+    ResetLine,
+    /// Warning, after each open: the chip has layout 1, in which one stray write can destroy the settings.
+    #[cfg(feature = "shared-memory")]
+    OldLayout,
+    /// Warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
+    #[cfg(feature = "kv")]
+    WritesDropped,
+    /// The SD card rejects CMD59, which turns on its CRC checks.
+    #[cfg(feature = "sdmmc")]
+    NoCardCrc,
 }
 
 impl fmt::Display for Error {
@@ -112,6 +124,13 @@ impl fmt::Display for Error {
             Self::SharedMemoryConfig => "shared memory needs the defaults of can_fence, lease, host, boot and server_addr",
             #[cfg(feature = "embedded-hal")]
             Self::PeerHangs => "the peer keeps hanging on the bus, and is held in reset: repair or replace that board",
+            Self::ResetLine => "the reset line is low while the peer runs, expected high: check its wire and pull-up",
+            #[cfg(feature = "shared-memory")]
+            Self::OldLayout => "the chip has the fragile layout 1, expected 2: update both boards, and call convert_area",
+            #[cfg(feature = "kv")]
+            Self::WritesDropped => "the disk confirms writes but does not store them: replace it",
+            #[cfg(feature = "sdmmc")]
+            Self::NoCardCrc => "the card rejects CMD59, expected support for CRC checks: use another card",
             Self::Buffer => "the disk buffer is too small, expected 4096 * transfer_blocks bytes",
             Self::NoVoter => "an elector needs a voter configuration",
             Self::VoterFeature => "a voter needs the `voter` feature of ostrakon-kit",

@@ -7,14 +7,17 @@ use ostrakon_core::platform::checksum;
 #[cfg(feature = "client")]
 use ostrakon_core::platform::debounce::LinkDebouncer;
 use ostrakon_core::{
-    Ballot, Config, DiskRequest, Duration, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
-    Remains, Rid, Unmounted,
+    Ballot, Config, DiskRequest, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant,
+    Leadership, Remains, Rid, Unmounted,
 };
 
 use crate::{Board, Clock, Disk, Error, Trace};
 
 /// Entropy for one start: 8 bytes for the rid, then a 32-byte seed.
 pub(crate) type StartEntropy = [[u8; 8]; 5];
+
+/// A peer that has died can still give three signs of life: an unread write in each doorbell, and a late one.
+const SIGNS_OF_LIFE: usize = 4;
 
 /// One controller's clock, disk, board and network, on which it runs an elector or a mount.
 ///
@@ -75,6 +78,8 @@ pub struct Kit<C, D, B, N = ()> {
     pub(crate) last_seen_leader: Option<Rid>,
     /// That leader is a *twin*: a misconfigured peer with this board's fence parameter or slot.
     has_twin: bool,
+    /// The last result of [`Board::check_fence`].
+    can_fence: Option<bool>,
     /// The disk knows this run's volume.
     pub(crate) is_volume_bound: bool,
     /// The volume has no fence, so an earlier leader may still write while this one leads.
@@ -111,6 +116,8 @@ pub struct Kit<C, D, B, N = ()> {
     /// A load or save has ended the run with `DiskLost`, which later polls must report too.
     #[cfg(feature = "shared-memory")]
     pub(crate) has_lost_chip: bool,
+    /// The times of the peer's latest signs of life. It was still running at the first of them.
+    signs_of_life: [Instant; SIGNS_OF_LIFE],
     pub(crate) clock: C,
     pub(crate) disk: D,
     pub(crate) board: B,
@@ -151,6 +158,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             leading_ballot: None,
             last_seen_leader: None,
             has_twin: false,
+            can_fence: None,
             is_volume_bound: false,
             #[cfg(feature = "store")]
             has_seats: false,
@@ -176,6 +184,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             listener: crate::listener::Listener::REQUIRED,
             #[cfg(feature = "shared-memory")]
             has_lost_chip: false,
+            signs_of_life: [Instant(0); _],
             clock,
             disk,
             board,
@@ -370,11 +379,35 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
     }
 
+    /// Passes on the warnings of the disk and the fence. Returns whether the fence is known to be faulty.
+    pub(crate) fn check_hardware(&mut self, now: Instant, has_sign_of_life: bool) -> bool {
+        if let Some(warning) = self.disk.take_warning() {
+            self.board.warn(warning);
+        }
+
+        if has_sign_of_life {
+            let [_, second, third, fourth] = self.signs_of_life;
+            self.signs_of_life = [second, third, fourth, now];
+        }
+        let can_fence = self.board.check_fence(now, self.signs_of_life[0]);
+        let was_faulty = core::mem::replace(&mut self.can_fence, can_fence) == Some(false);
+        let is_faulty = can_fence == Some(false);
+        if is_faulty && !was_faulty {
+            self.board.warn(Error::ResetLine);
+        }
+        is_faulty
+    }
+
     /// Passes a fence request to the board, unless the board would fence itself.
     pub(crate) fn fence_victim(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         let victim = &request.victim;
         let own = self.board.fence_param();
         if victim.fence_param != own || is_empty(&own) {
+            // The board may wrap a `PinBoard`, which needs this to notice a cut wire.
+            let at = self.signs_of_life[0];
+            if self.can_fence.is_none() && at > Instant(0) {
+                self.board.tell(&Event::PeerWasAlive { at });
+            }
             let outcome = self.board.fence(self.clock.now(), request)?;
             return Some(self.outcome_on_disk(outcome));
         }

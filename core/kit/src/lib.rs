@@ -88,6 +88,12 @@ mod open;
 pub mod pins;
 #[cfg(any(feature = "blocking", feature = "async", feature = "shared-memory"))]
 mod retry;
+#[cfg(any(feature = "blocking", feature = "async", feature = "shared-memory"))]
+#[cfg_attr(
+    not(any(feature = "blocking", feature = "async")),
+    allow(dead_code, reason = "shared memory repeats its own writes")
+)]
+mod rewrite;
 #[cfg(feature = "rand_core")]
 mod rng;
 #[cfg(feature = "sdmmc")]

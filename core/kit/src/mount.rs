@@ -300,16 +300,24 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
                         mount.set_reachable(now, health.is_reachable(has_grace));
 
-                        // A *twin* is a misconfigured peer that has this board's identity.
-                        if let Some((leader, _)) = mount.connected_to()
-                            && mount.follows_twin()
-                        {
-                            self.note_leader(leader.rid);
-                            self.note_twin();
-                        }
+                        self.watch_peer(now, mount);
                     }
                     return self.report_link_change();
                 }
+            }
+        }
+    }
+
+    /// Checks this voter's fence and identity against a peer that is seen alive.
+    fn watch_peer<M: Memory, S: Service>(&mut self, now: Instant, mount: &mut Mount<M, S>) {
+        let is_fence_faulty = self.check_hardware(now, mount.take_sign_of_life());
+        mount.set_fence_faulty(is_fence_faulty);
+
+        if let Some(leader) = mount.sees_alive() {
+            self.note_leader(leader.rid);
+            // A *twin* is a misconfigured peer that has this board's identity.
+            if mount.follows_twin() {
+                self.note_twin();
             }
         }
     }

@@ -19,7 +19,7 @@ pub(crate) enum Effect {
     /// write qualifies if it can no longer land, the retry has identical bytes, and undoing a peer's write in
     /// between is impossible or harmless (A2, R2, R9).
     Harmless,
-    /// Any other write, and a flush. This includes every write that a disk's driver has received.
+    /// Any other write, and a flush.
     Unknown,
 }
 
@@ -31,6 +31,11 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) const NEW: Self = Self { failures: 0 };
+
+    #[cfg_attr(not(any(feature = "blocking", feature = "async")), allow(dead_code))]
+    pub(crate) const fn failures(self) -> u8 {
+        self.failures
+    }
 
     /// Returns the pause before the next attempt, which may be zero, or `error` if it must be reported.
     /// `time_left` counts to the operation's original deadline.

@@ -79,6 +79,10 @@ impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
         self.board.is_fence_immediate()
     }
 
+    fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
+        self.board.check_fence(now, peer_alive_at)
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         self.board.follow(now, leadership)
     }

@@ -1,5 +1,5 @@
 //! Request handling shared by `BlockingDisk` and `AsyncDisk`: conversion from 4 KiB blocks to sectors,
-//! deadlines, read retries, short-read detection, and detection of a permanently failed disk.
+//! deadlines, retries, short-read detection, and detection of a permanently failed disk.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::platform::read_mark::ReadMark;
@@ -7,12 +7,13 @@ use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Ins
 
 use crate::diagnosis::Diagnosis;
 use crate::retry::{Effect, Retry};
+use crate::rewrite::Rewrite;
 use crate::{Clock, Error};
 
 /// A read is retried during this fraction of its limit, because all other requests wait behind it.
 const RETRY_TIME_DIVISOR: u64 = 16;
 
-/// Caps that time, so that a long W does not delay heartbeats.
+/// Caps that time, so that a long W does not delay heartbeats. A write gets this long after its first failure.
 const RETRY_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// A disk that misbehaves for less time counts as neither lost nor swapped, whatever the settings.
@@ -66,6 +67,7 @@ pub(crate) struct PendingRequest {
     retries_until: Instant,
     retry: Retry,
     diagnosis: Diagnosis,
+    pub(crate) rewrite: Rewrite,
     /// When the next attempt may begin.
     pub(crate) not_before: Instant,
     /// The swap guard has made this request, so core gets no completion.
@@ -110,6 +112,7 @@ impl PendingRequest {
             not_before: Instant(0),
             retry: Retry::NEW,
             diagnosis: Diagnosis::NEW,
+            rewrite: Rewrite::NEW,
             is_early_probe: false,
         }
     }
@@ -134,6 +137,10 @@ impl PendingRequest {
     /// Makes a probe read only the first sector of its block.
     pub(crate) const fn shorten_to(&mut self, sector_bytes: u32) {
         self.sectors = (sector_bytes / SECTOR_BYTES as u32) as u16;
+    }
+
+    pub(crate) const fn is_write(&self) -> bool {
+        matches!(self.action, DiskOp::Write | DiskOp::WriteAndFlush)
     }
 
     /// The length of the transfer.
@@ -167,14 +174,14 @@ impl PendingRequest {
             return false;
         }
 
-        let effect = match self.action {
-            DiskOp::Read => Effect::Harmless,
-            _ => Effect::Unknown,
-        };
-        // A failed read is retried or diagnosed, but a failed write is final. The result of a control read
-        // goes to the diagnosis, and not to core.
+        if let Some(pause) = error.and_then(|error| self.pause_before_rewrite(now, error)) {
+            self.not_before = now + pause;
+            return true;
+        }
+
+        // A failed read is retried or diagnosed. The result of a control read goes to the diagnosis, and not to core.
         let is_undecided = match error {
-            Some(DiskError::Failed) => effect == Effect::Harmless,
+            Some(DiskError::Failed) => self.action == DiskOp::Read,
             // The driver may still own the buffer.
             Some(DiskError::TimedOut) => false,
             _ => self.diagnosis.control().is_some(),
@@ -183,7 +190,9 @@ impl PendingRequest {
         if is_undecided {
             let time_left = self.retries_until.since(now);
             if !self.diagnosis.has_begun()
-                && let Ok(pause) = self.retry.pause_after(DiskError::Failed, effect, time_left)
+                && let Ok(pause) = self
+                    .retry
+                    .pause_after(DiskError::Failed, Effect::Harmless, time_left)
                 && (pause == Duration::ZERO || failures.suspects_bus)
             {
                 self.not_before = now + pause;
@@ -204,6 +213,25 @@ impl PendingRequest {
         false
     }
 
+    /// The pause before the next attempt, if this is a write that may have one.
+    fn pause_before_rewrite(&mut self, now: Instant, error: DiskError) -> Option<Duration> {
+        if core::mem::replace(&mut self.rewrite.effect, Effect::Unknown) == Effect::Unknown {
+            return None;
+        }
+
+        // The first attempt may have waited for the bus, or initialized a card.
+        if self.retry.failures() == 0 {
+            self.retries_until = now + RETRY_TIME_MAX;
+        }
+        let pause = self
+            .retry
+            .pause_after(error, Effect::Harmless, self.deadline.since(now));
+        let is_slow = now >= self.retries_until;
+        pause
+            .ok()
+            .filter(|_| self.rewrite.has_attempts_left(self.retry.failures(), is_slow))
+    }
+
     /// Time remaining for the next driver call, or `TimedOut`. A write issued after its deadline could
     /// reach the disk after a successor has taken over.
     pub(crate) fn time_left(&self, clock: &impl Clock) -> Result<Duration, DiskError> {
@@ -213,19 +241,23 @@ impl PendingRequest {
         }
     }
 
-    /// Returns the slice of `buffer` to transfer. Fails if the request exceeds the disk or the buffer.
-    pub(crate) fn prepare_buffer<'b>(
+    /// Returns the first sector on a disk of this geometry, and the slice of `buffer` to transfer. Fails if the request
+    /// exceeds the disk or the buffer.
+    pub(crate) fn locate<'b>(
         &self,
         buffer: &'b mut [u8],
-        disk_blocks: u64,
-    ) -> Result<&'b mut [u8], DiskError> {
+        sector_bytes: u32,
+        disk_sectors: u64,
+    ) -> Result<(u64, &'b mut [u8]), DiskError> {
+        let shift = sector_shift(sector_bytes);
         let end = self
             .first_block
             .saturating_add(self.sectors.div_ceil(SECTORS_PER_BLOCK).into());
-        if end > disk_blocks {
+        if end > disk_sectors >> shift {
             return Err(DiskError::Failed);
         }
-        buffer.get_mut(..self.bytes()).ok_or(DiskError::Failed)
+        let bytes = buffer.get_mut(..self.bytes()).ok_or(DiskError::Failed)?;
+        Ok((self.first_block << shift, bytes))
     }
 
     /// Precedes a read: fills its buffer with the pattern that `check_filled` searches for.

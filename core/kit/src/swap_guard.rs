@@ -8,13 +8,16 @@
 //! - An *early* probe runs when core announces a write. The write's deadline (`write_time_max`) starts only
 //!   afterwards, so the probe takes none of that time.
 //! - A *late* probe precedes a write that was not announced, or whose confirmation has expired since. Safety
-//!   rests on this kind alone. It runs within the write's deadline, and overwrites the start of its data,
-//!   which the adapter must save. So it reads only one sector, unless the node verifies data.
+//!   rests on this kind alone, so the adapter decides on it while it holds the bus for the write. It runs within the
+//!   write's deadline, and overwrites the start of its data, which the adapter must save. So it reads only one
+//!   sector, unless the node verifies data.
 //!
 //! On a store node, early probes also hold core back during a *glitch*: a short time in which the disk fails
 //! or returns wrong data. Core rereads an invalid block 16 times without a pause, and then takes it for
 //! corrupt. So some repeated reads are verified here, and after a bad one, nothing else is read until a probe
 //! has returned an intact block. See [`DataCheck`].
+//!
+//! A worn-out card may confirm writes and drop them, so a store node also reads a write back now and then.
 
 use core::mem::{replace, take};
 
@@ -23,8 +26,11 @@ use ostrakon_core::format::{SUPER_COPIES, intact_header, names_volume};
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{BlockNo, DiskError, Duration, Instant, VolumeId};
 
+use crate::Error;
+use crate::open::ELECTOR_VOLUME_BLOCKS;
 use crate::retry::{Effect, Retry};
-use crate::sectors::{DiskOp, FailureTracker, GLITCH_TIME_MAX, PendingRequest};
+use crate::rewrite::Found;
+use crate::sectors::{FailureTracker, GLITCH_TIME_MAX, PendingRequest};
 
 /// No card is swapped in less time.
 const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
@@ -35,15 +41,18 @@ const LEAD_TIME: Duration = Duration::from_millis(10);
 /// Blocks that every volume has: both superblocks, and a block of the quorum region.
 const ANCHORS: [BlockNo; 3] = [SUPER_COPIES[0], SUPER_COPIES[1], BlockNo(64)];
 
-/// An authorized write fails after this many reads that do not confirm the volume.
-pub(crate) const PROBES_MAX: usize = 4 * ANCHORS.len();
-
 /// The disk counts as swapped after this many anchors in a row without the volume's ID, if they span
 /// [`GLITCH_TIME_MAX`].
 const MISSES_MAX: u8 = 32;
 
 /// One in this many repeated reads is verified. Most repetitions are polls of a valid block.
 const VERIFY_INTERVAL: u8 = 8;
+
+/// The least time between two read-backs that find their write.
+const READ_BACK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The disk is reported after this many writes in a row were not found. A single read may be wrong.
+const DROPPED_WRITES_MAX: u8 = 2;
 
 /// Which reads have their checksum verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,6 +94,11 @@ pub(crate) struct SwapGuard {
     last_read: u32,
     /// Counts the reads that began at the same block as their predecessor.
     repeats: u8,
+
+    /// The first write from this time on is read back.
+    reads_back_at: Instant,
+    /// The read-backs in a row that have not found their write.
+    dropped_writes: u8,
 }
 
 impl SwapGuard {
@@ -103,6 +117,8 @@ impl SwapGuard {
             data_check: DataCheck::Off,
             last_read: 0,
             repeats: 0,
+            reads_back_at: Instant(0),
+            dropped_writes: 0,
         }
     }
 
@@ -110,6 +126,10 @@ impl SwapGuard {
     pub(crate) fn bind(&mut self, volume: VolumeId) {
         *self = Self::new(self.write_time_max);
         self.volume = Some(volume);
+    }
+
+    pub(crate) const fn is_bound(&self) -> bool {
+        self.volume.is_some()
     }
 
     /// Makes early probes wait out glitches of up to this time, and starts to verify data.
@@ -144,7 +164,7 @@ impl SwapGuard {
             .pause_after(DiskError::Failed, Effect::Harmless, time_left);
         let start = now + pause.ok()?;
 
-        let mut probe = self.probe(start + self.write_time_max);
+        let mut probe = PendingRequest::read_of(self.anchor(), start + self.write_time_max);
         probe.not_before = start;
         probe.is_early_probe = true;
         Some(probe)
@@ -159,19 +179,20 @@ impl SwapGuard {
         }
     }
 
-    /// The late probe that must confirm the volume before `request` may begin, within the same deadline.
+    /// The late probe that must confirm the volume before the write `request` may begin, within the same deadline.
+    /// It reads `block`, or else an anchor.
     pub(crate) fn probe_before(
         &self,
         now: impl Fn() -> Instant,
         request: &PendingRequest,
+        block: Option<BlockNo>,
         sector_bytes: u32,
     ) -> Option<PendingRequest> {
-        let is_write = matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush);
-        if !is_write || self.volume.is_none() || now() < self.confirmed_until {
+        if self.volume.is_none() || now() < self.confirmed_until {
             return None;
         }
 
-        let mut probe = self.probe(request.deadline);
+        let mut probe = PendingRequest::read_of(block.unwrap_or(self.anchor()), request.deadline);
         // The ID is in the first sector, but the checksum covers the whole block.
         if !self.verifies_data() {
             probe.shorten_to(sector_bytes);
@@ -179,8 +200,49 @@ impl SwapGuard {
         Some(probe)
     }
 
-    fn probe(&self, deadline: Instant) -> PendingRequest {
-        PendingRequest::read_of(ANCHORS[usize::from(self.anchor)], deadline)
+    const fn anchor(&self) -> BlockNo {
+        ANCHORS[self.anchor as usize]
+    }
+
+    /// The read of the first sector that the write `request` has just written, if one is due.
+    pub(crate) fn read_back(
+        &self,
+        now: impl Fn() -> Instant,
+        request: &PendingRequest,
+        sector_bytes: u32,
+    ) -> Option<PendingRequest> {
+        // The peer may overwrite the election's blocks.
+        let is_data = request.is_write() && request.first_block >= ELECTOR_VOLUME_BLOCKS;
+        if !self.verifies_data() || !is_data || now() < self.reads_back_at {
+            return None;
+        }
+
+        let mut probe = PendingRequest::read_of(BlockNo(request.first_block), request.deadline);
+        probe.shorten_to(sector_bytes);
+        Some(probe)
+    }
+
+    /// Takes the result of a read-back. After a write that was not found, the next one is read back too.
+    pub(crate) fn record_read_back(&mut self, now: Instant, found: Result<Found, DiskError>) {
+        let is_dropped = found.is_ok_and(|found| found != Found::Same);
+        self.dropped_writes = if is_dropped {
+            self.dropped_writes.saturating_add(1)
+        } else {
+            0
+        };
+        if !is_dropped || self.dropped_writes >= DROPPED_WRITES_MAX {
+            self.reads_back_at = now + READ_BACK_INTERVAL;
+        }
+    }
+
+    /// See [`Disk::take_warning`](crate::Disk::take_warning).
+    pub(crate) const fn take_warning(&mut self) -> Option<Error> {
+        #[cfg(feature = "kv")]
+        if self.dropped_writes >= DROPPED_WRITES_MAX {
+            self.dropped_writes = 0;
+            return Some(Error::WritesDropped);
+        }
+        None
     }
 
     /// How long the volume has been in doubt. The first call after a confirmation starts that time.
@@ -190,32 +252,42 @@ impl SwapGuard {
         now.since(self.glitch_since)
     }
 
-    /// Records the result of a request or a probe.
-    pub(crate) fn record(
+    /// Records the result of a read or a probe. Returns whether it confirms the volume.
+    pub(crate) fn record_read(
         &mut self,
         now: impl Fn() -> Instant,
         request: &PendingRequest,
         result: Result<&[u8], DiskError>,
-    ) {
-        let Some(volume) = self.volume else { return };
+    ) -> bool {
+        let Some(volume) = self.volume else { return false };
 
-        let is_confirmed = result.is_ok_and(|bytes| match request.action {
-            DiskOp::Read => self.seems_intact(request.first_block, bytes) && names_volume(bytes, &volume),
-            // It began while the volume was confirmed, and a swap would have failed it.
-            DiskOp::Write | DiskOp::WriteAndFlush => true,
-            DiskOp::Flush => false,
-        });
+        let is_confirmed = result
+            .is_ok_and(|bytes| self.seems_intact(request.first_block, bytes) && names_volume(bytes, &volume));
         self.is_write_cleared = is_confirmed && request.is_early_probe;
-
-        // A successful flush neither renews the confirmation nor ends it.
         if is_confirmed {
             self.confirm(now());
-        } else if request.action != DiskOp::Flush || result.is_err() {
+        } else {
             self.confirmed_until = Instant(0);
             if let Some(anchor) = ANCHORS.iter().position(|at| at.0 == request.first_block) {
                 self.record_bad_anchor(now(), anchor, result.is_ok());
             }
         }
+        is_confirmed
+    }
+
+    /// Records a write that has succeeded. It began while the volume was confirmed, and a swap would have failed it.
+    /// Its flush confirms nothing, because the card may be swapped while that waits for the bus.
+    pub(crate) fn record_write(&mut self, now: impl Fn() -> Instant) {
+        self.is_write_cleared = false;
+        if self.is_bound() {
+            self.confirm(now());
+        }
+    }
+
+    /// Records that a request of any kind has failed.
+    pub(crate) const fn record_failure(&mut self) {
+        self.is_write_cleared = false;
+        self.confirmed_until = Instant(0);
     }
 
     /// Lets writes pass without a probe, and ends any glitch.
@@ -237,9 +309,10 @@ impl SwapGuard {
 
     /// Whether these bytes, which a read has returned, give no reason to doubt the disk's data.
     fn seems_intact(&mut self, first_block: u64, bytes: &[u8]) -> bool {
-        if !self.verifies_data() {
+        // A read-back is too short for a checksum.
+        let Some(block) = bytes.get(..BLOCK_BYTES).filter(|_| self.verifies_data()) else {
             return true;
-        }
+        };
 
         let is_repeat = replace(&mut self.last_read, first_block as u32) == first_block as u32;
         self.repeats = self.repeats.wrapping_add(is_repeat.into());
@@ -248,7 +321,6 @@ impl SwapGuard {
             return true;
         }
 
-        let block = bytes.get(..BLOCK_BYTES).unwrap_or_default();
         let is_intact = intact_header(block, BlockNo(first_block), checksum::compact).is_some();
         self.data_check = if is_intact {
             DataCheck::Sampled

@@ -47,6 +47,15 @@ pub trait Board {
         false
     }
 
+    /// Whether a fence would work, or `None` if the board cannot tell. Called in every event loop iteration. The peer
+    /// is known to have run at `peer_alive_at`, so its reset line cannot have been low since before then.
+    ///
+    /// With `Some(false)`, the kit warns with [`Error::ResetLine`], and this board is not ready. A wrapper should
+    /// forward this call.
+    fn check_fence(&mut self, _now: Instant, _peer_alive_at: Instant) -> Option<bool> {
+        None
+    }
+
     /// Applies the leadership state, by starting or stopping the leader's work. Called in every event
     /// loop iteration.
     ///
@@ -297,6 +306,11 @@ pub trait Disk {
     /// A fault that only the disk can diagnose, which an elector's kit passes to [`Board::tell`]. A wrapper
     /// around another disk should forward this call.
     fn take_fault(&mut self, _clock: &impl Clock) -> Option<Fault> {
+        None
+    }
+
+    /// A warning that the kit passes to [`Board::warn`]. A wrapper around another disk should forward this call.
+    fn take_warning(&mut self) -> Option<Error> {
         None
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Connection {
     pub(super) is_challenged: bool,
     /// The control messages that wait to be sent.
     greeting_due: bool,
+    /// A pong has arrived since the kit last asked.
+    pub(super) has_new_pong: bool,
     ping_due: bool,
     pong_due: bool,
     /// The greeting that was sent says that the node leaves.
@@ -61,6 +63,7 @@ impl Connection {
             check_at: now,
             is_challenged: false,
             greeting_due: false,
+            has_new_pong: false,
             ping_due: false,
             pong_due: false,
             greeted_leaving: false,
@@ -191,6 +194,7 @@ impl Client {
             (_, Command::PING, true) => {
                 let ping_ms = decode_pong(message.body).map_err(|_| Violation)?;
                 self.connection.last_response_at = now;
+                self.connection.has_new_pong = true;
                 self.connection.paused = Duration::ZERO;
                 self.admission.set_ping_ms(ping_ms);
                 if self.config.voter.is_none() {

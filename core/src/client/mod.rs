@@ -563,6 +563,12 @@ impl Client {
         self.connection.is_suspected.then_some(server)
     }
 
+    /// Whether another node's server has answered a ping since the last call.
+    pub(crate) fn take_remote_pong(&mut self) -> bool {
+        core::mem::take(&mut self.connection.has_new_pong)
+            && matches!(self.connected_to(), Some((_, Some(_))))
+    }
+
     /// When the current or lost server last responded.
     pub(crate) const fn heard(&self) -> Instant {
         match self.phase {

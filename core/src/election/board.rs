@@ -56,6 +56,25 @@ impl Election {
         Ballot::same(&self.voter.namesake, &Some(leader))
     }
 
+    /// The leader that responds on the disk. One write does not show that, because it may be a dead leader's last.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) fn sees_alive(&self) -> Option<Ballot> {
+        let seen = &self.voter.seen;
+        seen.live_server()
+            .filter(|_| seen.leader_sightings >= 2 && !self.is_off())
+    }
+
+    /// Whether a collect has shown a new write of the leader since the last call.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) const fn take_sign_of_life(&mut self) -> bool {
+        core::mem::replace(&mut self.voter.seen.has_new_sighting, false)
+    }
+
+    /// Keeps a board from reporting that it could take over.
+    pub(crate) const fn set_fence_faulty(&mut self, is_faulty: bool) {
+        self.voter.inputs.is_fence_faulty = is_faulty;
+    }
+
     /// Makes a leader read the region, and overwrite one block that counts as damaged (R10).
     pub(crate) fn repair_region(&mut self, now: Instant) {
         self.voter.inputs.repairs_region = self.elected().is_some();

@@ -313,6 +313,7 @@ impl Election {
     fn collected(&mut self, now: Instant) {
         let voter = &mut self.voter;
         voter.seen.seal.complete();
+        voter.seen.count_sighting();
         voter.disk_failing = false;
         voter.latency.cycle_took(now.since(self.cycle_began));
 

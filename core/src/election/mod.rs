@@ -267,10 +267,13 @@ impl Election {
         self.voter.inputs.cannot_serve = cannot_serve;
     }
 
-    /// Whether this voter would become a candidate if there were no leader, and is not cut off.
+    /// Whether this voter would become a candidate if there were no leader, is not cut off, and can fence.
     pub(crate) fn is_willing(&self, now: Instant) -> bool {
         let voter = &self.voter;
-        voter.eagerness() != Eagerness::Unwilling && !voter.inputs.is_cut_off && voter.holdoff.is_over(now)
+        voter.eagerness() != Eagerness::Unwilling
+            && !voter.inputs.is_cut_off
+            && !voter.inputs.is_fence_faulty
+            && voter.holdoff.is_over(now)
     }
 
     /// Whether [`use_seat`](Self::use_seat) was called.

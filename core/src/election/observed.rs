@@ -42,6 +42,10 @@ pub(super) struct Observed {
     pub(super) collect_began: Instant,
     /// The latest collect has not been used for a region write yet. Each collect permits one (R2).
     pub(super) may_write: bool,
+    /// The collects that have shown a new write of `live_server`.
+    pub(super) leader_sightings: u8,
+    /// There was one since the kit last asked.
+    pub(super) has_new_sighting: bool,
     pub(super) purge: Purge,
     pub(super) overflow: Overflow,
     pub(super) seal: SealCheck,
@@ -67,6 +71,8 @@ impl Observed {
             seal: SealCheck::new(),
             collect_began: Instant(0),
             may_write: false,
+            leader_sightings: 0,
+            has_new_sighting: false,
             purge: Purge::NEW,
             overflow: Overflow::NONE,
         }
@@ -77,6 +83,7 @@ impl Observed {
         // Cleared in place: a firmware stack cannot hold a second copy.
         self.log.clear();
         self.overflow.is_partial = false;
+        self.leader_sightings = 0;
         self.peers.clear();
         self.seal.forget();
     }
@@ -95,7 +102,10 @@ impl Observed {
         }
         self.silent_up_to = view.silent_up_to();
         self.server = state.server;
-        self.live_server = view.live_server();
+        let before = core::mem::replace(&mut self.live_server, view.live_server());
+        if cfg!(feature = "voter") && !Ballot::same(&before, &self.live_server) {
+            self.leader_sightings = 0;
+        }
         let term = state.server.map_or(Term(0), |server| server.term);
         self.term = term.max(state.silent_up_to.term);
     }
@@ -166,6 +176,18 @@ impl Observed {
     /// Whether this rid was seen to write in the region at `since` or later.
     pub(super) fn wrote_since(&self, rid: Rid, since: Instant) -> bool {
         self.peers.find(rid).is_some_and(|peer| peer.is_active(since))
+    }
+
+    /// Counts the collect that has just completed, if it shows a new write of the named leader.
+    pub(super) fn count_sighting(&mut self) {
+        // An elector watches the heartbeat instead.
+        if cfg!(feature = "voter")
+            && let Some(leader) = self.live_server
+            && self.wrote_since(leader.rid, self.collect_began)
+        {
+            self.leader_sightings = self.leader_sightings.saturating_add(1);
+            self.has_new_sighting = true;
+        }
     }
 
     /// Whether the owner of this ballot says that it is sealed.

@@ -60,6 +60,8 @@ pub(super) struct Inputs {
     pub(super) disk_is_clone: bool,
     /// This voter would hand over at once, because its backend is missing or unfit.
     pub(super) cannot_serve: bool,
+    /// The board knows that its fence would fail. It still leads if that needs no fence.
+    pub(super) is_fence_faulty: bool,
     /// The *peer signal*, by which hardware shows that the other board runs, has said "alive" since it last
     /// said "down".
     pub(super) peer_was_alive: bool,
@@ -206,6 +208,7 @@ impl Voter {
                 is_cut_off: false,
                 disk_is_clone: false,
                 cannot_serve: false,
+                is_fence_faulty: false,
                 peer_was_alive: false,
                 alarm_until: Instant(0),
                 holds_back: false,

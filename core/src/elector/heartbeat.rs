@@ -150,6 +150,8 @@ pub(super) struct Heartbeat {
     followers: Followers,
     /// A follower has said farewell since the standbys were last counted.
     pub(super) has_lost_standby: bool,
+    /// A read has shown a new beat or report since the kit last asked.
+    pub(super) has_sign_of_life: bool,
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
     pub(super) would_lead: Option<bool>,
     /// Whether the next request is for the second doorbell.
@@ -186,6 +188,7 @@ impl Heartbeat {
             has_read_bell: false,
             followers: Followers::default(),
             has_lost_standby: false,
+            has_sign_of_life: false,
             would_lead: Some(true),
             is_second_bell: false,
             watch: Watch::default(),
@@ -521,6 +524,7 @@ impl Heartbeat {
 
         if self.is_second_bell {
             self.followers.note(rid, ring);
+            self.has_sign_of_life = true;
             self.has_lost_standby |= ring == followers::FAREWELL;
         } else {
             // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
@@ -548,6 +552,7 @@ impl Heartbeat {
             // The first beat that is found in a doorbell may be old. Only a change shows that the leader
             // writes.
             let has_changed = watch.beats[bell].replace(ring).is_some();
+            self.has_sign_of_life |= has_changed;
             watch.verdict = match (watch.verdict, has_changed) {
                 (Verdict::Alive | Verdict::Confirmed, true) => Verdict::Confirmed,
                 (Verdict::Unknown | Verdict::Dead, true) => Verdict::Alive,

@@ -324,6 +324,18 @@ impl Elector {
         leader.is_some_and(|leader| self.election.is_namesake(leader))
     }
 
+    /// For the kit: whether a new heartbeat or report of another elector was read since the last call.
+    #[doc(hidden)]
+    pub const fn take_sign_of_life(&mut self) -> bool {
+        core::mem::replace(&mut self.heartbeat.has_sign_of_life, false)
+    }
+
+    /// For the kit: keeps a follower whose fence would fail from counting as ready.
+    #[doc(hidden)]
+    pub const fn set_fence_faulty(&mut self, is_faulty: bool) {
+        self.election.set_fence_faulty(is_faulty);
+    }
+
     /// The disk's trouble, from [`Fault::DiskTrouble`] to [`Event::DiskReturned`].
     pub const fn disk_trouble(&self) -> Option<DiskTrouble> {
         self.election.disk_trouble()

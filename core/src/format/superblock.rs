@@ -243,6 +243,14 @@ impl SuperBlock {
         (!all_zero(leader.as_bytes())).then_some(leader)
     }
 
+    /// For the kit: the server that the first sector of an unverified copy names, and whether it has stopped cleanly.
+    #[doc(hidden)]
+    pub fn peek_server(sector: &[u8]) -> Option<(Ballot, bool)> {
+        let fields = sector.get(offset_of!(SuperBytes, silent_term)..)?;
+        let ([silent_up_to, server], _) = <[BallotBytes; 2]>::ref_from_prefix(fields).ok()?;
+        Some((server.get()?, silent_up_to.as_bytes() == server.as_bytes()))
+    }
+
     /// The ballot named as server, unless it has stopped cleanly. It may have crashed or been fenced.
     pub fn live_server(&self) -> Option<Ballot> {
         self.server.filter(|&server| !self.silent_up_to.covers(server))

@@ -164,13 +164,41 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.has_other_job = has_other_job;
     }
 
-    /// For the kit: whether this voter is connected to a *twin*, a leader that has the same fence
-    /// parameter or slot as this board.
+    /// For the kit: the other leader to which this voter is connected, or else the one that responds on the disk.
+    #[doc(hidden)]
+    pub fn sees_alive(&self) -> Option<Ballot> {
+        match self.client.connected_to() {
+            Some((leader, addr)) => addr.and(Some(leader)),
+            None => self.election.as_ref()?.sees_alive(),
+        }
+    }
+
+    /// For the kit: whether that leader is a *twin*, which has the same fence parameter or slot as this board.
     #[doc(hidden)]
     pub fn follows_twin(&self) -> bool {
-        match (&self.election, self.client.connected_to()) {
-            (Some(election), Some((leader, Some(_)))) => election.is_namesake(leader),
+        match (&self.election, self.sees_alive()) {
+            (Some(election), Some(leader)) => election.is_namesake(leader),
             _ => false,
+        }
+    }
+
+    /// For the kit: whether another voter has shown that it runs since the last call, by a ping, a pong or a write.
+    #[doc(hidden)]
+    pub fn take_sign_of_life(&mut self) -> bool {
+        let has_write = self
+            .election
+            .as_mut()
+            .is_some_and(|election| election.take_sign_of_life());
+        let has_pong = self.client.take_remote_pong();
+        let has_ping = self.server.take_standby_ping();
+        has_write || has_pong || has_ping
+    }
+
+    /// For the kit: keeps a standby whose fence would fail from counting as ready.
+    #[doc(hidden)]
+    pub fn set_fence_faulty(&mut self, is_faulty: bool) {
+        if let Some(election) = &mut self.election {
+            election.set_fence_faulty(is_faulty);
         }
     }
 

@@ -48,6 +48,8 @@ impl Election {
         set_peer_signal(&mut self, Instant, crate::PeerSignal) -> bool;
         set_disk_is_clone(&mut self, bool);
         set_cannot_serve(&mut self, bool);
+        set_fence_faulty(&mut self, bool);
+        take_sign_of_life(&mut self) -> bool;
         disk_begun(&mut self, Instant, &DiskRequest);
         disk_ended(&mut self, Instant, IoId, DiskOutcome<'_>);
         reading_failed(&mut self, Instant, &SuperError);
@@ -67,6 +69,7 @@ impl Election {
         awaited_attempt(&self, Instant) -> Option<(Ballot, Instant)>;
         own(&self) -> Option<Ballot>;
         wrote_since(&self, Rid, Instant) -> bool;
+        sees_alive(&self) -> Option<Ballot>;
         is_namesake(&self, Ballot) -> bool;
         is_replaced(&self, Ballot) -> bool;
         is_disk_failing(&self) -> bool;

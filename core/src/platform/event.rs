@@ -10,6 +10,7 @@ use crate::format::hello::Offer;
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::wire::{RequestId, Status};
 use crate::platform::disk::DiskError;
+use crate::platform::time::Instant;
 use crate::superblock::SuperError;
 
 /// Something that a node reports to its platform.
@@ -139,6 +140,11 @@ pub enum Event {
     /// The first one comes about 10 s after a takeover. When a standby unmounts, the leader emits the next one
     /// before that standby has ended. An elector needs about 0.6 s to tell its leader.
     Spares(Spares),
+    /// The firmware kit is about to fence through a board that does not implement `Board::check_fence`.
+    PeerWasAlive {
+        /// The latest time at which the peer is known to have run.
+        at: Instant,
+    },
 }
 
 /// A problem with a voter's disk, in increasing order of severity.

@@ -317,6 +317,21 @@ impl Pair {
         world.is_cable_pulled = false;
     }
 
+    /// Cuts the wire by which this board resets its peer. Its pin then reads low.
+    pub fn cut_reset_wire(&mut self, slot: Slot) {
+        self.inject(slot, "RESET WIRE CUT", |world, slot| {
+            world.hold_peer_in_reset(slot, false);
+            world.board(slot).is_reset_wire_cut = true;
+        });
+    }
+
+    /// Ends [`cut_reset_wire`](Self::cut_reset_wire).
+    pub fn connect_reset_wire(&mut self, slot: Slot) {
+        self.inject(slot, "RESET WIRE CONNECTED", |world, slot| {
+            world.board(slot).is_reset_wire_cut = false
+        });
+    }
+
     /// Ends the board's current or next sleep, so that it notices an input that the test has changed.
     pub fn interrupt(&mut self, slot: Slot) {
         self.world.borrow_mut().board(slot).session.has_interrupt = true;

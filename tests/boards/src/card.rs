@@ -157,6 +157,9 @@ impl Driver for Storage<'_> {
         let mut parts = bytes.chunks(usage.call_bytes()).zip(sector..);
         let write = |(part, at)| driver.write_before(at, part, || Ok(limit));
         let chassis = self.board.chassis;
+        if chassis.is_next_write_preempted.take() {
+            chassis.card().1.borrow_mut().is_ready = false;
+        }
         self.board.transfer_on_card(|| {
             parts.try_for_each(write)?;
 
@@ -178,6 +181,10 @@ impl Driver for Storage<'_> {
         if let Some(card) = &mut self.card {
             card.0.note_leadership(now);
         }
+    }
+
+    fn has_ordered_writes(&self) -> bool {
+        self.card.as_ref().is_some_and(|card| card.0.has_ordered_writes())
     }
 
     fn is_drained_by_fence(&self) -> bool {

@@ -1,4 +1,5 @@
-//! A seeded search of pairs with the real `Sdmmc` and `SdCard`, under resets, torn and late writes, and bad reads.
+//! A seeded search of pairs with the real `Sdmmc` and `SdCard`, under resets, failed, torn and late writes, and bad
+//! reads.
 //!
 //! The rig panics if two boards lead, a healthy one is fenced, or an acknowledged write leaves other bytes on the
 //! card. At the end, boards that read all sectors must find each acknowledged put.
@@ -86,8 +87,10 @@ impl Search {
         geometry.doorbell.0 + self.dice.u64(..geometry.doorbells())
     }
 
-    /// Faults after which no board may be fenced.
+    /// Faults after which no board may be fenced, and no leader may stop its work.
     fn glitch(&mut self) {
+        let leader = self.pair.boards.run_until_working();
+        self.pair.chassis.is_next_write_preempted.set(self.dice.bool());
         if self.dice.bool() {
             self.pair.chassis.card().1.borrow_mut().corrupts_next_read = true;
         } else if !self.has_late_writes {
@@ -95,7 +98,11 @@ impl Search {
             self.pair.chassis.rotten_blocks.borrow_mut().push(doorbell);
             self.pair.chassis.disk.borrow_mut()[(doorbell as usize + 1) * BLOCK_BYTES - 1] = 1;
         }
-        self.work(Duration::from_secs(5));
+
+        for _ in 0..100 {
+            self.work(STEP);
+            assert_eq!(self.pair.boards.working(), Some(leader));
+        }
     }
 
     fn fault(&mut self) {

@@ -94,6 +94,8 @@ pub(crate) struct Chassis {
     pub(crate) sector_writes: Cell<u64>,
     /// At this time, a dead leader's garbled write spoils this byte of the disk.
     pub(crate) late_write: Cell<Option<(Instant, usize)>>,
+    /// The next write finds the card idle, as a peer leaves it that dies while it initializes the card.
+    pub(crate) is_next_write_preempted: Cell<bool>,
     /// The blocks whose last byte has changed without a write.
     pub(crate) rotten_blocks: RefCell<Vec<u64>>,
 }
@@ -107,6 +109,7 @@ impl Chassis {
             card: OnceCell::new(),
             sector_writes: Cell::default(),
             late_write: Cell::default(),
+            is_next_write_preempted: Cell::default(),
             rotten_blocks: RefCell::default(),
         }
     }

@@ -55,6 +55,8 @@ pub struct RamDisk {
     pub flush_error: Option<DiskError>,
     /// Reads fail with this error, after they have filled the buffer.
     pub read_error: Rc<Cell<Option<DiskError>>>,
+    /// Writes succeed, but store nothing.
+    pub drops_writes: Rc<Cell<bool>>,
 }
 
 impl RamDisk {
@@ -68,6 +70,7 @@ impl RamDisk {
             latency: Duration::ZERO,
             flush_error: None,
             read_error: Rc::default(),
+            drops_writes: Rc::default(),
         }
     }
 
@@ -108,6 +111,9 @@ impl Driver for RamDisk {
 
     fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
         self.record(DiskCall::Write(sector));
+        if self.drops_writes.get() {
+            return Ok(());
+        }
         self.bytes.borrow_mut()[sector as usize * self.sector_bytes as usize..][..bytes.len()]
             .copy_from_slice(bytes);
         Ok(())

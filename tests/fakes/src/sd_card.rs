@@ -55,6 +55,8 @@ pub struct State {
     pub zero_reads: usize,
     /// Reads of this sector have a wrong CRC.
     pub bad_sector: Option<usize>,
+    /// The card does not know CMD59.
+    pub rejects_crc: bool,
     /// The socket is empty.
     pub is_absent: bool,
     /// The board loses power after this many more bytes: its transactions fail.
@@ -104,7 +106,7 @@ impl State {
         match index {
             0 => (self.is_ready, self.checks_crc, self.initializing_since) = (false, false, None),
             41 => self.is_ready = now >= *self.initializing_since.get_or_insert(now) + INITIALIZATION_TIME,
-            59 => self.checks_crc = true,
+            59 if !self.rejects_crc => self.checks_crc = true,
             8 | 55 | 58 => {}
             9 | 12 | 13 | 17 | 18 | 23..=25 if self.is_ready => {}
             _ => return ILLEGAL_COMMAND,

@@ -11,6 +11,7 @@ use ostrakon_core::{
 };
 
 use super::error::{ErrorCode, KitOutcome};
+use super::pins::{State as PinBoard, is_pin_board};
 use super::{ostrakon_link, ostrakon_link_state};
 use crate::convert::{Outcome, buffer, read_callbacks};
 use crate::input::{disk_outcome, immediate_fence_outcome};
@@ -181,6 +182,7 @@ impl ostrakon_board {
             flush: self.disk_flush,
             sectors: self.sectors,
             sector_bytes: self.sector_bytes,
+            is_pin_board: is_pin_board(self.follow),
         };
         Ok(Kit::new(
             clock,
@@ -200,6 +202,14 @@ pub(super) struct DiskCalls {
     flush: unsafe extern "C" fn(*mut c_void, u64) -> u32,
     sectors: u64,
     sector_bytes: u32,
+    is_pin_board: bool,
+}
+
+impl DiskCalls {
+    fn pin_board(&self) -> Option<&'static PinBoard> {
+        // SAFETY: `ostrakon_pin_board_init` has replaced the board's context with the pin board's address.
+        self.is_pin_board.then(|| unsafe { &*self.context.cast() })
+    }
 }
 
 pub(super) fn disk_result(outcome: u32) -> Result<(), DiskError> {
@@ -232,6 +242,23 @@ impl Driver for DiskCalls {
     fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
         // SAFETY: see `DiskCalls`.
         disk_result(unsafe { (self.flush)(self.context, limit.0) })
+    }
+
+    fn has_ordered_writes(&self) -> bool {
+        self.pin_board().is_some_and(PinBoard::is_drained)
+    }
+
+    fn begin_hold(&mut self, limit: Duration) -> Result<bool, DiskError> {
+        match self.pin_board() {
+            Some(pin_board) => pin_board.begin_hold(limit).map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    fn end_hold(&mut self) {
+        if let Some(pin_board) = self.pin_board() {
+            pin_board.end_hold();
+        }
     }
 }
 
@@ -298,6 +325,15 @@ impl Board for BoardCalls {
         self.is_fence_immediate
     }
 
+    fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
+        if !is_pin_board(self.board.follow) {
+            return Some(true);
+        }
+        // SAFETY: `ostrakon_pin_board_init` has replaced the board's context with the pin board's address.
+        let pin_board: &PinBoard = unsafe { &*self.board.context.cast() };
+        Some(pin_board.check_fence(now, Some(peer_alive_at)))
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         // SAFETY: see `BoardCalls`.
         read_remains(unsafe { (self.board.follow)(self.board.context, now.0, &leadership.into()) })
@@ -313,7 +349,7 @@ impl Board for BoardCalls {
 
     fn supports_lease(&self) -> bool {
         // A pin board, which fences through a reset pin, refuses leases. Its `follow` callback identifies it.
-        self.board.guard.is_some() && !super::pins::is_pin_board(self.board.follow)
+        self.board.guard.is_some() && !is_pin_board(self.board.follow)
     }
 
     fn guard(&mut self, now: Instant, until: Option<Instant>) {

@@ -107,6 +107,13 @@ pub enum ostrakon_kit_error {
     Lease = 173,
     /// A warning, at most once a minute: the peer keeps hanging on the bus, and is held in reset.
     PeerHangs = 174,
+    /// A warning: the reset line reads low while the peer runs. Until it has been high, this board confirms no
+    /// fence, and is not ready.
+    ResetLine = 180,
+    /// A warning, once per kit: the chip has layout 1, in which one stray write can destroy the settings.
+    OldLayout = 181,
+    /// A warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
+    WritesDropped = 182,
 }
 
 impl ostrakon_kit_error {
@@ -165,6 +172,9 @@ impl ostrakon_kit_error {
             172 => c"the FRAM driver needs an initialized pin board without a chip, a transfer function, and on I2C a 7-bit address such as 0x50",
             173 => c"a lease needs a board with a guard callback, and no pin board: add one, or set lease_us to 0",
             174 => c"the peer keeps hanging on the bus, and is held in reset: repair or replace that board",
+            180 => c"the reset line is low while the peer runs, expected high: check its wire and pull-up",
+            181 => c"the chip has the fragile layout 1, expected 2: update both boards, and call ostrakon_shared_memory_convert",
+            182 => c"the disk confirms writes but does not store them: replace it",
             #[cfg(feature = "store")]
             200.. => return crate::ostrakon_kv_error::text(code),
             _ => return None,
@@ -218,6 +228,8 @@ impl From<Error> for ErrorCode {
             Error::SharedMemoryConfig => Kit::SharedMemoryConfig,
             Error::Lease => Kit::Lease,
             Error::PeerHangs => Kit::PeerHangs,
+            Error::ResetLine => Kit::ResetLine,
+            Error::OldLayout => Kit::OldLayout,
             Error::Entropy => Kit::Entropy,
             Error::StillLeads => Kit::StillLeads,
             Error::ClockLost => Kit::ClockLost,
@@ -227,6 +239,8 @@ impl From<Error> for ErrorCode {
             Error::LinkEchoes => Kit::LinkEchoes,
             #[cfg(feature = "store")]
             Error::WriteTime => Kit::WriteTime,
+            #[cfg(feature = "store")]
+            Error::WritesDropped => Kit::WritesDropped,
             #[cfg(feature = "store")]
             Error::NoVolume => return crate::ostrakon_kv_error::NoVolume.into(),
             #[cfg(feature = "store")]

@@ -40,7 +40,7 @@ pub use pins::*;
 pub use shared_memory::*;
 
 /// Size of a kit, excluding its elector, mount and link.
-pub const OSTRAKON_KIT_BASE_BYTES: usize = 528;
+pub const OSTRAKON_KIT_BASE_BYTES: usize = 576;
 
 /// A kit with its elector or its mount, in the caller's memory. The type is opaque. A kit lives
 /// until the machine is reset.

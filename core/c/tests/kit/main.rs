@@ -10,3 +10,4 @@ mod own_service;
 mod pins;
 mod rig;
 mod runs;
+mod shared_card;

@@ -67,4 +67,16 @@ impl<D: Driver> AsyncDriver for Blocking<D> {
     fn is_drained_by_fence(&self) -> bool {
         self.0.is_drained_by_fence()
     }
+
+    fn has_ordered_writes(&self) -> bool {
+        self.0.has_ordered_writes()
+    }
+
+    async fn begin_hold(&mut self, limit: Duration) -> Result<bool, DiskError> {
+        self.0.begin_hold(limit)
+    }
+
+    fn end_hold(&mut self) {
+        self.0.end_hold();
+    }
 }

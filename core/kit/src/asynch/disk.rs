@@ -12,8 +12,9 @@ use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId};
 
 use super::{RunState, poll_until};
+use crate::rewrite::{Found, Rewrite};
 use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
-use crate::swap_guard::{PROBES_MAX, SwapGuard};
+use crate::swap_guard::SwapGuard;
 use crate::{Clock, Disk, Error};
 
 /// How much of a write's data the future can hold during a late probe. Firmware without voting mounts saves the RAM
@@ -98,6 +99,22 @@ pub trait AsyncDriver {
     fn is_drained_by_fence(&self) -> bool {
         false
     }
+
+    /// As [`Driver::has_ordered_writes`](crate::Driver::has_ordered_writes).
+    fn has_ordered_writes(&self) -> bool {
+        self.is_drained_by_fence()
+    }
+
+    /// As [`Driver::begin_hold`](crate::Driver::begin_hold).
+    ///
+    /// # Errors
+    /// If the bus is not free within `limit`.
+    async fn begin_hold(&mut self, _limit: Duration) -> Result<bool, DiskError> {
+        Ok(false)
+    }
+
+    /// As [`Driver::end_hold`](crate::Driver::end_hold).
+    fn end_hold(&mut self) {}
 }
 
 #[derive(Clone, Copy)]
@@ -111,8 +128,8 @@ enum RequestState {
     /// The driver still owns the buffer, but core no longer waits: the request timed out, or predates a
     /// restart.
     Abandoned(PendingRequest),
-    /// The driver has returned this byte count or error, which core has not received yet.
-    Completed(PendingRequest, Result<usize, DiskError>),
+    /// The driver has returned this result, which core has not received yet.
+    Completed(PendingRequest, Result<(), DiskError>),
 }
 
 impl RequestState {
@@ -210,12 +227,24 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         }
     }
 
-    fn end(&mut self, transferred: Result<usize, DiskError>, buffer: &'a mut [u8], needs_flush: bool) {
-        self.has_lapsed |= transferred.is_err();
+    fn end(
+        &mut self,
+        transferred: Result<(), DiskError>,
+        rewrite: Rewrite,
+        buffer: &'a mut [u8],
+        needs_flush: bool,
+    ) {
+        if transferred.is_err() {
+            self.guard.record_failure();
+            self.has_lapsed = true;
+        }
         self.buffer = Some(buffer);
         self.needs_flush = needs_flush;
         self.state = match self.state {
-            RequestState::InFlight(request) => RequestState::Completed(request, transferred),
+            RequestState::InFlight(mut request) => {
+                request.rewrite = rewrite;
+                RequestState::Completed(request, transferred)
+            }
             // The request was abandoned, so nobody waits for its result.
             _ => RequestState::Idle,
         };
@@ -326,6 +355,10 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         }
     }
 
+    fn take_warning(&mut self) -> Option<Error> {
+        self.guard.take_warning()
+    }
+
     fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
     fn is_lost(&self, clock: &impl Clock) -> bool {
@@ -343,109 +376,152 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
     driver: &mut D,
 ) -> Infallible {
     loop {
-        let (request, buffer, mut needs_flush) = poll_until(|| shared.with(|kit| kit.disk.begin())).await;
-        if let Err(error) = confirm_volume(shared, driver, &request, buffer).await {
-            shared.with(|kit| kit.disk.end(Err(error), buffer, needs_flush));
-            shared.has_input.set(true);
-            continue;
-        }
-
+        let (mut request, buffer, needs_flush) = poll_until(|| shared.with(|kit| kit.disk.begin())).await;
         shared.with(|kit| kit.disk.forward_leadership(driver, &kit.clock));
-        let time_left = || shared.with(|kit| request.time_left(&kit.clock));
-        let transferred = execute(driver, &request, buffer, &mut needs_flush, time_left).await;
-        shared.with(|kit| {
-            kit.disk.guard.record(
-                || kit.clock.now(),
-                &request,
-                transferred.map(|length| &buffer[..length]),
-            );
-        });
-        shared.with(|kit| kit.disk.end(transferred, buffer, needs_flush));
+
+        let mut attempt = Attempt {
+            shared,
+            driver,
+            buffer,
+            needs_flush,
+        };
+        let transferred = attempt.execute(&mut request).await;
+        let needs_flush = attempt.needs_flush;
+        shared.with(|kit| kit.disk.end(transferred, request.rewrite, buffer, needs_flush));
         shared.has_input.set(true);
     }
 }
 
-/// Fails a write unless the disk still holds the bound volume.
-async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
-    shared: &RunState<'_, '_, C, D, B, N>,
-    driver: &mut D,
-    request: &PendingRequest,
-    buffer: &mut [u8],
-) -> Result<(), DiskError> {
-    let sector_bytes = driver.sector_bytes();
-    let mut probes = 0;
-    while let Some(probe) = shared.with(|kit| {
-        kit.disk
-            .guard
-            .probe_before(|| kit.clock.now(), request, sector_bytes)
-    }) {
-        if probes == PROBES_MAX {
-            return Err(DiskError::Failed);
-        }
-        probes += 1;
+/// One attempt at a request, with the same steps as in `BlockingDisk`.
+struct Attempt<'r, 'k, 'b, C, D, B, N> {
+    shared: &'r RunState<'k, 'b, C, D, B, N>,
+    driver: &'r mut D,
+    buffer: &'r mut [u8],
+    needs_flush: bool,
+}
 
-        // The probe overwrites the start of the write's data. Save it in the unused part of the buffer if it
-        // fits there, and otherwise in this future.
-        let (data, spare) = buffer
-            .split_at_mut_checked(request.bytes())
+impl<C: Clock, D: AsyncDriver, B, N> Attempt<'_, '_, '_, C, D, B, N> {
+    fn time_left(&self, request: &PendingRequest) -> Result<Duration, DiskError> {
+        self.shared.with(|kit| request.time_left(&kit.clock))
+    }
+
+    /// A late success is a timeout.
+    async fn execute(&mut self, request: &mut PendingRequest) -> Result<(), DiskError> {
+        // Retry an outstanding flush first. The peer can already read the unflushed write, so a power failure
+        // must not undo it.
+        if self.needs_flush {
+            self.needs_flush = self.driver.flush(self.time_left(request)?).await.is_err();
+        }
+
+        if request.action == DiskOp::Read {
+            return read(self.shared, self.driver, request, self.buffer)
+                .await
+                .map(drop);
+        }
+        if request.is_write() {
+            let is_held = self.driver.begin_hold(self.time_left(request)?).await?;
+            let result = self.check_and_write(request, is_held).await;
+            self.driver.end_hold();
+            result?;
+        }
+        if request.action != DiskOp::Write {
+            self.driver.flush(self.time_left(request)?).await?;
+            self.needs_flush = false;
+        }
+        self.time_left(request)?;
+
+        let shared = self.shared;
+        let sector_bytes = self.driver.sector_bytes();
+        if let Some(probe) = shared.with(|kit| {
+            kit.disk
+                .guard
+                .read_back(|| kit.clock.now(), request, sector_bytes)
+        }) {
+            let found = self.probe(&probe, request.bytes()).await.map(|(found, _)| found);
+            shared.with(|kit| kit.disk.guard.record_read_back(kit.clock.now(), found));
+        }
+        Ok(())
+    }
+
+    /// Writes, if the disk still holds the bound volume.
+    async fn check_and_write(
+        &mut self,
+        request: &mut PendingRequest,
+        is_held: bool,
+    ) -> Result<(), DiskError> {
+        let shared = self.shared;
+        let sector_bytes = self.driver.sector_bytes();
+        let stop = request.rewrite.stop_to_check(request.first_block, self.buffer);
+        if let Some(probe) = shared.with(|kit| {
+            kit.disk
+                .guard
+                .probe_before(|| kit.clock.now(), request, stop, sector_bytes)
+        }) {
+            let found = match self.probe(&probe, request.bytes()).await {
+                Ok((found, true)) => Some(found),
+                _ => None,
+            };
+            self.time_left(request)?;
+            if !request.rewrite.after_probe(found, stop.is_some())? {
+                return Ok(());
+            }
+        }
+
+        let (sector, bytes) = request.locate(self.buffer, sector_bytes, self.driver.sectors())?;
+        let is_bound = shared.with(|kit| kit.disk.guard.is_bound());
+        let wait_limit = request.rewrite.wait_limit(is_bound && !is_held);
+        let time_left = || wait_limit.check(shared.with(|kit| request.time_left(&kit.clock))?);
+        self.needs_flush |= request.action == DiskOp::WriteAndFlush;
+        let result = self.driver.write_before(sector, bytes, time_left).await;
+        match result {
+            Ok(()) => shared.with(|kit| kit.disk.guard.record_write(|| kit.clock.now())),
+            Err(_) => request
+                .rewrite
+                .note_failure(&wait_limit, is_bound && self.driver.has_ordered_writes()),
+        }
+        result
+    }
+
+    /// Reads while the buffer begins with a write's data of this length. Returns what it has found, and whether that
+    /// confirms the volume.
+    async fn probe(&mut self, probe: &PendingRequest, length: usize) -> Result<(Found, bool), DiskError> {
+        // The probe overwrites the start of the data. Save it in the unused part of the buffer if it fits there, and
+        // otherwise in this future.
+        let (data, spare) = self
+            .buffer
+            .split_at_mut_checked(length)
             .ok_or(DiskError::Failed)?;
         let mut own = [0; SAVED_BYTES_MAX];
         let saved = spare.get_mut(..probe.bytes()).or(own.get_mut(..probe.bytes()));
         let (Some(bytes), Some(saved)) = (data.get_mut(..probe.bytes()), saved) else {
             return Err(DiskError::Failed);
         };
-        saved.copy_from_slice(bytes);
 
-        let time_left = || shared.with(|kit| probe.time_left(&kit.clock));
-        // Stop at the deadline. The probe would fail without reading, and the guard would then move on from
-        // an anchor that may be intact.
-        time_left()?;
-        let result = execute(driver, &probe, bytes, &mut false, time_left).await;
-        shared.with(|kit| {
-            kit.disk.has_lapsed |= result.is_err();
-            kit.disk
-                .guard
-                .record(|| kit.clock.now(), &probe, result.map(|_| &bytes[..]));
-        });
+        saved.copy_from_slice(bytes);
+        let is_confirmed = read(self.shared, self.driver, probe, bytes).await;
+        let found = Found::compare(saved, bytes);
         bytes.copy_from_slice(saved);
+        Ok((found, is_confirmed?))
     }
-    Ok(())
 }
 
-/// Executes one request and returns the number of bytes transferred. A late success is a timeout.
-async fn execute(
-    driver: &mut impl AsyncDriver,
+/// Returns whether the data confirms the volume.
+async fn read<C: Clock, D: AsyncDriver, B, N>(
+    shared: &RunState<'_, '_, C, D, B, N>,
+    driver: &mut D,
     request: &PendingRequest,
     buffer: &mut [u8],
-    needs_flush: &mut bool,
-    time_left: impl Fn() -> Result<Duration, DiskError>,
-) -> Result<usize, DiskError> {
-    let shift = sector_shift(driver.sector_bytes());
-    let bytes = request.prepare_buffer(buffer, driver.sectors() >> shift)?;
+) -> Result<bool, DiskError> {
+    let (sector, bytes) = request.locate(buffer, driver.sector_bytes(), driver.sectors())?;
+    let time_left = || shared.with(|kit| request.time_left(&kit.clock));
+    request.mark_unfilled(bytes);
+    let result = driver
+        .read_before(sector, bytes, &time_left)
+        .await
+        .and_then(|()| request.check_filled(bytes))
+        .and_then(|()| time_left());
 
-    // Retry an outstanding flush first. The peer can already read the unflushed write, so a power failure
-    // must not undo it.
-    if *needs_flush {
-        *needs_flush = driver.flush(time_left()?).await.is_err();
-    }
-
-    let sector = request.first_block << shift;
-    *needs_flush |= request.action == DiskOp::WriteAndFlush;
-    match request.action {
-        DiskOp::Read => {
-            request.mark_unfilled(bytes);
-            driver.read_before(sector, bytes, &time_left).await?;
-            request.check_filled(bytes)?;
-        }
-        DiskOp::Write | DiskOp::WriteAndFlush => driver.write_before(sector, bytes, &time_left).await?,
-        DiskOp::Flush => {}
-    }
-
-    if matches!(request.action, DiskOp::WriteAndFlush | DiskOp::Flush) {
-        driver.flush(time_left()?).await?;
-        *needs_flush = false;
-    }
-
-    time_left()?;
-    Ok(bytes.len())
+    let found = result.map(|_| &*bytes);
+    let is_confirmed = shared.with(|kit| kit.disk.guard.record_read(|| kit.clock.now(), request, found));
+    result.map(|_| is_confirmed)
 }

@@ -107,6 +107,8 @@ pub struct Arbiter<O, I, R, D> {
     own_turn: bool,
     /// As last read. It changes when the peer takes the bus with priority, which proves progress.
     peer_turn: bool,
+    /// The bus stays with this board across `acquire` and `release`.
+    is_kept: bool,
     peer_state: PeerState,
     /// How long this board has waited without a change of `peer_turn`. It adds up across calls, so that a
     /// hung peer is reset even if each call's limit is below `hold_max`.
@@ -140,8 +142,8 @@ impl Wait {
 
 impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     /// `own` is wired to the other board's `peer`. The peer is reset if it holds the bus for `hold_max`,
-    /// which must exceed the longest driver call, including any preemption: for example 50 ms for an FRAM at
-    /// 400 kHz, or 6 s for an SD card.
+    /// which must exceed the longest driver call, and on a disk a block's read plus a write, including any preemption:
+    /// for example 50 ms for an FRAM at 400 kHz, or 6 s for an SD card.
     pub const fn new(
         slot: Slot,
         own: Lines<O>,
@@ -154,6 +156,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             is_second: !matches!(slot, Slot::First),
             own_turn: false,
             peer_turn: false,
+            is_kept: false,
             peer_state: PeerState::Trusted,
             blocked_for: Duration::ZERO,
             hold_max,
@@ -180,6 +183,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             is_second: self.is_second,
             own_turn: self.own_turn,
             peer_turn: self.peer_turn,
+            is_kept: self.is_kept,
             peer_state: self.peer_state,
             blocked_for: self.blocked_for,
             hold_max: self.hold_max,
@@ -246,10 +250,26 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     /// # Errors
     /// If a pin fails. The request stays raised if the buffer may still drive the bus.
     pub fn release(&mut self) -> Result<(), DiskError> {
+        if self.is_kept {
+            return Ok(());
+        }
         if let Some(enable) = &mut self.buffer_enable {
             enable.set_high().map_err(transfer_failed)?;
         }
         self.own.request.set_low().map_err(transfer_failed)
+    }
+
+    /// Keeps the bus that was just acquired until [`end_hold`](Self::end_hold).
+    #[doc(hidden)]
+    pub const fn keep_bus(&mut self) {
+        self.is_kept = true;
+    }
+
+    /// Releases a bus that was kept. If a pin fails, the next transfer reports that.
+    #[doc(hidden)]
+    pub fn end_hold(&mut self) {
+        self.is_kept = false;
+        let _ = self.release();
     }
 
     /// Holds the bus during `work`, which receives what is left of `limit`.
@@ -268,6 +288,10 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
 
     /// Returns the time left once this board holds the bus.
     fn poll(&mut self, clock: &impl Clock, wait: &mut Wait) -> Result<Option<Duration>, DiskError> {
+        if self.is_kept {
+            return Ok(Some(wait.deadline.since(wait.start)));
+        }
+
         // The wait counts from the end of its first poll to the start of this one. So the peer is not blamed if
         // this board is preempted between reading the lines and reading the clock.
         if let Some(counted_until) = &mut wait.counted_until {

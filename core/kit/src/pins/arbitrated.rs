@@ -114,6 +114,20 @@ where
     fn is_drained_by_fence(&self) -> bool {
         self.driver.is_drained_by_fence()
     }
+
+    fn has_ordered_writes(&self) -> bool {
+        self.driver.has_ordered_writes()
+    }
+
+    fn begin_hold(&mut self, limit: Duration) -> Result<bool, DiskError> {
+        self.arbiter.acquire(&self.clock, limit)?;
+        self.arbiter.keep_bus();
+        Ok(true)
+    }
+
+    fn end_hold(&mut self) {
+        self.arbiter.end_hold();
+    }
 }
 
 #[cfg(all(feature = "shared-memory", feature = "embedded-hal-async"))]
@@ -203,5 +217,19 @@ where
 
     fn is_drained_by_fence(&self) -> bool {
         self.driver.is_drained_by_fence()
+    }
+
+    fn has_ordered_writes(&self) -> bool {
+        self.driver.has_ordered_writes()
+    }
+
+    async fn begin_hold(&mut self, limit: Duration) -> Result<bool, DiskError> {
+        self.arbiter.acquire_async(&self.clock, limit).await?;
+        self.arbiter.keep_bus();
+        Ok(true)
+    }
+
+    fn end_hold(&mut self) {
+        self.arbiter.end_hold();
     }
 }

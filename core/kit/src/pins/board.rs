@@ -3,7 +3,7 @@
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains};
 
-use super::ResetPeer;
+use super::{LineMonitor, ResetPeer};
 use crate::{Board, Error};
 
 /// A suspended peer is reported at most this often.
@@ -22,6 +22,7 @@ pub struct PinBoard<R, E, L> {
     slot: Slot,
     is_leader: bool,
     reports_peer_from: Instant,
+    line: LineMonitor,
     outcome_after_reset: FenceOutcome,
     sleep: fn(Duration),
     on_event: fn(&Event),
@@ -39,6 +40,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
             slot,
             is_leader: false,
             reports_peer_from: Instant(0),
+            line: LineMonitor::NEW,
             outcome_after_reset: FenceOutcome::Done,
             sleep: |_| {},
             on_event: |_| {},
@@ -87,7 +89,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         fence_param(self.slot)
     }
 
-    fn fence(&mut self, _: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
+    fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
         let peer = if self.slot == Slot::First {
             Slot::Second
         } else {
@@ -95,7 +97,9 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         };
 
         // The reset line cannot stop a third machine.
-        let is_reset = request.victim.fence_param == fence_param(peer) && self.reset.reset_peer();
+        let is_reset = request.victim.fence_param == fence_param(peer)
+            && self.line.sample(now, &mut self.reset)
+            && self.reset.reset_peer();
         Some(if is_reset {
             self.outcome_after_reset
         } else {
@@ -107,7 +111,14 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         true
     }
 
+    fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
+        self.line.note_peer_alive(peer_alive_at);
+        Some(self.line.sample(now, &mut self.reset))
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
+        // A wrapper may not forward `check_fence`. This sample and `Event::PeerWasAlive` then protect the fence.
+        self.line.sample(now, &mut self.reset);
         if self.reset.is_peer_in_reset() && now >= self.reports_peer_from {
             self.reports_peer_from = now + REPORT_INTERVAL;
             self.warn(Error::PeerHangs);
@@ -129,6 +140,9 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
     }
 
     fn tell(&mut self, event: &Event) {
+        if let &Event::PeerWasAlive { at } = event {
+            self.line.note_peer_alive(at);
+        }
         // No further transfer would end a suspension.
         if matches!(event, Event::Unmounted(_)) && self.reset.is_peer_in_reset() {
             self.reset.release_peer();

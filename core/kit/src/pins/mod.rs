@@ -21,6 +21,8 @@ pub use arbiter::{Arbiter, Lines};
 pub use arbitrated::Arbitrated;
 pub use board::{PinBoard, fence_param};
 pub use either::EitherPin;
+#[doc(hidden)]
+pub use reset::LineMonitor;
 pub use reset::{ResetLine, ResetPeer};
 
 /// Converts any error of a HAL.

@@ -4,6 +4,7 @@ use core::cell::{Cell, RefCell};
 
 use embedded_hal::delay::DelayNs;
 use embedded_hal::digital::{InputPin, OutputPin};
+use ostrakon_core::{Duration, Instant};
 
 use super::delay_at_least;
 
@@ -12,6 +13,9 @@ const PULSE_US_MIN: u32 = 1_000;
 
 /// A debounced reset input, such as a TC1232 supervisor's, needs up to 20 ms.
 const PULSE_US_DEFAULT: u32 = 25_000;
+
+/// The line follows the peer's supply, so it may fall this long before the peer stops.
+const POWER_DOWN_TIME: Duration = Duration::from_millis(250);
 
 /// A way to reset the other board. Implemented for `&ResetLine` and for any `FnMut() -> bool`.
 pub trait ResetPeer {
@@ -38,6 +42,12 @@ pub trait ResetPeer {
     fn is_peer_in_reset(&self) -> bool {
         false
     }
+
+    /// Reads the line. If it stays low while the peer runs, its wire is cut, and a [`PinBoard`](super::PinBoard)
+    /// confirms no fence.
+    fn is_line_high(&mut self) -> bool {
+        true
+    }
 }
 
 impl<F: FnMut() -> bool> ResetPeer for F {
@@ -49,7 +59,8 @@ impl<F: FnMut() -> bool> ResetPeer for F {
 /// An open-drain pin that is wired to the peer's active-low reset input. It is pulsed for 25 ms, and read
 /// back while it is low.
 ///
-/// The line must stay high while this board is in reset or has no power, so give it an external pull-up.
+/// The line must stay high while this board is in reset or has no power, so give it an external pull-up at the peer's
+/// end. A much weaker pull-down at this end makes a cut wire read low.
 pub struct ResetLine<P, D> {
     parts: RefCell<(P, D)>,
     pulse_us: u32,
@@ -112,5 +123,43 @@ impl<P: OutputPin + InputPin, D: DelayNs> ResetPeer for &ResetLine<P, D> {
 
     fn is_peer_in_reset(&self) -> bool {
         self.is_low.get()
+    }
+
+    fn is_line_high(&mut self) -> bool {
+        self.parts
+            .try_borrow_mut()
+            .is_ok_and(|mut parts| parts.0.is_high().unwrap_or(false))
+    }
+}
+
+/// Tells a cut reset wire from a peer that is off or in reset. Both read low, but only one leaves the peer running.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct LineMonitor {
+    /// `NEVER` while the line is high.
+    low_since: Instant,
+    peer_alive_at: Instant,
+}
+
+impl LineMonitor {
+    /// A monitor that has seen nothing.
+    pub const NEW: Self = Self {
+        low_since: Instant::NEVER,
+        peer_alive_at: Instant(0),
+    };
+
+    /// Records that the peer was running at this time.
+    pub const fn note_peer_alive(&mut self, at: Instant) {
+        self.peer_alive_at = at;
+    }
+
+    /// Reads the line, and returns whether a low level can confirm a fence.
+    pub fn sample(&mut self, now: Instant, line: &mut impl ResetPeer) -> bool {
+        self.low_since = if line.is_line_high() {
+            Instant::NEVER
+        } else {
+            self.low_since.min(now)
+        };
+        self.peer_alive_at <= self.low_since + POWER_DOWN_TIME
     }
 }

@@ -44,8 +44,9 @@ type TimeLeft<'a> = &'a dyn Fn() -> Result<Duration, DiskError>;
 ///
 /// A wrapper must override `read_before` and `write_before`, and forward `blocks_max`. The kit calls these
 /// overrides instead of `read` and `write`, so they must also arbitrate the bus and add any offset. Also forward
-/// `note_leadership` and `is_drained_by_fence`. Without them, each write has eight sectors, and a new leader waits
-/// for `write_time_max`.
+/// `note_leadership`, `is_drained_by_fence` and `has_ordered_writes`. Without them, each write has eight sectors, a new
+/// leader waits for `write_time_max`, and a failed write stops the leader. Forward `begin_hold` and `end_hold` too,
+/// or implement them if the wrapper arbitrates.
 ///
 /// # Zero sectors
 ///
@@ -57,6 +58,7 @@ pub struct Sdmmc<D> {
     has_multi_block_reads: bool,
     has_multi_block_writes: bool,
     is_drained_by_fence: bool,
+    has_ordered_writes: bool,
     /// Whether the device was initialized again since the last call.
     take_restart: fn(&D) -> bool,
     device: D,
@@ -75,6 +77,7 @@ impl<D: BlockDevice> Sdmmc<D> {
             has_multi_block_reads: false,
             has_multi_block_writes: false,
             is_drained_by_fence: false,
+            has_ordered_writes: false,
             take_restart: |_| false,
             device,
             zeros: KnownZeros::NONE,
@@ -364,5 +367,13 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
 
     fn is_drained_by_fence(&self) -> bool {
         self.is_drained_by_fence
+    }
+
+    fn has_ordered_writes(&self) -> bool {
+        self.has_ordered_writes
+    }
+
+    fn begin_hold(&mut self, _: Duration) -> Result<bool, DiskError> {
+        Ok(true)
     }
 }

@@ -65,7 +65,7 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> Sdmmc<SpiCard
     /// 32,768 Hz.
     ///
     /// # Errors
-    /// If the card does not respond.
+    /// If the card does not respond, or cannot check CRCs.
     pub fn on_spi(spi: S, delay: D, set_speed: F) -> Result<Self, Error> {
         let options = AcquireOpts {
             use_crc: true,
@@ -81,10 +81,17 @@ impl<S: SpiDevice, D: DelayNs + Clone, F: FnMut(&mut S, SpiSpeed)> Sdmmc<SpiCard
 
         card.initialize();
         if !card.is_initialized.get() {
-            return Err(Error::NoDisk);
+            let lacks_crc = card.card.spi(|spi| spi.has_rejected_crc);
+            return Err(if lacks_crc {
+                Error::NoCardCrc
+            } else {
+                Error::NoDisk
+            });
         }
 
         Ok(Self {
+            // `SdCard` begins no command while the card is busy.
+            has_ordered_writes: true,
             take_restart: |card| card.has_restarted.take(),
             ..Self::new(card)?
         })

@@ -11,7 +11,7 @@ use ostrakon_core::{
 use super::blocks::BlockRequest;
 use super::bus::{Bus, Chip, run_blocking};
 use super::format::TRANSFER_TIME_MAX;
-use super::layout::LOG_ENTRIES_MAX;
+use super::layout::{LOG_ENTRIES_MAX, Layout};
 use super::scrub::Scrub;
 use super::swap::SwapDetector;
 use super::{Area, Error, FENCE_PARAM_BYTES_MAX, SharedMemory, TRANSFER_BYTES_MAX};
@@ -45,6 +45,7 @@ pub struct MemoryDisk<'a, M> {
     pub(super) swap: SwapDetector,
     pub(super) scrub: Scrub,
     has_reported_swap: bool,
+    has_reported_layout: bool,
     /// The chip has refused a write since the last `take_fault`.
     pub(super) has_refused: bool,
     pub(super) reports_refusal_from: Instant,
@@ -89,6 +90,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
             swap: SwapDetector::NEW,
             scrub: Scrub::NEW,
             has_reported_swap: false,
+            has_reported_layout: false,
             has_refused: false,
             reports_refusal_from: Instant(0),
             reported_status: 0,
@@ -255,6 +257,11 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
             return Some(Fault::WriteProtected);
         }
         None
+    }
+
+    fn take_warning(&mut self) -> Option<crate::Error> {
+        let is_first_call = !core::mem::replace(&mut self.has_reported_layout, true);
+        (is_first_call && self.chip.area.layout == Layout::One).then_some(crate::Error::OldLayout)
     }
 
     #[inline(never)]

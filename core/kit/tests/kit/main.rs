@@ -17,6 +17,7 @@ mod power_fence;
 mod rules;
 mod sd_card;
 mod sd_short;
+mod shared_bus;
 mod stack;
 mod standard;
 mod swaps;

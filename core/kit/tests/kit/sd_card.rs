@@ -32,7 +32,7 @@ pub(crate) fn die_after<T>(card: &SpiCard, bytes: usize, work: impl FnOnce() -> 
 }
 
 /// A standby boots, and loses power while the card is idle.
-fn interrupt_initialization(card: &SpiCard) {
+pub(crate) fn interrupt_initialization(card: &SpiCard) {
     assert!(die_after(card, 2_000, || boot(card)).is_err() && !card.1.borrow().is_ready);
 }
 
@@ -198,6 +198,15 @@ fn empty_socket_does_not_hold_the_bus_and_a_new_card_works() {
     assert_eq!(write(&mut driver, 8, &DATA), Err(DiskError::Failed));
     assert_eq!(count(&card, 24), 0);
     assert_eq!(write(&mut driver, 8, &DATA), Ok(()));
+}
+
+#[test]
+fn card_without_crc_checks_is_not_taken_for_an_empty_socket() {
+    let (card, _) = card(2, false);
+    card.1.borrow_mut().rejects_crc = true;
+    assert_eq!(boot(&card).err(), Some(ostrakon_kit::Error::NoCardCrc));
+    card.1.borrow_mut().is_absent = true;
+    assert_eq!(boot(&card).err(), Some(ostrakon_kit::Error::NoDisk));
 }
 
 #[test]

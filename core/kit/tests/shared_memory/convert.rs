@@ -83,6 +83,16 @@ fn labels(chip: &Chip, version: u32, range: &Range<u32>) -> usize {
 }
 
 #[test]
+fn each_open_warns_until_the_chip_is_converted() {
+    let chip = Chip::of_layout_1(&RANGE);
+    let warning = |number| Node::leader(&chip, number).kit.board().warning;
+    assert_eq!([1, 2].map(warning), [Some(ostrakon_kit::Error::OldLayout); 2]);
+
+    convert(&chip, &RANGE).unwrap();
+    assert_eq!(warning(3), None);
+}
+
+#[test]
 fn released_chip_keeps_its_leader_and_its_settings() {
     let blocks = |chip: &Chip| {
         let disk = &mut chip.disk();

@@ -316,8 +316,9 @@ impl<S: Service> Parts<'_, S> {
                     };
                     self.run.has_backend_offer |= conn.readiness == Readiness::Serves;
                     self.conns.mark(self.slots, slot, |due| due.pong = true);
-                    #[cfg(feature = "store")]
                     if stays && slots::conn_id(slot, self.slots.len()) != ConnId::LOCAL {
+                        self.run.has_standby_ping = true;
+                        #[cfg(feature = "store")]
                         self.notify_backend(crate::server::stream::Membership::VoterHeard(now));
                     }
                 }

@@ -85,6 +85,13 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
+    /// Whether another node's voter has pinged since the last call.
+    pub(crate) fn take_standby_ping(&mut self) -> bool {
+        self.run
+            .as_mut()
+            .is_some_and(|run| core::mem::take(&mut run.has_standby_ping))
+    }
+
     /// Whether a voter has said farewell since the last call.
     pub(crate) fn take_lost_standby(&mut self) -> bool {
         self.run

@@ -7,11 +7,14 @@ use ostrakon_kit::embedded_hal::digital::{ErrorType, InputPin, OutputPin};
 use ostrakon_kit::pins::ResetPeer;
 
 use crate::boot::{self, with_world};
+use crate::world::{Power, peer};
 
 /// The default of the kit's `ResetLine`.
 const PULSE: Duration = Duration::from_millis(25);
 
 /// The line to the other board's reset input. Use it as a `ResetPeer`, or as the active-low pin of a `ResetLine`.
+///
+/// It also reads low while the other board is off, or the wire is [cut](crate::Pair::cut_reset_wire).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Reset;
@@ -43,6 +46,14 @@ impl ResetPeer for Reset {
     fn is_peer_in_reset(&self) -> bool {
         with_world(|world, slot| world.board(slot).session.holds_peer)
     }
+
+    fn is_line_high(&mut self) -> bool {
+        with_world(|world, slot| {
+            let has_pull_up = world.board(peer(slot)).power != Power::Off;
+            let board = world.board(slot);
+            has_pull_up && !board.is_reset_wire_cut && !board.session.holds_peer
+        })
+    }
 }
 
 impl ErrorType for Reset {
@@ -63,11 +74,11 @@ impl OutputPin for Reset {
 
 impl InputPin for Reset {
     fn is_high(&mut self) -> Result<bool, Infallible> {
-        Ok(!self.is_peer_in_reset())
+        Ok(self.is_line_high())
     }
 
     fn is_low(&mut self) -> Result<bool, Infallible> {
-        Ok(self.is_peer_in_reset())
+        Ok(!self.is_line_high())
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct BoardState {
     pub(crate) power: Power,
     pub(crate) boots: u64,
     pub(crate) has_disk_fault: bool,
+    /// The wire from this board to its peer's reset input is cut.
+    pub(crate) is_reset_wire_cut: bool,
     pub(crate) random: Xoshiro256PlusPlus,
     pub(crate) session: Session,
 }
@@ -56,6 +58,7 @@ impl BoardState {
             power: Power::Off,
             boots: 0,
             has_disk_fault: false,
+            is_reset_wire_cut: false,
             random,
             session: Session::default(),
         }

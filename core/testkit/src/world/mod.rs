@@ -134,6 +134,7 @@ impl World {
 
     /// Drives or releases the line from this board to its peer's reset input.
     pub(crate) fn hold_peer_in_reset(&mut self, slot: Slot, holds: bool) {
+        let holds = holds && !self.board(slot).is_reset_wire_cut;
         if std::mem::replace(&mut self.board(slot).session.holds_peer, holds) == holds {
             return;
         }

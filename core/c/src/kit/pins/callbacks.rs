@@ -3,6 +3,7 @@
 use core::ffi::c_void;
 
 use ::ostrakon_kit::pins::{ResetPeer, fence_param};
+use ostrakon_core::Instant;
 
 use super::{Gpio, State};
 use crate::{
@@ -85,13 +86,15 @@ unsafe extern "C" fn tell(state: *mut c_void, event: *const ostrakon_event) {
 
 pub(super) unsafe extern "C" fn fence(
     state: *mut c_void,
-    _: u64,
+    now_us: u64,
     request: *const ostrakon_fence_request,
 ) -> u32 {
     // SAFETY: the kit passes the state and a request.
     let (state, request): (&State, &ostrakon_fence_request) = unsafe { (&*state.cast(), &*request) };
     // The reset line cannot stop a third machine.
-    let is_reset = request.fence_param == fence_param(state.body.peer).0 && Gpio(&state.pins).reset_peer();
+    let is_reset = request.fence_param == fence_param(state.body.peer).0
+        && state.check_fence(Instant(now_us), None)
+        && Gpio(&state.pins).reset_peer();
     match (is_reset, state.pins.is_drained) {
         (false, _) => ostrakon_fence_outcome::Failed as u32,
         (true, 0) => ostrakon_fence_outcome::Done as u32,

@@ -61,6 +61,10 @@ impl ResetPeer for Gpio {
     fn is_peer_in_reset(&self) -> bool {
         digital::InputPin::is_low(&mut self.pin(ostrakon_pin::Reset)) == Ok(true)
     }
+
+    fn is_line_high(&mut self) -> bool {
+        !self.is_peer_in_reset()
+    }
 }
 
 impl digital::ErrorType for Pin {

@@ -5,13 +5,14 @@ mod callbacks;
 mod fram;
 mod hal;
 
-use core::cell::{Cell, RefCell};
+use core::cell::{Cell, RefCell, RefMut};
 use core::ffi::c_void;
 use core::mem::{MaybeUninit, offset_of};
 
-use ::ostrakon_kit::pins::{Arbiter, Lines, ResetPeer, fence_param};
+use ::ostrakon_kit::Clock;
+use ::ostrakon_kit::pins::{Arbiter, LineMonitor, Lines, ResetPeer, fence_param};
 use ostrakon_core::volume::Slot;
-use ostrakon_core::{DiskError, Duration};
+use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::error::{KitOutcome, code};
 use super::shared_memory::read_diskless_board;
@@ -35,7 +36,7 @@ pub enum ostrakon_pin {
     PeerRequest = 2,
     /// Input with a pull-down.
     PeerTurn = 3,
-    /// Open-drain output to the peer's reset input. It starts high, and is read back.
+    /// Open-drain output to the peer's reset input. It starts high, and is read in every turn.
     Reset = 4,
     /// Output that is low while this controller holds the bus. Ignore it if there is no bus buffer.
     BufferEnable = 5,
@@ -66,7 +67,7 @@ pub struct ostrakon_pins {
     pub hold_max_us: u32,
     /// 1 if no write outlives the peer's reset, so that a failover need not wait for W. This holds for an
     /// FRAM. For an SD card, it needs a driver that waits until the card is not busy before each command. It must be
-    /// the same on both controllers.
+    /// the same on both controllers. With 1, the kit repeats a failed `disk_write`, so the disk must have no write cache.
     pub is_drained: u32,
     /// The pulse length that the peer's reset input needs. Values below 1000, such as 0, mean 25000.
     pub reset_pulse_us: u32,
@@ -75,15 +76,17 @@ pub struct ostrakon_pins {
 /// The memory of a pin board. Keep it in a static, because the kit uses it until the machine is reset.
 #[repr(C)]
 pub struct ostrakon_pin_board {
-    opaque: [u64; 56],
+    opaque: [u64; 58],
 }
 
-struct State {
+pub(super) struct State {
     /// Distinguishes an initialized pin board from a zeroed or copied one.
     own_address: *const State,
     pins: ostrakon_pins,
     body: Body,
 }
+
+type PinArbiter = Arbiter<Pin, Pin, Gpio, Gpio>;
 
 struct Body {
     peer: Slot,
@@ -92,8 +95,9 @@ struct Body {
     block_protection: Cell<u8>,
     /// The second from which a suspended peer is reported again.
     reports_peer_from_s: Cell<u32>,
+    line: Cell<LineMonitor>,
     chip: Cell<Option<fram::Chip>>,
-    arbiter: RefCell<Arbiter<Pin, Pin, Gpio, Gpio>>,
+    arbiter: RefCell<PinArbiter>,
     /// The caller's callbacks.
     board: ostrakon_board,
 }
@@ -118,17 +122,52 @@ impl State {
             .is_ok_and(|arbiter| arbiter.is_peer_suspended())
     }
 
+    /// See `Board::check_fence`. `None` keeps the time at which the peer was last known to run.
+    pub(super) fn check_fence(&'static self, now: Instant, peer_alive_at: Option<Instant>) -> bool {
+        let mut line = self.body.line.get();
+        if let Some(at) = peer_alive_at {
+            line.note_peer_alive(at);
+        }
+        let can_fence = line.sample(now, &mut Gpio(&self.pins));
+        self.body.line.set(line);
+        can_fence
+    }
+
+    pub(super) const fn is_drained(&self) -> bool {
+        self.pins.is_drained == 1
+    }
+
+    /// See `Driver::begin_hold`.
+    pub(super) fn begin_hold(&self, limit: Duration) -> Result<(), DiskError> {
+        let (clock, mut arbiter) = self.clock_and_arbiter()?;
+        arbiter.acquire(&clock, limit)?;
+        arbiter.keep_bus();
+        Ok(())
+    }
+
+    pub(super) fn end_hold(&self) {
+        if let Ok(mut arbiter) = self.body.arbiter.try_borrow_mut() {
+            arbiter.end_hold();
+        }
+    }
+
     /// Holds the bus during `transfer`, which returns an `ostrakon_disk_outcome`.
     fn with_bus(&self, limit_us: u64, transfer: impl FnOnce(Duration) -> u32) -> u32 {
+        self.clock_and_arbiter()
+            .and_then(|(clock, mut arbiter)| arbiter.with_bus(&clock, Duration(limit_us), transfer))
+            .unwrap_or_else(failure)
+    }
+
+    fn clock_and_arbiter(&self) -> Result<(impl Clock, RefMut<'_, PinArbiter>), DiskError> {
         // SAFETY: the C caller guarantees the counter. The clock is new, because the counter may have
         // wrapped since the last transfer.
-        let clock = unsafe { self.body.board.clock() };
-        let (Ok(clock), Ok(mut arbiter)) = (clock, self.body.arbiter.try_borrow_mut()) else {
-            return failure(DiskError::Failed);
-        };
-        arbiter
-            .with_bus(&clock, Duration(limit_us), transfer)
-            .unwrap_or_else(failure)
+        match (
+            unsafe { self.body.board.clock() },
+            self.body.arbiter.try_borrow_mut(),
+        ) {
+            (Ok(clock), Ok(arbiter)) => Ok((clock, arbiter)),
+            _ => Err(DiskError::Failed),
+        }
     }
 }
 
@@ -239,6 +278,7 @@ unsafe fn init_pin_board(
             has_transfer_failed: Cell::new(false),
             block_protection: Cell::new(0),
             reports_peer_from_s: Cell::new(0),
+            line: Cell::new(LineMonitor::NEW),
             chip: Cell::new(None),
             arbiter: RefCell::new(arbiter(slot, Gpio(&(*state).pins))),
             board: inner,
@@ -259,7 +299,7 @@ pub(super) unsafe fn reset_line(pins: *const ostrakon_pins) -> KitOutcome<impl R
     unsafe { read_pins(pins).map(|_| Gpio(&*pins)) }
 }
 
-fn arbiter(slot: Slot, gpio: Gpio) -> Arbiter<Pin, Pin, Gpio, Gpio> {
+fn arbiter(slot: Slot, gpio: Gpio) -> PinArbiter {
     let own = Lines::new(gpio.pin(ostrakon_pin::Request), gpio.pin(ostrakon_pin::Turn));
     let peer = Lines::new(
         gpio.pin(ostrakon_pin::PeerRequest),

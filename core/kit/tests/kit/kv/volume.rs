@@ -94,6 +94,35 @@ fn either_board_can_factory_reset() {
 }
 
 #[test]
+fn first_write_after_a_factory_reset_survives_a_failover() {
+    let (chassis, active, standby) = Chassis::pair();
+    chassis.node(standby).put(b"k", b"old").unwrap();
+    chassis.node(active).factory_reset().unwrap();
+    chassis.run(standby, 2);
+
+    chassis.nodes[active].take();
+    assert_eq!(chassis.node(standby).put(b"k", b"new"), Ok(()));
+}
+
+#[test]
+fn card_that_drops_writes_is_reported_by_the_next_put() {
+    let (chassis, active, _) = Chassis::pair();
+    for drops_writes in [false, true] {
+        chassis.node(active).put(b"k", b"1").unwrap();
+        chassis.run(active, 11);
+        chassis.medium.drops_writes.set(drops_writes);
+        chassis.node(active).board().warning = None;
+
+        _ = chassis.node(active).put(b"k", b"2");
+        let warning = chassis.node(active).board().warning;
+        assert_eq!(
+            warning,
+            drops_writes.then_some(ostrakon_kit::Error::WritesDropped)
+        );
+    }
+}
+
+#[test]
 fn maintenance_must_be_enabled_on_both_boards() {
     let chassis = Chassis::blank();
     chassis.boot_with(0, Options::serial(Slot::First)).unwrap();
