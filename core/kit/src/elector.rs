@@ -204,7 +204,7 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, (
     }
 
     fn tell(&mut self, event: Event) {
-        self.kit.clock.trace(crate::Trace::Event(&event));
+        crate::Trace::Event(&event).report();
         self.kit.board.tell(&event);
     }
 

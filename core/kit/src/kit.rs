@@ -341,14 +341,14 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         self.disk.note_leadership(is_sole_writer.then_some(now));
 
         if matches!(leadership, Leadership::Lead { .. }) {
-            self.clock.trace(Trace::Leads);
+            Trace::Leads.report();
         }
         let remains = self.board.follow(now, leadership);
         match (leadership, remains) {
             (Leadership::Lead { ballot, .. }, _) => self.leading_ballot = Some(ballot),
             (Leadership::StepDown { .. }, Some(Remains::Nothing)) => {
                 self.leading_ballot = None;
-                self.clock.trace(Trace::HasSteppedDown);
+                Trace::HasSteppedDown.report();
             }
             _ => {}
         }

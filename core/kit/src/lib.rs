@@ -50,6 +50,9 @@
 // On docs.rs, each item shows the features that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(all(feature = "testkit", unix))]
+extern crate std;
+
 /// Whether a rule of `ostrakon_core::safety` holds. Only test builds name the kit's rules, and can disable them.
 #[cfg(any(feature = "shared-memory", feature = "embedded-hal"))]
 macro_rules! holds {
@@ -111,6 +114,7 @@ mod swap_guard;
 #[cfg(feature = "tcp")]
 pub mod tcp;
 mod ticks;
+mod trace;
 mod traits;
 #[cfg(feature = "virtio")]
 pub mod virtio;
@@ -137,7 +141,7 @@ pub use rand_core;
 pub use rng::{RngFn, WithRng};
 pub use ticks::TickRate;
 #[doc(hidden)]
-pub use traits::Trace;
+pub use trace::Trace;
 pub use traits::{Board, Clock, Disk, LinkState, Order};
 
 // The types of core that the kit's signatures use, and those inside them.

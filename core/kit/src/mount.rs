@@ -390,7 +390,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
             self.kit.is_unmounting = true;
         }
 
-        self.kit.clock.trace(crate::Trace::Event(&event));
+        crate::Trace::Event(&event).report();
         self.kit.board.tell(&event);
     }
 

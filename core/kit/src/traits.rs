@@ -172,26 +172,10 @@ pub trait Clock {
         self.span() == Duration::ZERO
     }
 
-    /// For `ostrakon-testkit`, whose clock is the one device that it supplies to every kit.
-    #[doc(hidden)]
-    #[inline(always)]
-    fn trace(&self, _trace: Trace<'_>) {}
-
     /// For `ostrakon-testkit`, whose checksum routines are also fast in an unoptimized build.
     #[doc(hidden)]
     #[inline(always)]
     fn replace_checksums(&self, _config: &mut Config) {}
-}
-
-/// What passes between the kit and the firmware's board. This type may change in any release.
-#[derive(Clone, Copy)]
-pub enum Trace<'a> {
-    /// The board is about to be told to lead.
-    Leads,
-    /// The board has confirmed that its work has stopped.
-    HasSteppedDown,
-    /// The board is about to receive this event.
-    Event(&'a Event),
 }
 
 impl<F: Fn() -> Instant> Clock for F {

@@ -1,23 +1,19 @@
-//! A boot's memory is freed, and cannot be reached afterwards. This is a program of its own, because it measures
+//! A boot's memory stays valid, unless the test asks to free it. This is a program of its own, because it measures
 //! the whole process.
 
 #![cfg(target_os = "linux")]
 
 use std::cell::Cell;
-use std::os::unix::process::ExitStatusExt;
-use std::process::Command;
 use std::rc::Rc;
 
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
 use ostrakon_kit::kv::{self, Node, Options, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{Duration, Kit};
+use ostrakon_kit::{Clock, Duration, Kit};
 use ostrakon_testkit::hardware::sleep_async;
 use ostrakon_testkit::{Hardware, Pair};
 
 type Memory = kv::memory!(volume_bytes: 2 << 20);
-
-const CHILD_VARIABLE: &str = "OSTRAKON_TESTKIT_CHILD";
 
 fn firmware(hw: Hardware) -> Result<(), kv::Error> {
     let memory: &mut Memory = hw.memory(kv::Memory::EMPTY);
@@ -49,8 +45,13 @@ fn usage() -> (usize, usize) {
 }
 
 #[test]
-fn memory_does_not_grow_with_boots() {
+fn freed_memory_does_not_grow_with_boots() {
     let mut pair = Pair::new(1, firmware);
+    #[allow(unsafe_code, reason = "this tests the call")]
+    // SAFETY: the firmware shares nothing with the test.
+    unsafe {
+        pair.free_memory_after_each_boot();
+    }
     pair.run_until_working();
     let mut reboot = |times| {
         for _ in 0..times {
@@ -73,24 +74,23 @@ fn memory_does_not_grow_with_boots() {
 }
 
 #[test]
-fn reference_that_outlives_its_boot_faults() {
-    if std::env::var_os(CHILD_VARIABLE).is_none() {
-        let output = Command::new("sh")
-            .args(["-c", "ulimit -c 0; exec \"$0\" outlives"])
-            .arg(std::env::current_exe().unwrap())
-            .env(CHILD_VARIABLE, "1")
-            .output();
-        return assert_eq!(output.unwrap().status.signal(), Some(libc::SIGSEGV));
-    }
+fn boot_leaks_no_more_than_the_guide_says() {
+    let bytes = size_of::<Memory>() + (32 << 10) + size_of::<LinkMemory>();
+    assert!((150 << 10..=200 << 10).contains(&bytes), "{bytes}");
+}
 
+#[test]
+fn reference_that_outlives_its_boot_stays_valid() {
     let first = Rc::new(Cell::new(None));
     let shared = first.clone();
     let mut pair = Pair::new(1, move |hw| {
-        let memory: &u64 = hw.memory(1);
-        shared.set(shared.get().or(Some(memory)));
+        let memory: &u64 = hw.memory(hw.clock.now().0);
+        shared.set(shared.get().or(Some((memory, *memory))));
     });
 
-    // Later boots must not get the same address.
     pair.run(Duration::from_secs(10));
-    std::hint::black_box(*first.get().unwrap());
+    drop(pair);
+
+    let (memory, value) = first.get().unwrap();
+    assert_eq!(*std::hint::black_box(memory), value);
 }

@@ -9,12 +9,14 @@ use ostrakon_harness::failure::{During, Failure, Result};
 const LINES_MAX: usize = 600;
 
 /// The workspace denies `unsafe`. Only platforms may allow it again, and code that uses the C ABI or defines
-/// linker symbols.
-const WITH_UNSAFE: [&str; 6] = [
+/// linker symbols. Two tests free the memory of their simulated boards.
+const WITH_UNSAFE: [&str; 8] = [
     "platform-",
     "core/c/",
     "core/testkit/src/boot/",
+    "core/testkit/tests/memory.rs",
     "core/kit/src/virtio/device.rs",
+    "tests/boards/tests/updating/search.rs",
     "tests/size/probe/",
     "tests/fuzz/src/bin/guided.rs",
 ];

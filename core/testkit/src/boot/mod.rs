@@ -15,7 +15,7 @@ use std::rc::Rc;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use ostrakon_kit::volume::Slot;
-use ostrakon_kit::{Duration, Instant};
+use ostrakon_kit::{Duration, Instant, Trace};
 
 use crate::world::{Power, World};
 pub(crate) use executor::{block_on, wait_until_async, wakeups};
@@ -58,7 +58,7 @@ impl Drop for Entered {
     }
 }
 
-/// One run of a firmware function. Dropping it unwinds that function, and then frees its RAM.
+/// One run of a firmware function. Dropping it unwinds that function, and then frees any `Ram`.
 pub(crate) struct Boot {
     coroutine: Coroutine<(), (), String>,
     context: Rc<Context>,
@@ -71,6 +71,7 @@ impl Boot {
         slot: Slot,
         firmware: impl FnOnce() -> String + 'static,
     ) -> Self {
+        Trace::observe(record_trace);
         let context = Rc::new(Context {
             world: RefCell::new(world.clone()),
             slot,
@@ -121,9 +122,22 @@ pub(crate) fn with_world<T>(access: impl FnOnce(&mut World, Slot) -> T) -> T {
     access(&mut world.borrow_mut(), context.slot)
 }
 
-/// Moves `value` into RAM that lasts until the end of the running boot.
+/// Another test in this process may run a kit outside any simulated board.
+fn record_trace(trace: Trace<'_>) {
+    if RUNNING.with_borrow(Option::is_some) {
+        with_world(|world, slot| world.trace(slot, trace));
+    }
+}
+
+/// Moves `value` into memory that replaces a `static`.
 pub(crate) fn allocate<T>(value: T) -> &'static mut T {
-    let (ram, place) = Ram::with_value(value);
+    if !with_world(|world, _| world.frees_memory) {
+        return Box::leak(Box::new(value));
+    }
+
+    // SAFETY: the `Ram` lasts until this boot has unwound. The caller of `Pair::free_memory_after_each_boot` has
+    // promised that the reference does not last longer.
+    let (ram, place) = unsafe { Ram::with_value(value) };
     running().ram.borrow_mut().push(ram);
     place
 }

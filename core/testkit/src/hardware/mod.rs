@@ -92,11 +92,8 @@ impl Hardware {
     }
 
     /// Replaces a `static` of the firmware, as in `hw.memory(kv::Memory::EMPTY)`. The value is never dropped, and
-    /// its memory is freed when this boot ends.
-    ///
-    /// **Keep the reference, and whatever holds it, inside the firmware function.** That includes a `kv::Node` and
-    /// a `kv::Handle`. The addresses are never reused, so a use after the boot ends the test process with a
-    /// segmentation fault, and cannot reach other data.
+    /// each boot leaks its memory, unless the test calls
+    /// [`Pair::free_memory_after_each_boot`](crate::Pair::free_memory_after_each_boot).
     pub fn memory<T>(self, value: T) -> &'static mut T {
         boot::allocate(value)
     }

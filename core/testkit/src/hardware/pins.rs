@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use ostrakon_kit::Duration;
-use ostrakon_kit::embedded_hal::digital::{ErrorType, InputPin, OutputPin};
+use ostrakon_kit::embedded_hal::digital::{ErrorType, InputPin, OutputPin, StatefulOutputPin};
 use ostrakon_kit::pins::ResetPeer;
 
 use crate::boot::{self, with_world};
@@ -94,6 +94,13 @@ impl Output {
     pub fn set(self, is_working: bool) {
         with_world(|world, slot| world.set_output(slot, is_working));
     }
+
+    /// Reads the level back. With [`Hardware::board`](crate::Hardware::board), that says whether this board is
+    /// active.
+    pub fn is_set(self) -> bool {
+        boot::count_poll();
+        with_world(|world, slot| world.board(slot).session.is_working)
+    }
 }
 
 impl ErrorType for Output {
@@ -109,5 +116,15 @@ impl OutputPin for Output {
     fn set_high(&mut self) -> Result<(), Infallible> {
         self.set(true);
         Ok(())
+    }
+}
+
+impl StatefulOutputPin for Output {
+    fn is_set_high(&mut self) -> Result<bool, Infallible> {
+        Ok(self.is_set())
+    }
+
+    fn is_set_low(&mut self) -> Result<bool, Infallible> {
+        Ok(!self.is_set())
     }
 }

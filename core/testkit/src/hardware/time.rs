@@ -2,13 +2,11 @@
 
 use ostrakon_kit::bounds::BLOCK_BYTES;
 use ostrakon_kit::checksum::{Checksum, Zeros};
-use ostrakon_kit::{Config, Duration, Instant, Trace, embedded_hal, embedded_hal_async};
+use ostrakon_kit::{Config, Duration, Instant, embedded_hal, embedded_hal_async};
 
 use crate::boot::{self, with_world};
 
 /// The virtual time, which both boards and the test share. It does not restart at a boot.
-///
-/// A `Kit` with this clock also reports its events to the timeline.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Clock;
@@ -21,10 +19,6 @@ impl ostrakon_kit::Clock for Clock {
 
     fn span(&self) -> Duration {
         Duration(u64::MAX)
-    }
-
-    fn trace(&self, trace: Trace<'_>) {
-        with_world(|world, slot| world.trace(slot, trace));
     }
 
     fn replace_checksums(&self, config: &mut Config) {

@@ -53,6 +53,8 @@ pub(crate) struct World {
     pub(crate) card: Storage,
     pub(crate) fram: Storage,
     pub(crate) is_cable_pulled: bool,
+    /// See `Pair::free_memory_after_each_boot`.
+    pub(crate) frees_memory: bool,
     pub(crate) timeline: Timeline,
     pub(crate) cut_window: Option<CutWindow>,
     /// The first broken rule, which ends the run.
@@ -72,6 +74,7 @@ impl World {
             card: Storage::new(setup.card_bytes),
             fram: Storage::new(setup.fram_bytes),
             is_cable_pulled: false,
+            frees_memory: false,
             timeline: Timeline::default(),
             cut_window: None,
             violation: None,

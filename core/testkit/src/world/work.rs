@@ -11,6 +11,9 @@ const FENCE_ADVICE: &str =
 const FOLLOW_ADVICE: &str = "`Board::follow` may return `Remains::Nothing` only once the work has stopped, and the \
     work may start again only on `Leadership::Lead`. With `PinBoard`, stop the work before `on_leadership(false)` returns.";
 
+const NO_KIT_ADVICE: &str = "Start the work only on `Leadership::Lead`. Run the node on a `Kit`, and take \
+    `ostrakon-kit` from the same path or git URL as `ostrakon-testkit`.";
+
 impl World {
     pub(crate) fn set_output(&mut self, slot: Slot, is_working: bool) {
         if std::mem::replace(&mut self.board(slot).session.is_working, is_working) == is_working {
@@ -25,23 +28,20 @@ impl World {
 
     fn check_start_of_work(&mut self, slot: Slot) {
         let other = peer(slot);
-        if self.board(slot).session.may_work == Some(false) {
-            return self.fail(format!(
-                "board {slot:?} starts work although it does not lead.\n{FOLLOW_ADVICE}"
-            ));
-        }
-        if !self.board(other).session.is_working {
-            return;
-        }
-
-        let cause = match self.board(other).session.may_work {
-            Some(true) => {
-                format!("{slot:?} has taken over, but its fence did not reset {other:?}.\n{FENCE_ADVICE}")
-            }
-            // The firmware uses its own clock, so the kit's calls were not traced.
-            _ => format!("{other:?} was neither reset nor stopped.\n{FENCE_ADVICE}\n{FOLLOW_ADVICE}"),
+        let is_other_working = self.board(other).session.is_working;
+        let message = match self.board(slot).session.may_work {
+            None => format!(
+                "board {slot:?} starts work, but no kit has reported anything in this boot, so the test kit cannot \
+                 check that the work stops in time.\n{NO_KIT_ADVICE}"
+            ),
+            Some(false) => format!("board {slot:?} starts work although it does not lead.\n{FOLLOW_ADVICE}"),
+            Some(true) if is_other_working => format!(
+                "split brain: both boards work at once. {slot:?} has taken over, but its fence did not reset \
+                 {other:?}.\n{FENCE_ADVICE}"
+            ),
+            Some(true) => return,
         };
-        self.fail(format!("split brain: both boards work at once. {cause}"));
+        self.fail(message);
     }
 
     pub(crate) fn trace(&mut self, slot: Slot, trace: Trace<'_>) {

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use ostrakon_kit::asynch::AsyncDisk;
+use ostrakon_kit::embedded_hal::digital::StatefulOutputPin;
 use ostrakon_kit::pins::PinBoard;
 use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Error, MemoryDisk};
 use ostrakon_kit::{BlockingDisk, Board, Config, Duration, Kit, StartError, Unmounted, WithRng};
@@ -60,6 +61,27 @@ fn time_passes_for_a_board_that_never_sleeps() {
             PinBoard::new(hw.slot, hw.reset, random, |leads| hw.output.set(leads)),
         )
     }));
+}
+
+#[test]
+fn firmware_reads_its_output_to_learn_whether_it_is_active() {
+    let active = Rc::new(Cell::new(None));
+    let shared = active.clone();
+    let mut pair = Pair::new(1, move |mut hw| -> Result<(), ostrakon_kit::kv::Error> {
+        let mut store = crate::mistakes::node(hw, hw.kit(hw.board()));
+        loop {
+            store.wait(Duration::from_millis(100))?;
+            assert_eq!(hw.output.is_set_high(), Ok(store.board().is_leader()));
+            if hw.output.is_set() {
+                shared.set(Some(hw.slot));
+            }
+        }
+    });
+
+    let first = pair.run_until_working();
+    pair.run_until(|_| active.get() == Some(first));
+    pair.cut_power(first);
+    pair.run_until(|_| active.get() == Some(peer(first)));
 }
 
 const OLD: [u8; 200] = [1; _];

@@ -4,8 +4,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use ostrakon_kit::kv::{self, Node, Options, Step};
+use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::pins::{PinBoard, ResetPeer};
-use ostrakon_kit::{Board, Clock, Disk, Duration, Kit, Network};
+use ostrakon_kit::{BlockingDisk, Board, Clock, Disk, Duration, Kit, Network};
 use ostrakon_testkit::hardware::sleep;
 use ostrakon_testkit::{Hardware, Pair, for_each_power_cut};
 
@@ -52,29 +53,44 @@ fn fence_that_does_not_reset_the_peer() {
     );
 }
 
+/// Only the main loop applies the flag that `follow` sets, which is too late.
+fn stop_work_late(hw: Hardware, clock: impl Clock) -> Result<(), kv::Error> {
+    let leads = Cell::new(false);
+    let (mut buffer, mut link_memory) = ([0; 32 << 10], LinkMemory::EMPTY);
+    let disk = BlockingDisk::new(hw.card, &mut buffer)?;
+    let link = Link::new(hw.uart, 115_200, &mut link_memory)?;
+    let board = board(hw, hw.reset, |is_leader| leads.set(is_leader));
+
+    let mut store = node(hw, Kit::new(clock, disk, board, link));
+    loop {
+        store.wait(Duration::from_secs(1))?;
+        hw.output.set(leads.get());
+    }
+}
+
 #[test]
 fn work_that_goes_on_after_follow_has_stopped_it() {
-    let firmware = |hw: Hardware| -> Result<(), kv::Error> {
-        // Only the main loop applies this flag, which is too late.
-        let leads = Cell::new(false);
-        let mut store = node(hw, hw.kit(board(hw, hw.reset, |is_leader| leads.set(is_leader))));
-        loop {
-            store.wait(Duration::from_secs(1))?;
-            hw.output.set(leads.get());
-        }
-    };
+    let with_given_clock: fn(Hardware) -> _ = |hw| stop_work_late(hw, hw.clock);
+    let with_own_clock: fn(Hardware) -> _ = |hw| stop_work_late(hw, || hw.clock.now());
 
-    let message = failure_of(|| {
-        let mut pair = Pair::new(1, firmware);
-        let active = pair.run_until_working();
-        pair.pull_cable();
-        pair.fail_disk(active);
-        pair.run(Duration::from_secs(60));
-    });
-    assert_contains(
-        &message,
-        &["still works after `follow`", "Remains::Nothing", "DISK FAILS"],
-    );
+    for firmware in [with_given_clock, with_own_clock] {
+        let message = failure_of(|| {
+            let mut pair = Pair::new(1, firmware);
+            let active = pair.run_until_working();
+            pair.pull_cable();
+            pair.fail_disk(active);
+            pair.run(Duration::from_secs(60));
+        });
+        assert_contains(
+            &message,
+            &[
+                "still works after `follow`",
+                "Remains::Nothing",
+                "DISK FAILS",
+                "Elected",
+            ],
+        );
+    }
 }
 
 #[test]
@@ -93,7 +109,7 @@ fn work_without_leadership() {
 }
 
 #[test]
-fn two_outputs_are_caught_without_a_kit() {
+fn work_without_a_kit_cannot_be_checked() {
     let firmware = |hw: Hardware| {
         hw.output.set(true);
         sleep(Duration::from_secs(60));
@@ -102,7 +118,7 @@ fn two_outputs_are_caught_without_a_kit() {
     let message = failure_of(|| Pair::new(1, firmware).run(Duration::from_secs(1)));
     assert_contains(
         &message,
-        &["both boards work at once", "neither reset nor stopped"],
+        &["no kit has reported anything", "cannot check", "same path"],
     );
 }
 
