@@ -16,6 +16,7 @@
  *      ostrakon_elector_config_default                   with a serial link: ostrakon_config_default
  *      ostrakon_kit_start                                start the elector or the mount
  *      ostrakon_kit_run                                  or ostrakon_kit_turn in your own loop
+ *      ostrakon_kit_switch_over, _leave_for_update       for an elector's planned handover
  *    On a 32 KiB FRAM, begin with ostrakon_kit_init_shared_memory. ostrakon_kit_load and
  *    ostrakon_kit_save then share one settings record. ostrakon_pin_board_init adds a fence and a bus
  *    arbiter from GPIO pins, and ostrakon_i2c_fram_init or ostrakon_spi_fram_init the driver.
@@ -200,7 +201,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
-#define OSTRAKON_ELECTOR_BYTES 11648
+#define OSTRAKON_ELECTOR_BYTES 11712
 
 // The `count` of SUPER_DAMAGED: a read failed, so the volume may still be intact.
 #define OSTRAKON_SUPER_UNREADABLE 1
@@ -267,7 +268,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_KIT)
 // Size of a kit, excluding its elector, mount and link.
-#define OSTRAKON_KIT_BASE_BYTES 576
+#define OSTRAKON_KIT_BASE_BYTES 608
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -277,7 +278,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_KIT)
 // Bytes of memory for `ostrakon_kit_init_formatting_elector`, aligned to `OSTRAKON_MOUNT_ALIGN`.
-#define OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES (2560 + OSTRAKON_ELECTOR_BYTES)
+#define OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES (2592 + OSTRAKON_ELECTOR_BYTES)
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
@@ -287,12 +288,12 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && defined(OSTRAKON_POINTERS_OF_64_BITS))
 // Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on 64-bit targets.
-#define OSTRAKON_KV_BASE_BYTES 35328
+#define OSTRAKON_KV_BASE_BYTES 35392
 #endif
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && !defined(OSTRAKON_POINTERS_OF_64_BITS))
 // Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
-#define OSTRAKON_KV_BASE_BYTES 33856
+#define OSTRAKON_KV_BASE_BYTES 33920
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
@@ -328,7 +329,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #if defined(OSTRAKON_KIT)
 // Bytes of memory for `ostrakon_kit_init_shared_memory`, aligned to `OSTRAKON_MOUNT_ALIGN`. This includes
 // the buffer of all transfers.
-#define OSTRAKON_KIT_SHARED_MEMORY_BYTES (5184 + OSTRAKON_ELECTOR_BYTES)
+#define OSTRAKON_KIT_SHARED_MEMORY_BYTES (5216 + OSTRAKON_ELECTOR_BYTES)
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -1183,6 +1184,15 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_OLD_LAYOUT = 181,
     // A warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
     OSTRAKON_KIT_ERROR_WRITES_DROPPED = 182,
+    // The other controller is absent, not ready or leaving, or did not start to work after a handover for an
+    // update. The elector runs on.
+    OSTRAKON_KIT_ERROR_PEER_NOT_READY = 190,
+    // Only the active controller can switch over. Nothing has changed.
+    OSTRAKON_KIT_ERROR_NOT_ACTIVE = 191,
+    // This controller has stopped its work, but the standby did not start to work. The elector runs on.
+    OSTRAKON_KIT_ERROR_SWITCHOVER_FAILED = 192,
+    // The elector's run has ended for another reason than the call.
+    OSTRAKON_KIT_ERROR_STOPPED = 193,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1276,7 +1286,7 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_CANNOT_LISTEN = 235,
     // The other controller could not do the work alone: it is absent, not ready, or leaving.
     OSTRAKON_KV_ERROR_PEER_NOT_READY = 236,
-    // The active controller runs a release before 0.10, and cannot grant a departure.
+    // The active controller is no store node of release 0.10 or later, so it cannot grant a departure.
     OSTRAKON_KV_ERROR_PEER_TOO_OLD = 237,
     // Only the active controller can switch over.
     OSTRAKON_KV_ERROR_NOT_ACTIVE = 238,
@@ -3097,23 +3107,26 @@ int32_t ostrakon_kv_pair_state(struct ostrakon_kit *kit,
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.
+// Hands the work to the standby, and returns when that controller has worked for a second. This one stays as
+// its standby.
 //
 // NOT_ACTIVE and PEER_NOT_READY change nothing, so the work has not stopped. If the standby fails during
 // its takeover, SWITCHOVER_FAILED follows. OUTCOME_UNKNOWN means that this controller has stopped its work,
-// and has found no leader within the timeout.
+// and has seen no leader work within the timeout.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_switch_over(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Leaves cleanly, but only if the other controller stays and can do the work. If both ask at once, at most
-// one leaves. After 0 the node has ended, and the board may be updated or removed. On a shared kit, the
-// node's task gets STOPPED at the same time, and must not reset the board before this caller has acted.
+// Leaves cleanly, but only while the other controller works. A leader first hands over, as in
+// `ostrakon_kv_switch_over`. If both ask at once, at most one leaves. After 0 the node has ended, and the board
+// may be updated or removed. On a shared kit, the node's task gets STOPPED at the same time, and must not reset
+// the board before this caller has acted.
 //
-// After PEER_NOT_READY, PEER_TOO_OLD and UNAVAILABLE, the node runs on unchanged. After STOPPED it has ended,
-// but the other controller has failed meanwhile or may fence this one: restart without the update.
+// After PEER_NOT_READY, PEER_TOO_OLD and UNAVAILABLE, the node runs on: ask again. After a failed handover, the
+// next one waits for a minute, and that delay doubles up to 64 minutes. After STOPPED the node has ended, but the
+// other controller has failed meanwhile or may fence this one: restart without the update.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_leave_for_update(struct ostrakon_kit *kit);
@@ -3298,6 +3311,46 @@ int32_t ostrakon_spi_fram_init(struct ostrakon_pin_board *pin_board,
 //
 // `pin_board` is null or valid.
 uint32_t ostrakon_spi_fram_block_protection(struct ostrakon_pin_board *pin_board);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Hands an elector's work to the standby, and runs turns until that controller has worked for a second. This
+// one stays as its standby. The work first continues until the standby's next report on the disk, usually for up
+// to 3 s. If the standby has just failed, the call is refused after up to 20 s.
+//
+// NOT_ACTIVE and PEER_NOT_READY change nothing, so the work has not stopped. After SWITCHOVER_FAILED, this
+// controller leads again, or has seen no leader work for a minute. After STOPPED, `ostrakon_kit_turn` says how
+// the run has ended. A store node has `ostrakon_kv_switch_over` instead.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...`.
+int32_t ostrakon_kit_switch_over(struct ostrakon_kit *kit);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Ends an elector's run cleanly, but only while the other controller works. A leader first hands over, as in
+// `ostrakon_kit_switch_over`. If both ask at once, at most one leaves. After 0, the board may be updated or
+// removed. After PEER_NOT_READY, the elector runs on: ask again. After any other error, restart without the update.
+//
+// A standby must have seen its leader work for `write_time_max_us` and a second. It waits for that for up to a
+// minute. After a failed handover, the next one waits for a minute, and that delay doubles up to 64 minutes.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...`.
+int32_t ostrakon_kit_leave_for_update(struct ostrakon_kit *kit);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// One turn of `ostrakon_kit_switch_over`, for firmware with its own loop. Call it instead of
+// `ostrakon_kit_turn` for as long as it returns NOTHING, each time after at most `*sleep_us`.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...`; `sleep_us` is null or valid.
+int32_t ostrakon_kit_poll_switch_over(struct ostrakon_kit *kit, uint64_t *sleep_us);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// The same for `ostrakon_kit_leave_for_update`.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...`; `sleep_us` is null or valid.
+int32_t ostrakon_kit_poll_leave_for_update(struct ostrakon_kit *kit, uint64_t *sleep_us);
 #endif
 
 #if defined(OSTRAKON_KIT)

@@ -6,6 +6,7 @@
 use ostrakon_core::platform::checksum;
 #[cfg(feature = "client")]
 use ostrakon_core::platform::debounce::LinkDebouncer;
+use ostrakon_core::platform::handover::HandoverBackoff;
 use ostrakon_core::{
     Ballot, Config, DiskRequest, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant,
     Leadership, Remains, Rid, Unmounted,
@@ -118,6 +119,8 @@ pub struct Kit<C, D, B, N = ()> {
     pub(crate) has_lost_chip: bool,
     /// The times of the peer's latest signs of life. It was still running at the first of them.
     signs_of_life: [Instant; SIGNS_OF_LIFE],
+    /// For electors. It outlasts a run, because a failed handover may end that.
+    pub(crate) handover_backoff: HandoverBackoff,
     pub(crate) clock: C,
     pub(crate) disk: D,
     pub(crate) board: B,
@@ -185,6 +188,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             #[cfg(feature = "shared-memory")]
             has_lost_chip: false,
             signs_of_life: [Instant(0); _],
+            handover_backoff: HandoverBackoff::NEW,
             clock,
             disk,
             board,

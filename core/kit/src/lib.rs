@@ -107,6 +107,7 @@ pub mod sdmmc;
     allow(dead_code, reason = "shared memory has no sectors")
 )]
 mod sectors;
+mod servicing;
 #[cfg(feature = "shared-memory")]
 pub mod shared_memory;
 #[cfg(any(feature = "blocking", feature = "async"))]
@@ -139,6 +140,7 @@ pub use open::StartError;
 pub use rand_core;
 #[cfg(feature = "rand_core")]
 pub use rng::{RngFn, WithRng};
+pub use servicing::HandoverError;
 pub use ticks::TickRate;
 #[doc(hidden)]
 pub use trace::Trace;

@@ -31,6 +31,11 @@ pub(super) const fn ring_number(written: u64, would_lead: bool) -> u64 {
     2 * written + !would_lead as u64
 }
 
+/// Whether the follower that has reported this sequence number would lead.
+pub(super) const fn would_lead(number: u64) -> bool {
+    number.is_multiple_of(2)
+}
+
 /// A leaving follower's progress in telling its leader. The leader reads the second doorbell before it writes
 /// there, so its next beat acknowledges a report, unless the report landed between the two.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -95,7 +100,7 @@ impl Followers {
             *slot = Follower {
                 short_rid,
                 rounds_left: if number == FAREWELL { 0 } else { FORGET_ROUNDS },
-                would_lead: number.is_multiple_of(2),
+                would_lead: would_lead(number),
             };
         }
     }

@@ -58,6 +58,9 @@ use crate::platform::time::{Duration, Instant};
 /// This bit of a beat's number announces a slow heartbeat.
 const SLOW: u64 = 1 << 63;
 
+/// This bit says that the leader does not work: it is starting or stopping, or its disk has trouble.
+const NOT_WORKING: u64 = 1 << 62;
+
 /// The time between two slow beats.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -118,6 +121,10 @@ struct Watch {
     rung: [bool; 2],
     verdict: Verdict,
     farewell: Farewell,
+    /// When the first was read of the current run of beats that say that the leader works.
+    works_since: Option<Instant>,
+    /// When the newest beat was read. On a leader, the newest report of a follower that would lead.
+    peer_seen_at: Instant,
 }
 
 /// What a follower concludes about its leader.
@@ -154,6 +161,10 @@ pub(super) struct Heartbeat {
     pub(super) has_sign_of_life: bool,
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
     pub(super) would_lead: Option<bool>,
+    /// This leader's platform does its work.
+    pub(super) is_working: bool,
+    /// This follower has reported since its last farewell, so its leader may count on it.
+    has_reported: bool,
     /// Whether the next request is for the second doorbell.
     is_second_bell: bool,
     watch: Watch,
@@ -190,6 +201,8 @@ impl Heartbeat {
             has_lost_standby: false,
             has_sign_of_life: false,
             would_lead: Some(true),
+            is_working: true,
+            has_reported: false,
             is_second_bell: false,
             watch: Watch::default(),
             written: 0,
@@ -233,8 +246,7 @@ impl Heartbeat {
 
     /// Makes a follower tell its leader that it leaves. The leader would otherwise count it for 20 s.
     pub(super) const fn begin_farewell(&mut self) {
-        // The leader does not know of a follower that has never reported.
-        if self.written > 0 {
+        if core::mem::replace(&mut self.has_reported, false) {
             self.watch.farewell = Farewell::BEGUN;
         }
     }
@@ -274,6 +286,19 @@ impl Heartbeat {
         matches!(self.watch.verdict, Verdict::Confirmed)
     }
 
+    /// For how long the live leader's beats have said that it works, without interruption.
+    pub(super) fn leader_work_time(&self) -> Duration {
+        match (self.watch.works_since, self.live_leader(), self.dead()) {
+            (Some(since), Some(_), None) => self.watch.peer_seen_at.since(since),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// When a follower last read a new beat, or a leader a report of a follower that would lead.
+    pub(super) const fn peer_seen_at(&self) -> Instant {
+        self.watch.peer_seen_at
+    }
+
     /// The followers that have recently reported to this leader.
     pub(super) fn standbys(&self, needed: u16) -> Spares {
         self.followers.standbys(needed)
@@ -311,6 +336,7 @@ impl Heartbeat {
     fn is_slow(&self, now: Instant) -> bool {
         self.may_slow_down
             && self.is_peer_alive
+            && self.is_working
             && now >= self.fast_until
             && self.is_failing == [[false; 2]; 2]
     }
@@ -372,15 +398,22 @@ impl Heartbeat {
         let (term, ring) = match self.role {
             Role::Beats(own) if !self.reads_before_beat(now) => {
                 let slow = if self.is_slow(now) { SLOW } else { 0 };
-                (own.term, written | self.detection.announcement() | slow)
+                let not_working = if self.is_working { 0 } else { NOT_WORKING };
+                (
+                    own.term,
+                    written | self.detection.announcement() | slow | not_working,
+                )
             }
             Role::Watches(leader) if self.watch.rings_due > 0 && self.is_saying_farewell() => {
                 (leader.term, followers::FAREWELL)
             }
-            Role::Watches(leader) if self.watch.rings_due > 0 => (
-                leader.term,
-                followers::ring_number(written, self.would_lead == Some(true)),
-            ),
+            Role::Watches(leader) if self.watch.rings_due > 0 => {
+                self.has_reported = true;
+                (
+                    leader.term,
+                    followers::ring_number(written, self.would_lead == Some(true)),
+                )
+            }
             _ => {
                 self.step = Step::Read(id);
                 let count = 1;
@@ -456,7 +489,7 @@ impl Heartbeat {
             }
             // A read that began before an alarm may show the last beat of a dead leader.
             Role::Watches(leader) if self.watch.rings_due == 0 => {
-                self.handle_follower_read(leader, found, config.rid);
+                self.handle_follower_read(now, leader, found, config.rid);
             }
             Role::Beats(own) if !write => {
                 self.has_read_bell = self.handle_leader_read(now, own, found);
@@ -526,6 +559,9 @@ impl Heartbeat {
             self.followers.note(rid, ring);
             self.has_sign_of_life = true;
             self.has_lost_standby |= ring == followers::FAREWELL;
+            if followers::would_lead(ring) {
+                self.watch.peer_seen_at = now;
+            }
         } else {
             // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
             // signal for a while.
@@ -539,7 +575,7 @@ impl Heartbeat {
     /// Before its last two reads, the follower rings both doorbells. If writes stall for the leader, they
     /// stall for the follower too, which gives the leader time. If neither doorbell works, the leader is
     /// never presumed dead, because every successor would be fenced as well.
-    fn handle_follower_read(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
+    fn handle_follower_read(&mut self, now: Instant, leader: Ballot, found: Option<Doorbell>, own: Rid) {
         let missed_max = self.missed_max();
         let watch = &mut self.watch;
         let bell = usize::from(self.is_second_bell);
@@ -559,6 +595,10 @@ impl Heartbeat {
                 (Verdict::Dead, false) => Verdict::Unknown,
                 (verdict, false) => verdict,
             };
+
+            let works = has_changed && ring.get() & NOT_WORKING == 0;
+            watch.works_since = works.then_some(watch.works_since.unwrap_or(now));
+            watch.peer_seen_at = now;
 
             watch.missed = 0;
             watch.rung = [false; 2];

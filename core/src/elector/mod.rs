@@ -114,6 +114,8 @@ mod followers;
 mod heartbeat;
 mod leadership;
 pub(crate) mod run;
+#[doc(hidden)]
+pub mod servicing;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
@@ -129,11 +131,13 @@ use crate::platform::detection::PeerSignal;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event, Fault, Spares, Unmounted};
 use crate::platform::fence::FenceOutcome;
+use crate::platform::leadership::Leadership;
 use crate::platform::request_ids::{IoIds, Owner};
 use crate::platform::standbys::StandbyCount;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::superblock::{SuperStore, SuperView};
 use heartbeat::{Heartbeat, Role};
+use servicing::CallStage;
 use state::Elector;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -165,6 +169,7 @@ impl Elector {
             ids: IoIds::new(Owner::Client),
             lifecycle: Lifecycle::Running,
             standbys: StandbyCount::NEW,
+            call: CallStage::Idle,
             has_started: false,
             leading: None,
             beats_until: None,
@@ -431,6 +436,9 @@ impl Elector {
             (None, _) => Role::Idle,
         };
         self.heartbeat.set_role(role);
+        // The platform gets `Lead` before this turn's beat is issued, so a platform that hangs there writes none.
+        self.heartbeat.is_working =
+            matches!(self.leadership(now), Leadership::Lead { .. }) && self.disk_trouble().is_none();
 
         // The leader may have stopped cleanly or been replaced, which only the superblock shows.
         if self.heartbeat.take_missed_beat() {

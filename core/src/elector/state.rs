@@ -3,6 +3,7 @@
 use super::Lifecycle;
 use super::heartbeat::Heartbeat;
 use super::leadership::LeaderState;
+use super::servicing::CallStage;
 use crate::election::Election;
 use crate::platform::request_ids::IoIds;
 use crate::platform::standbys::StandbyCount;
@@ -55,6 +56,7 @@ pub struct Elector {
     pub(super) unmount_time_max: Option<Duration>,
     pub(super) polled_at: Instant,
     pub(super) standbys: StandbyCount,
+    pub(super) call: CallStage,
     pub(super) heartbeat: Heartbeat,
     pub(super) supers: SuperStore,
     pub(super) election: Election,

@@ -43,12 +43,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.asks_to_leave = asks_to_leave;
     }
 
-    /// Whether this node's server has raised the unmount barrier, because no voter wanted to stay.
-    #[doc(hidden)]
-    pub fn has_released_all(&self) -> bool {
-        self.server.has_released_all()
-    }
-
     /// Like [`answer`](Self::answer), but `None` until the response has arrived.
     #[doc(hidden)]
     pub fn poll_answer(&self, id: RequestId) -> Option<&[u8]> {

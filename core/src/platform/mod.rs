@@ -51,6 +51,8 @@
 pub mod conformance;
 pub mod debounce;
 pub(crate) mod detection;
+#[doc(hidden)]
+pub mod handover;
 pub(crate) mod logging;
 pub mod read_mark;
 pub(crate) mod request_ids;

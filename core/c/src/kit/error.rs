@@ -114,6 +114,15 @@ pub enum ostrakon_kit_error {
     OldLayout = 181,
     /// A warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
     WritesDropped = 182,
+    /// The other controller is absent, not ready or leaving, or did not start to work after a handover for an
+    /// update. The elector runs on.
+    PeerNotReady = 190,
+    /// Only the active controller can switch over. Nothing has changed.
+    NotActive = 191,
+    /// This controller has stopped its work, but the standby did not start to work. The elector runs on.
+    SwitchoverFailed = 192,
+    /// The elector's run has ended for another reason than the call.
+    Stopped = 193,
 }
 
 impl ostrakon_kit_error {
@@ -175,6 +184,10 @@ impl ostrakon_kit_error {
             180 => c"the reset line is low while the peer runs, expected high: check its wire and pull-up",
             181 => c"the chip has the fragile layout 1, expected 2: update both boards, and call ostrakon_shared_memory_convert",
             182 => c"the disk confirms writes but does not store them: replace it",
+            190 => c"the peer is absent, not ready or leaving: try again later",
+            191 => c"this board is not active: switch over on the active one",
+            192 => c"the standby did not take over: check the standby",
+            193 => c"the run has ended: start another, and ask again",
             #[cfg(feature = "store")]
             200.. => return crate::ostrakon_kv_error::text(code),
             _ => return None,

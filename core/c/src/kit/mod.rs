@@ -14,12 +14,14 @@ mod kv;
 mod link;
 mod mount;
 mod pins;
+mod servicing;
 mod shared_memory;
 
 use core::ffi::c_void;
 use core::ops::ControlFlow;
 
 use ::ostrakon_kit::TickRate;
+use ostrakon_core::platform::handover::HandoverBackoff;
 use ostrakon_core::{Ballot, Config, Duration, FenceOutcome, Instant, Unmounted};
 
 use crate::convert::{Outcome, check_pointer, write_out};
@@ -37,10 +39,11 @@ pub use kv::*;
 pub use link::{ostrakon_link, ostrakon_link_counters, ostrakon_link_state};
 pub use mount::*;
 pub use pins::*;
+pub use servicing::*;
 pub use shared_memory::*;
 
 /// Size of a kit, excluding its elector, mount and link.
-pub const OSTRAKON_KIT_BASE_BYTES: usize = 576;
+pub const OSTRAKON_KIT_BASE_BYTES: usize = 608;
 
 /// A kit with its elector or its mount, in the caller's memory. The type is opaque. A kit lives
 /// until the machine is reset.
@@ -127,6 +130,8 @@ pub(crate) struct KitBody {
     controller: &'static mut dyn Controller,
     context: *mut c_void,
     sleep: Option<unsafe extern "C" fn(context: *mut c_void, time_max_us: u64)>,
+    /// For an elector. The Rust kit's own is behind the `Controller`, whose methods every firmware links.
+    handover_backoff: HandoverBackoff,
 }
 
 impl KitBody {
@@ -200,6 +205,7 @@ unsafe fn init<const END: usize, C: Controller + 'static>(
                 controller: &mut *controller,
                 context: board.context,
                 sleep: board.sleep,
+                handover_backoff: HandoverBackoff::NEW,
             });
         }
         Ok(())

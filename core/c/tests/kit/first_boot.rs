@@ -9,13 +9,13 @@ use ostrakon_c::*;
 
 use crate::rig::{Controller, Kind, Pair, hardware};
 
-fn blank_pair() -> Pair {
+pub(crate) fn blank_pair() -> Pair {
     let pair = Pair::new(Kind::Elector);
     pair.world.disk.borrow_mut().fill(0);
     pair
 }
 
-fn init_formatting(controller: &mut Controller, slot: u32) -> i32 {
+pub(crate) fn init_formatting(controller: &mut Controller, slot: u32) -> i32 {
     const BYTES: usize = OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES;
     controller.memory = vec![u64::MAX; BYTES / 8];
     let memory: *mut c_void = controller.memory.as_mut_ptr().cast();
@@ -56,7 +56,7 @@ fn chip(controller: &Controller, area_start: u32) -> ostrakon_shared_memory {
     }
 }
 
-fn init_on_chip(controller: &mut Controller, area_start: u32) -> i32 {
+pub(crate) fn init_on_chip(controller: &mut Controller, area_start: u32) -> i32 {
     const BYTES: usize = OSTRAKON_KIT_SHARED_MEMORY_BYTES;
     let chip = chip(controller, area_start);
     controller.memory = vec![u64::MAX; BYTES / 8];

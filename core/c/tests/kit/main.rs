@@ -10,4 +10,5 @@ mod own_service;
 mod pins;
 mod rig;
 mod runs;
+mod servicing;
 mod shared_card;

@@ -184,6 +184,8 @@ extern "C" fn link_changed(context: *mut c_void, state: ostrakon_link_state) {
     hardware(context).link.set(Some(state));
 }
 
+pub(crate) type PolledCall = unsafe extern "C" fn(*mut ostrakon_kit, *mut u64) -> i32;
+
 /// One controller. Its fields may change before `init`.
 pub(crate) struct Controller {
     pub(crate) kind: Kind,
@@ -194,6 +196,8 @@ pub(crate) struct Controller {
     pub(crate) memory: Vec<u64>,
     pub(crate) is_on: bool,
     due_us: u64,
+    /// The polled call that replaces the turns, until `result` holds its result.
+    pub(crate) call: Option<PolledCall>,
     /// The last result of a turn, and how the run has ended.
     pub(crate) result: i32,
     pub(crate) exit_reason: ostrakon_detail,
@@ -281,6 +285,7 @@ impl Controller {
             memory: vec![u64::MAX; bytes / 8],
             is_on: false,
             due_us: 0,
+            call: None,
             result: 0,
             exit_reason: ostrakon_detail::None,
         }
@@ -321,7 +326,15 @@ impl Controller {
     pub(crate) fn turn(&mut self) -> i32 {
         let mut sleep_us = 0;
         // SAFETY: the kit is null or alive.
-        self.result = unsafe { ostrakon_kit_turn(self.kit(), &mut sleep_us, &mut self.exit_reason) };
+        self.result = unsafe {
+            match self.call {
+                Some(call) => call(self.kit(), &mut sleep_us),
+                None => ostrakon_kit_turn(self.kit(), &mut sleep_us, &mut self.exit_reason),
+            }
+        };
+        if self.result != ostrakon_error::Nothing as i32 {
+            self.call = None;
+        }
         self.due_us = self.hardware.world.now_us.get() + sleep_us;
         self.result
     }

@@ -9,6 +9,7 @@ mod blocking;
 mod disk;
 #[cfg(feature = "async-link")]
 mod port;
+mod servicing;
 
 use core::cell::{Cell, RefCell};
 use core::convert::Infallible;
@@ -37,6 +38,8 @@ struct RunState<'k, 'a, C, D, B, N> {
     kit: RefCell<&'k mut AsyncKit<'a, C, D, B, N>>,
     /// The disk or the port has input for the next turn.
     has_input: Cell<bool>,
+    /// The future returns although the run continues, so a leader keeps its work.
+    is_paused: Cell<bool>,
 }
 
 impl<'k, 'a, C, D, B, N> RunState<'k, 'a, C, D, B, N> {
@@ -44,6 +47,7 @@ impl<'k, 'a, C, D, B, N> RunState<'k, 'a, C, D, B, N> {
         Self {
             kit: RefCell::new(kit),
             has_input: Cell::new(false),
+            is_paused: Cell::new(false),
         }
     }
 
@@ -78,7 +82,11 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
         turns: impl Future<Output = Result<T, E>>,
         port: impl Future<Output = Infallible>,
     ) -> Result<T, E> {
-        let _step_down = OnDrop(|| self.with(Kit::final_step_down));
+        let _step_down = OnDrop(|| {
+            if !self.is_paused.get() {
+                self.with(Kit::final_step_down);
+            }
+        });
         // The driver is missing if an earlier run was dropped, or ended during a driver call.
         let mut driver = self.with(|kit| kit.disk.driver.take()).ok_or(Error::DiskLost)?;
 

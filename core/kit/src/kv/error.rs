@@ -72,10 +72,10 @@ pub enum Error {
     },
     /// [`Node::result`](super::Node::result) has no call to report on.
     NoCall,
-    /// The other controller could not do the work alone: it is absent, not ready, or leaving. Nothing has
-    /// changed.
+    /// The other controller could not do the work alone: it is absent, not ready or leaving, or did not start
+    /// to work after a handover for an update. The node runs on.
     PeerNotReady,
-    /// The active controller runs a release before 0.10, and cannot grant a departure. Nothing has changed.
+    /// The active controller is no store node of release 0.10 or later, so it cannot grant a departure.
     PeerTooOld,
     /// Only the active controller can switch over. Nothing has changed.
     NotActive,

@@ -311,24 +311,28 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.engine.pair_state()
     }
 
-    /// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.
+    /// Hands the work to the standby, and returns when that controller has worked for a second. This one stays as
+    /// its standby.
     ///
     /// # Errors
     /// [`Error::NotActive`] and [`Error::PeerNotReady`] change nothing, so the work has not stopped. If the
     /// standby fails during its takeover, [`Error::SwitchoverFailed`] follows. [`Error::OutcomeUnknown`]
-    /// means that this controller has stopped its work, and has found no leader within the timeout.
+    /// means that this controller has stopped its work, and has seen no leader work within the timeout.
     #[doc(alias("switchover", "handover"))]
     pub fn switch_over(&mut self) -> Result<(), Error> {
         self.write(&Call::Service(Procedure::SWITCH_OVER)).map(drop)
     }
 
-    /// Like [`unmount`](Self::unmount), but only if the other controller stays and can do the work. If both
-    /// ask at once, at most one leaves. After `Ok` the node has ended, and the board may be updated or removed.
+    /// Like [`unmount`](Self::unmount), but only while the other controller works. A leader first hands over, as
+    /// in [`switch_over`](Self::switch_over). If both ask at once, at most one leaves. After `Ok` the node has
+    /// ended, and the board may be updated or removed.
+    ///
+    /// After a failed handover, the next one waits for a minute, and that delay doubles up to 64 minutes.
     ///
     /// # Errors
-    /// After [`Error::PeerNotReady`], [`Error::PeerTooOld`] and [`Error::Unavailable`], the node runs on
-    /// unchanged. After [`Error::Stopped`] it has ended, but the other controller has failed meanwhile or may
-    /// fence this one: restart without the update.
+    /// After [`Error::PeerNotReady`], [`Error::PeerTooOld`] and [`Error::Unavailable`], the node runs on: ask
+    /// again. After [`Error::Stopped`] it has ended, but the other controller has failed meanwhile or may fence
+    /// this one: restart without the update.
     #[doc(alias("drain", "upgrade"))]
     pub fn leave_for_update(&mut self) -> Result<(), Error> {
         self.write(&Call::Service(Procedure::LEAVE_FOR_UPDATE)).map(drop)

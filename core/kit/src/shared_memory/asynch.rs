@@ -2,11 +2,13 @@
 
 use core::ops::ControlFlow;
 
+use ostrakon_core::elector::servicing::Goal;
 use ostrakon_core::{DiskError, Duration, Elector, Unmounted};
 
 use super::bus::{Bus, Direction};
 use super::{Area, BUFFER_BYTES, Error, MemoryDisk};
-use crate::{Board, Clock, Kit};
+use crate::servicing::conclude_turn;
+use crate::{Board, Clock, HandoverError, Kit};
 
 /// An async driver, with the contract of [`SharedMemory`](super::SharedMemory). The kit awaits each call
 /// to completion, so the driver must enforce `limit`.
@@ -132,6 +134,50 @@ impl<C: Clock, M: AsyncSharedMemory, B: Board> Kit<C, MemoryDisk<'_, Async<M>>, 
         self.poll_elector(elector)?;
         self.disk.scrub(&self.clock, elector).await;
         ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))
+    }
+
+    /// [`switch_over`](Kit::switch_over) for an async driver. `sleep` replaces [`Board::sleep`].
+    ///
+    /// # Errors
+    /// As for `switch_over`.
+    pub async fn switch_over_async(
+        &mut self,
+        elector: &mut Elector,
+        sleep: impl AsyncFnMut(Duration),
+    ) -> Result<(), HandoverError> {
+        self.run_call_async(elector, sleep, Goal::SwitchOver).await
+    }
+
+    /// [`leave_for_update`](Kit::leave_for_update) for an async driver. `sleep` replaces [`Board::sleep`].
+    ///
+    /// # Errors
+    /// As for `leave_for_update`.
+    pub async fn leave_for_update_async(
+        &mut self,
+        elector: &mut Elector,
+        sleep: impl AsyncFnMut(Duration),
+    ) -> Result<(), HandoverError> {
+        self.run_call_async(elector, sleep, Goal::LeaveForUpdate).await
+    }
+
+    async fn run_call_async(
+        &mut self,
+        elector: &mut Elector,
+        mut sleep: impl AsyncFnMut(Duration),
+        goal: Goal,
+    ) -> Result<(), HandoverError> {
+        elector.forget_call();
+        loop {
+            let verdict = self.advance_call(elector, goal);
+            let turned = self.poll_elector_async(elector).await;
+            // Even a refusal sleeps, or a caller's retries would starve other tasks.
+            if let ControlFlow::Continue(time) = turned {
+                sleep(time).await;
+            }
+            if let ControlFlow::Break(result) = conclude_turn(elector, verdict, turned) {
+                return result;
+            }
+        }
     }
 
     /// [`load`](Kit::load) for an async driver.

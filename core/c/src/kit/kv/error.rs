@@ -89,7 +89,7 @@ pub enum ostrakon_kv_error {
     CannotListen = 235,
     /// The other controller could not do the work alone: it is absent, not ready, or leaving.
     PeerNotReady = 236,
-    /// The active controller runs a release before 0.10, and cannot grant a departure.
+    /// The active controller is no store node of release 0.10 or later, so it cannot grant a departure.
     PeerTooOld = 237,
     /// Only the active controller can switch over.
     NotActive = 238,

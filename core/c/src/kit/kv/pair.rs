@@ -68,11 +68,12 @@ unsafe fn read_pair_state(kit: *mut ostrakon_kit, pair: *mut ostrakon_kv_pair) -
     }
 }
 
-/// Hands the work to the standby, and returns when that controller leads. This one stays as its standby.
+/// Hands the work to the standby, and returns when that controller has worked for a second. This one stays as
+/// its standby.
 ///
 /// NOT_ACTIVE and PEER_NOT_READY change nothing, so the work has not stopped. If the standby fails during
 /// its takeover, SWITCHOVER_FAILED follows. OUTCOME_UNKNOWN means that this controller has stopped its work,
-/// and has found no leader within the timeout.
+/// and has seen no leader work within the timeout.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
@@ -82,12 +83,14 @@ pub unsafe extern "C" fn ostrakon_kv_switch_over(kit: *mut ostrakon_kit) -> i32 
     code(unsafe { run_call(kit, &Call::Service(Procedure::SWITCH_OVER), &mut |_| ()) }.map(drop))
 }
 
-/// Leaves cleanly, but only if the other controller stays and can do the work. If both ask at once, at most
-/// one leaves. After 0 the node has ended, and the board may be updated or removed. On a shared kit, the
-/// node's task gets STOPPED at the same time, and must not reset the board before this caller has acted.
+/// Leaves cleanly, but only while the other controller works. A leader first hands over, as in
+/// `ostrakon_kv_switch_over`. If both ask at once, at most one leaves. After 0 the node has ended, and the board
+/// may be updated or removed. On a shared kit, the node's task gets STOPPED at the same time, and must not reset
+/// the board before this caller has acted.
 ///
-/// After PEER_NOT_READY, PEER_TOO_OLD and UNAVAILABLE, the node runs on unchanged. After STOPPED it has ended,
-/// but the other controller has failed meanwhile or may fence this one: restart without the update.
+/// After PEER_NOT_READY, PEER_TOO_OLD and UNAVAILABLE, the node runs on: ask again. After a failed handover, the
+/// next one waits for a minute, and that delay doubles up to 64 minutes. After STOPPED the node has ended, but the
+/// other controller has failed meanwhile or may fence this one: restart without the update.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.

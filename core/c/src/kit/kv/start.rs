@@ -26,11 +26,11 @@ use crate::{
 
 /// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on 64-bit targets.
 #[cfg(target_pointer_width = "64")]
-pub const OSTRAKON_KV_BASE_BYTES: usize = 35328;
+pub const OSTRAKON_KV_BASE_BYTES: usize = 35392;
 
 /// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_KV_BASE_BYTES: usize = 33856;
+pub const OSTRAKON_KV_BASE_BYTES: usize = 33920;
 
 /// Part of `OSTRAKON_KV_BYTES`: one cache page.
 pub const OSTRAKON_KV_PAGE_BYTES: usize = 4128;

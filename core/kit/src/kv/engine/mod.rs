@@ -13,6 +13,7 @@ mod volume;
 use core::mem::{MaybeUninit, forget, take};
 use core::ops::ControlFlow;
 
+use ostrakon_core::platform::handover::HandoverBackoff;
 use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::server::stream::{Backend, BadFrame, Caller, FrameBuffer};
 use ostrakon_core::store::{Client, Maintained, Notice, Parallel, Store};
@@ -165,6 +166,7 @@ pub struct Engine {
     /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
     reformat_peer: Option<FenceParam>,
     servicing: Servicing,
+    handover_backoff: HandoverBackoff,
     volume: VolumeState,
     options: Options,
     sizes: Sizes,
@@ -201,6 +203,7 @@ impl Engine {
             callers: CallerQueue::default(),
             reformat_peer: None,
             servicing: Servicing::default(),
+            handover_backoff: HandoverBackoff::NEW,
             volume: VolumeState::default(),
             options,
             sizes,
@@ -387,7 +390,8 @@ impl Engine {
         // A standby may leave only if this node can carry on alone. The service cannot see the mount, so it
         // is notified before the turn.
         let can_work_alone = has_store && mount.keeps_leading(self.polled_at);
-        mount.service().permits.grantor = can_work_alone.then_some(self.config.rid);
+        let permits = &mut mount.service().permits;
+        permits.prepare(self.polled_at, self.config.rid, can_work_alone);
         let polled = kit.poll_mount(mount);
         if let Some(standby) = mount.service().permits.granted_to.take() {
             mount.discount_standby(standby);

@@ -1,13 +1,13 @@
-//! A switchover and a departure that fail unless the other controller can do the work.
+//! A switchover, and a departure for an update. **A controller leaves only while its peer works:**
 //!
-//! The leader decides both, so two controllers never leave on each other's word:
-//!
-//! - The leader goes only if its standby is ready, and responds to a new ping.
-//! - A standby asks the leader, which refuses once it has begun to step down. If it agrees, it stops
-//!   counting on that standby, whose pings say "not ready" from the request on.
+//! - A leader resigns if its standby is ready, and responds to a new ping. It is then a standby itself.
+//! - A standby asks the leader, which agrees only while it works, and then stops counting on that standby. The
+//!   standby's pings say "not ready" from the request on, so the leader does not hand over to it meanwhile.
 //!
 //! The departure itself is an ordinary unmount.
 
+use ostrakon_core::elector::servicing::Goal;
+use ostrakon_core::platform::handover::{HandoverBackoff, PROBATION};
 use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::server::{Command, RequestId, Status};
 use ostrakon_core::{Ballot, Duration, Instant, Rid, Unmounted};
@@ -18,7 +18,7 @@ use crate::kv::Error;
 use crate::kv::job::Operation;
 use crate::kv::jobs::CALL;
 
-/// A standby's request for permission to leave. A leader that does not know it responds with an empty body.
+/// A standby's request for permission to leave, which also confirms a switchover. A leader that does not know it responds with an empty body.
 const MAY_LEAVE: Command = Command(0xf200);
 const GRANTED: u8 = 1;
 const REFUSED: u8 = 0;
@@ -34,9 +34,9 @@ pub struct Procedure(fn(&mut Engine) -> Result<bool, Error>);
 
 impl Procedure {
     /// See [`Node::switch_over`](crate::kv::Node::switch_over).
-    pub const SWITCH_OVER: Self = Self(Engine::drive_switchover);
+    pub const SWITCH_OVER: Self = Self(|engine| engine.drive_call(Goal::SwitchOver));
     /// See [`Node::leave_for_update`](crate::kv::Node::leave_for_update).
-    pub const LEAVE_FOR_UPDATE: Self = Self(Engine::drive_departure);
+    pub const LEAVE_FOR_UPDATE: Self = Self(|engine| engine.drive_call(Goal::LeaveForUpdate));
 }
 
 #[derive(Clone, Copy, Default)]
@@ -49,8 +49,6 @@ enum Stage {
     Asking(Rid, RequestId),
     /// The leader has refused at this time.
     Refused(Instant),
-    /// The leader of this ballot has resigned.
-    HandingOver(Ballot),
     /// The node unmounts, with the consent of this leader.
     Leaving(Option<Ballot>),
 }
@@ -60,6 +58,8 @@ enum Stage {
 pub(super) struct Servicing {
     procedure: Option<Procedure>,
     stage: Stage,
+    /// This node has resigned, and has not seen its peer work yet.
+    is_handing_over: bool,
 }
 
 impl Servicing {
@@ -67,6 +67,7 @@ impl Servicing {
         Self {
             procedure: Some(procedure),
             stage: Stage::Start,
+            is_handing_over: false,
         }
     }
 }
@@ -75,12 +76,20 @@ impl Servicing {
 /// each turn, and collects the result after it.
 #[derive(Default)]
 pub(super) struct LeavePermits {
-    /// This node, while it can do the work alone.
-    pub(super) grantor: Option<Rid>,
+    /// This node, once it has worked for long enough.
+    grantor: Option<Rid>,
+    works_since: Option<Instant>,
     pub(super) granted_to: Option<Rid>,
 }
 
 impl LeavePermits {
+    /// Sets whether the node `own` does the work, and could carry on alone.
+    pub(super) fn prepare(&mut self, now: Instant, own: Rid, is_working: bool) {
+        let since = self.works_since.unwrap_or(now);
+        self.works_since = is_working.then_some(since);
+        self.grantor = (is_working && now.since(since) >= PROBATION).then_some(own);
+    }
+
     pub(super) fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
         if request.command != MAY_LEAVE {
             return Reply::Unknown;
@@ -117,21 +126,39 @@ impl Engine {
         is_turn_due
     }
 
-    fn drive_switchover(&mut self) -> Result<bool, Error> {
-        let leader = expect_mount(self.mount).connected_to();
-        if let Stage::HandingOver(resigned) = self.servicing.stage {
-            match leader.filter(|&(ballot, _)| ballot != resigned) {
-                // A new leader with an address is the peer. Without one, this node has been elected again.
-                Some((_, Some(_))) => self.jobs().lanes[CALL].finish(Ok(true)),
-                Some((_, None)) => return Err(Error::SwitchoverFailed),
-                None => {}
-            }
-            return Ok(false);
-        }
+    fn drive_call(&mut self, goal: Goal) -> Result<bool, Error> {
+        let role = self.pair_state().role;
+        let mount = expect_mount(self.mount);
+        let is_handing_over = self.servicing.is_handing_over;
 
-        let (Role::Active, Some((ballot, _))) = (self.pair_state().role, leader) else {
-            return Err(Error::NotActive);
-        };
+        match (self.servicing.stage, role) {
+            (Stage::Leaving(_), _) => Ok(false),
+            (_, Role::Active) if is_handing_over => Err(self.fail_handover(goal)),
+            (_, Role::Active) => self.hand_over(goal),
+            _ if goal == Goal::SwitchOver && !is_handing_over => Err(Error::NotActive),
+            (Stage::Refused(at), _) if self.polled_at < at + REFUSAL_DELAY => Ok(false),
+            // A successor refuses until it has worked for long enough, so it is asked again.
+            (Stage::Refused(_), _) if !is_handing_over => Err(Error::PeerNotReady),
+            // A remount has dropped the request of an earlier node ID.
+            (Stage::Asking(rid, id), _) if rid == mount.rid() => match mount.poll_answer(id) {
+                None => Ok(false),
+                Some([REFUSED]) => {
+                    self.servicing.stage = Stage::Refused(self.polled_at);
+                    Ok(false)
+                }
+                // A leader without the request cannot say whether it works, which only a departure must know.
+                Some(answer) if answer != [GRANTED] && goal == Goal::LeaveForUpdate => Err(Error::PeerTooOld),
+                Some(_) => Ok(self.reach_goal(goal)),
+            },
+            (_, Role::Standby) => Ok(self.ask_leader()),
+            (_, Role::Disconnected) => Ok(false),
+        }
+    }
+
+    fn hand_over(&mut self, goal: Goal) -> Result<bool, Error> {
+        if goal == Goal::LeaveForUpdate && self.handover_backoff.is_waiting(self.polled_at) {
+            return Err(Error::PeerNotReady);
+        }
         let Stage::Pinging(since) = self.servicing.stage else {
             return self.ping_standby();
         };
@@ -139,49 +166,44 @@ impl Engine {
             return Ok(false);
         }
 
-        self.servicing.stage = Stage::HandingOver(ballot);
-        self.jobs().lanes[CALL].advance_to(Operation::Handover);
+        // A departure that times out stays `Unavailable`, after which an update loop asks again.
+        if goal == Goal::SwitchOver {
+            self.jobs().lanes[CALL].advance_to(Operation::Handover);
+        }
+        self.servicing.is_handing_over = true;
+        self.handover_backoff.begin_attempt(self.polled_at);
         self.resign();
         Ok(true)
     }
 
-    fn drive_departure(&mut self) -> Result<bool, Error> {
-        let role = self.pair_state().role;
-        let mount = expect_mount(self.mount);
-        let may_leave = match (self.servicing.stage, role) {
-            (Stage::Leaving(_), _) => false,
-            (Stage::Refused(at), _) if self.polled_at < at + REFUSAL_DELAY => false,
-            (Stage::Refused(_), _) => return Err(Error::PeerNotReady),
-            // A remount has dropped the request of an earlier node ID.
-            (Stage::Asking(rid, id), _) if rid == mount.rid() => match mount.poll_answer(id) {
-                None => false,
-                Some([GRANTED]) => true,
-                Some([REFUSED]) => {
-                    self.servicing.stage = Stage::Refused(self.polled_at);
-                    false
-                }
-                Some(_) => return Err(Error::PeerTooOld),
-            },
-            (Stage::Pinging(since), Role::Active) => self.has_standby_responded(since)?,
-            (_, Role::Active) => return self.ping_standby(),
-            (_, Role::Standby) => return Ok(self.ask_leader()),
-            (_, Role::Disconnected) => false,
-        };
-
-        if may_leave {
-            self.servicing.stage = Stage::Leaving(self.newest_leader());
-            self.jobs().lanes[CALL].advance_to(Operation::Departure);
-            self.unmount();
+    /// The error of a call after whose handover this node leads again.
+    fn fail_handover(&mut self, goal: Goal) -> Error {
+        self.handover_backoff.restart_delay(self.polled_at);
+        match goal {
+            Goal::SwitchOver => Error::SwitchoverFailed,
+            Goal::LeaveForUpdate => Error::PeerNotReady,
         }
-        Ok(may_leave)
+    }
+
+    /// Acts on the news that the peer works. Returns whether a turn is due at once.
+    fn reach_goal(&mut self, goal: Goal) -> bool {
+        self.handover_backoff = HandoverBackoff::NEW;
+        if goal == Goal::SwitchOver {
+            self.jobs().lanes[CALL].finish(Ok(true));
+            return false;
+        }
+
+        self.servicing.stage = Stage::Leaving(self.newest_leader());
+        self.jobs().lanes[CALL].advance_to(Operation::Departure);
+        self.unmount();
+        true
     }
 
     /// Completes a departure whose mount has ended. The other controller has not stayed after all if there was a
-    /// failover meanwhile, or if this node's own server has released the last voters.
+    /// failover meanwhile.
     pub(super) fn confirm_departure(&mut self, outcome: Result<Unmounted, crate::Error>) {
         if let (Stage::Leaving(leader), Ok(Unmounted::Farewell)) = (self.servicing.stage, outcome)
             && self.newest_leader() == leader
-            && !expect_mount(self.mount).has_released_all()
         {
             self.jobs().lanes[CALL].finish(Ok(true));
         }

@@ -53,10 +53,10 @@ pub(super) enum Operation {
     Reformat,
     /// A reformat that may already have erased the disk.
     ReformatErased,
-    /// A switchover or a departure that has changed nothing yet. The engine does the work, and the job sends
-    /// no request.
+    /// A switchover before its handover, or a departure before its unmount. The engine does the work, and the
+    /// job sends no request.
     Service,
-    /// This leader has resigned, and waits for its successor.
+    /// This leader has resigned for a switchover, and waits for its successor.
     Handover,
     /// The node unmounts, and the call ends with it.
     Departure,

@@ -78,6 +78,40 @@ fn standby_that_fails_during_the_handover_is_reported() {
     assert_eq!(outcome(&chassis, active, || ()), Err(Error::SwitchoverFailed));
 }
 
+/// After any other error, an update loop would reset the board.
+#[test]
+fn failed_handover_for_an_update_asks_for_a_retry() {
+    for (timeout_ms, error) in [(60_000, Error::PeerNotReady), (300, Error::Unavailable)] {
+        let chassis = Chassis::blank();
+        let (active, standby) = (0, 1);
+        let timeout = Duration::from_millis(timeout_ms);
+        chassis
+            .boot_with(active, options(active).with_timeout(timeout))
+            .unwrap();
+        chassis.run(active, 15);
+        chassis.boot(standby);
+        wait_until_ready(&chassis, active);
+
+        chassis.node(active).begin(Request::LeaveForUpdate).unwrap();
+        while chassis.node(active).board().leads {
+            chassis.step(STEP);
+        }
+        chassis.nodes[standby].take();
+        assert_eq!(outcome(&chassis, active, || ()), Err(error));
+
+        // The delay holds even if the caller has not waited for the failure.
+        chassis.run(active, 10);
+        chassis.boot(standby);
+        wait_until_ready(&chassis, active);
+        assert_refused(
+            &chassis,
+            (active, active),
+            Request::LeaveForUpdate,
+            Error::PeerNotReady,
+        );
+    }
+}
+
 #[test]
 fn leader_that_fails_after_its_permission_is_reported() {
     let (chassis, active, standby) = ready_pair();
@@ -202,7 +236,6 @@ fn permission_after_the_timeout_is_ignored() {
     assert!(chassis.node(active).pair_state().is_standby_ready);
 }
 
-/// A mount with `NoService` responds to the request as a node of 0.9.1 does.
 #[test]
 fn leader_without_the_request_is_named() {
     let (chassis, active, standby) = Chassis::pair();
