@@ -161,10 +161,8 @@ impl State {
     fn clock_and_arbiter(&self) -> Result<(impl Clock, RefMut<'_, PinArbiter>), DiskError> {
         // SAFETY: the C caller guarantees the counter. The clock is new, because the counter may have
         // wrapped since the last transfer.
-        match (
-            unsafe { self.body.board.clock() },
-            self.body.arbiter.try_borrow_mut(),
-        ) {
+        let clock = unsafe { self.body.board.clock() };
+        match (clock, self.body.arbiter.try_borrow_mut()) {
             (Ok(clock), Ok(arbiter)) => Ok((clock, arbiter)),
             _ => Err(DiskError::Failed),
         }
