@@ -88,7 +88,7 @@ pub const LIST_LENGTH_MAX: usize = 128;
 pub const PRIVATE_SLOTS: u8 = 8;
 
 /// The private value that is not empty while an import into an empty store is unfinished. Requests for keys and
-/// leases then fail as [`UNFINISHED_IMPORT`](super::Failure::UNFINISHED_IMPORT).
+/// leases then fail as [`UNFINISHED_IMPORT`](super::Failure::UNFINISHED_IMPORT), and no lease ages.
 #[doc(hidden)]
 pub const IMPORT_SLOT: u8 = 3;
 

@@ -3,6 +3,7 @@
 
 use super::Engine;
 use crate::platform::time::{Duration, Instant, earliest};
+use crate::store::data::{Data, StepError};
 use crate::store::limits::Format;
 
 /// The clock pauses once a request, response or timer has waited this long. So a stall of the disk, or of
@@ -40,6 +41,19 @@ impl Engine<'_> {
         let times = &mut self.work.times;
         times.since = times.now;
         times.clock_then = self.counters.clock;
+    }
+
+    /// Whether the store has the mark of an unfinished import, or the page that would hold it is not read yet.
+    pub(super) fn may_have_import_mark(&mut self) -> bool {
+        if self.work.has_import_mark.is_none() {
+            let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+            self.work.has_import_mark = match data.require_finished_import() {
+                Ok(()) => Some(false),
+                Err(StepError::Failure(_)) => Some(true),
+                Err(StepError::Stall(_)) => None,
+            };
+        }
+        self.work.has_import_mark != Some(false)
     }
 
     /// Reads the clock for a log record or checkpoint. It never falls below this value again.

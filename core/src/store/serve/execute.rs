@@ -247,6 +247,9 @@ impl Engine<'_> {
                         let time = Duration(time_ms.saturating_mul(1000));
                         self.work.expiry.scan_leases_by(self.work.times.now + time);
                     }
+                    if let Parsed::Extension(Extension::SetPrivate { .. }) = request {
+                        self.work.has_import_mark = None;
+                    }
                     if let Parsed::Extension(Extension::Guard(true)) = request {
                         // Wake all watches, so that those of older clients fail.
                         self.calls.move_all(Queue::CaughtUp, Queue::Ready);

@@ -91,6 +91,8 @@ struct SchedulerState {
     is_busy: bool,
     /// Nothing blocks the next expiry scan, so its timer counts as a deadline.
     may_scan: bool,
+    /// Whether the store has the mark of an unfinished import. `None` until that has been read.
+    has_import_mark: Option<bool>,
     /// The newest revision that is durable and has passed a leadership check (S5). Watches stop here.
     confirmed: u64,
     /// The oldest readable revision at the last leadership check. A change wakes the watches.
@@ -174,6 +176,7 @@ impl RunState {
                 times: LeaseClock::default(),
                 is_busy: false,
                 may_scan: false,
+                has_import_mark: None,
                 confirmed: 0,
                 oldest_seen: 0,
                 watches_are_due: false,
@@ -373,6 +376,9 @@ impl Engine<'_> {
             self.pause_clock();
             self.work.gc.await_clients(now);
             self.work.may_scan = false;
+        } else if self.may_have_import_mark() {
+            // Nor can any during an import, however long it stays interrupted.
+            self.pause_clock();
         }
 
         self.disk.wake(now);

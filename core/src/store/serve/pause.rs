@@ -75,6 +75,8 @@ impl Engine<'_> {
         self.work.dispatched = self.counters.revision;
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
         self.wake_waiters(None);
+        // The repair may have dropped the page with the mark.
+        self.work.has_import_mark = None;
         self.work.expiry.request_mount_scan();
         self.work.expiry.scan_leases_by(self.work.times.now);
     }

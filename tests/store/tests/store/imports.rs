@@ -8,7 +8,7 @@ use ostrakon_store_tests::world::World;
 
 use crate::corruption::leaves_with;
 use crate::private::extension;
-use crate::scenarios::{key, put, world};
+use crate::scenarios::{exists, grant, key, put, put_with, world};
 
 const IMPORTER: usize = 0;
 const READER: usize = 1;
@@ -95,6 +95,40 @@ fn reader_never_sees_a_part_of_an_import() {
         let count = count_during(&mut world, |world| set_mark(world, b""));
         assert!(matches!(count, None | Some(KEY_COUNT)), "{seed}: {count:?}");
         assert_eq!(count_during(&mut world, |_| {}), Some(KEY_COUNT), "{seed}");
+    }
+}
+
+#[test]
+fn lease_does_not_age_while_the_mark_is_set() {
+    const TTL: Duration = Duration::from_secs(2);
+    for seed in seeds(0..12) {
+        let layouts = [Layout::plan_for(1000, 16_000), Layout::plan_large(1000, None)];
+        let layout = layouts[seed as usize % 2].unwrap();
+        let machine = Machine {
+            pages: layout.cache_pages_min(),
+            ..Machine::SMALLEST
+        };
+        let mut world = World::new(seed, layout, machine, 2);
+        set_mark(&mut world, b"input");
+        let lease = grant(&mut world, TTL.as_millis_ceil());
+        put_with(&mut world, IMPORTER, b"lock", lease).unwrap();
+
+        for number in 0..8 {
+            match world.rng.u8(..4) {
+                0 => world.fail_over(),
+                1 => world.await_idle_checkpoint(),
+                2 => _ = put(&mut world, &key(number), &[1; 15_000]),
+                _ => _ = extension(&mut world, Extension::SetPrivate { slot: 1, value: b"v" }),
+            }
+            world.run_for(TTL.times(2));
+            assert!(exists(&mut world, b"lock"), "{seed}");
+        }
+
+        set_mark(&mut world, b"");
+        world.run_for(Duration::from_millis(1500));
+        assert!(exists(&mut world, b"lock"), "{seed}");
+        world.run_for(TTL);
+        assert!(!exists(&mut world, b"lock"), "{seed}");
     }
 }
 
