@@ -170,8 +170,8 @@ pub(super) struct Args {
     accept_hazard: Vec<Hazard>,
     /// Maximum write latency, the same on all hosts [default: 4000, or what the storage needs]
     ///
-    /// An I/O that takes longer counts as failed. With --fence, the default covers the time for which an
-    /// iSCSI or NVMe over Fabrics target can still apply a fenced host's write, and a lower value is refused.
+    /// An I/O that takes longer counts as failed. The default covers the time for which an iSCSI or NVMe
+    /// over Fabrics target can still apply a dead host's write. With --fence, a lower value is refused.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", value_parser = milliseconds(50))]
     io_timeout_ms: Option<u64>,
     /// Failure-detection time. With --seat the default is 1500.

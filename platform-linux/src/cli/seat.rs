@@ -21,7 +21,8 @@ use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Source, StoreError};
 use crate::offline::{Table, Volume};
 use crate::runtime::{LastMount, RuntimeDir};
-use crate::setup::hold_port;
+use crate::setup::{hold_port, late_write_time};
+use crate::sys::root::Root;
 
 /// Timeout of the connection that tests whether the leader is alive.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
@@ -45,8 +46,9 @@ pub(super) struct Args {
     #[arg(long)]
     old_host_is_off: bool,
     /// The old host's maximum write latency. The command waits this long
-    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
-    io_timeout_ms: u64,
+    /// [default: 4000, or what the storage needs]
+    #[arg(long, value_name = "MS", value_parser = milliseconds(50))]
+    io_timeout_ms: Option<u64>,
 }
 
 pub(super) fn parse_seat(text: &str) -> Result<SeatNumber, &'static str> {
@@ -107,7 +109,11 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let _port = hold_port(args.server_addr).map_err(|why| Exit::from(why.cause).because(why.why))?;
 
     // Let the old host's in-flight writes land before reading the seat again.
-    std::thread::sleep(Duration::from_millis(args.io_timeout_ms));
+    std::thread::sleep(late_write_time(
+        &Root::default(),
+        &args.device,
+        args.io_timeout_ms,
+    ));
     volume.reread().map_err(|error| failed(error.into()))?;
     let source = Source::open(&volume).map_err(failed)?;
     let seats = Seats::read(&source).map_err(failed)?;

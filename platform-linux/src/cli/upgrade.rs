@@ -2,7 +2,6 @@
 //! Firmware cannot lead a format 4 store, so a store that firmware may lead stops at format 3 by default.
 
 use std::path::Path;
-use std::time::Duration;
 
 use ostrakon_core::format::Geometry;
 use ostrakon_core::store::Layout;
@@ -21,10 +20,9 @@ use crate::offline::store::quota;
 use crate::offline::store::rewrite::{self, Voters};
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 use crate::offline::{StoreHead, Volume, mirror};
+use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
-
-/// How long the last writes of a crashed leader may take to land: the default of `--io-timeout-ms`.
-const WRITE_TIME: Duration = Duration::from_secs(4);
+use crate::sys::root::Root;
 
 /// Convert a volume to the current on-disk format.
 ///
@@ -102,7 +100,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
         let volume = upgrade_volume(&device, args)?;
         let has_seats = present.is_some_and(|(_, geometry)| geometry.has_seats());
         let voters = if !has_seats && (args.confirmed || voters == Voters::Stopped) {
-            Voters::StoppedOrCrashed(WRITE_TIME)
+            Voters::StoppedOrCrashed(late_write_time(&Root::default(), &device, None))
         } else {
             voters
         };

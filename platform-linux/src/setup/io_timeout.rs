@@ -1,11 +1,15 @@
-//! The default `--io-timeout-ms`. A successor waits that long after a fence, so it must cover the time for
-//! which the storage can still apply a fenced host's write. docs/storage.md#lost-paths has the figures.
+//! The default `--io-timeout-ms`. A successor waits that long after a fence, and a seat or an offline command
+//! after a crash. So it must cover the time for which the storage can still apply a dead host's write.
+//! docs/storage.md#lost-paths has the figures.
+
+use std::path::Path;
 
 use ostrakon_core::platform::time::Duration;
 
 use super::{Options, advice};
 use crate::fence::longest_stall;
 use crate::sys::block_device::BlockDevice;
+use crate::sys::root::Root;
 
 /// The default for storage that shows no longer time.
 pub(crate) const IO_TIMEOUT_DEFAULT: Duration = Duration::from_secs(4);
@@ -19,12 +23,21 @@ const DROP_TIME_OF_LIO: u64 = 7;
 
 /// The configured timeout, or else one that covers the volume and all data disks.
 pub(super) fn choose(options: &Options) -> Duration {
-    if options.has_explicit_io_timeout || !options.is_voter() || options.lacks_fence {
+    if options.has_explicit_io_timeout || !options.is_voter() {
         return options.io_timeout;
     }
 
     let disks = advice::bottom_disks(options);
     disks.iter().map(least).fold(options.io_timeout, Ord::max)
+}
+
+/// How long an offline command waits for the last writes to this volume: `chosen_ms`, or else a voter's default.
+pub(crate) fn late_write_time(root: &Root, volume: &Path, chosen_ms: Option<u64>) -> std::time::Duration {
+    let default = || {
+        let disks = advice::below(root, [volume.to_owned()]);
+        disks.iter().map(least).fold(IO_TIMEOUT_DEFAULT, Ord::max)
+    };
+    crate::clock::std_duration(chosen_ms.map_or_else(default, Duration::from_millis))
 }
 
 /// The shortest timeout that can be safe for this disk. Zero if its transport gives no figure.

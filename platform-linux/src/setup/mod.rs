@@ -43,7 +43,7 @@ pub(crate) use gateway::{GatewayFiles, GatewaySetup};
 pub(crate) use gateway_clients::GatewayClients;
 pub(crate) use hazard::Hazard;
 pub(crate) use image_mode::protect_images;
-pub(crate) use io_timeout::IO_TIMEOUT_DEFAULT;
+pub(crate) use io_timeout::{IO_TIMEOUT_DEFAULT, late_write_time};
 pub(crate) use mirror::COPY_ADDR;
 pub(crate) use options::{Fence, Options, ServiceOptions, TestDeviceOptions};
 pub(crate) use own_unit::{FileUsage, NeededFile, OwnUnit, UnitProblem};

@@ -1,8 +1,6 @@
 //! The `--offline` option of `kv get`, `usage`, `export` and `import`. These commands then send their usual
 //! requests to a store that runs in this process, and uses the device directly.
 
-use std::time::Duration;
-
 use super::print::{Style, Summary};
 use super::session::{CommandError, Target, Volume, partial_keys_for, require_served};
 use crate::cli::mount_args::milliseconds;
@@ -11,7 +9,9 @@ use crate::kv::{Connection, PartialKeys, Request};
 use crate::offline::exclusive::write_durably;
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::served;
+use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
+use crate::sys::root::Root;
 
 // The option of the commands that only read.
 #[derive(clap::Args, Debug)]
@@ -76,8 +76,9 @@ pub(in crate::cli) struct Writing {
     #[arg(long, requires = "offline")]
     voters_are_stopped: bool,
     /// The voters' maximum write latency. After an unclean stop, --offline waits this long
-    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
-    io_timeout_ms: u64,
+    /// [default: 4000, or what the storage needs]
+    #[arg(long, value_name = "MS", value_parser = milliseconds(50))]
+    io_timeout_ms: Option<u64>,
 }
 
 impl Writing {
@@ -93,7 +94,11 @@ impl Writing {
         }
 
         let voters = if self.voters_are_stopped {
-            Voters::StoppedOrCrashed(Duration::from_millis(self.io_timeout_ms))
+            Voters::StoppedOrCrashed(late_write_time(
+                &Root::default(),
+                volume.device(),
+                self.io_timeout_ms,
+            ))
         } else {
             Voters::Unknown
         };

@@ -3,7 +3,6 @@
 //! lose, without writing it.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use ostrakon_mirror::rules::Standing;
 use serde_json::json;
@@ -25,6 +24,8 @@ use crate::offline::mirror::ERASE_REPLICA;
 use crate::offline::store::online::{self, Verified};
 use crate::offline::store::rewrite::{Repaired, Reported, Unreadable, Voters};
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
+use crate::setup::late_write_time;
+use crate::sys::root::Root;
 use crate::untrusted::printable_json;
 
 // The arguments of the commands that need no leader.
@@ -45,8 +46,9 @@ pub(in crate::cli) struct RepairArgs {
     stopped: Stopped,
     /// The voters' maximum write latency. After a leader crash on a --no-fence volume, the command waits this
     /// long
-    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
-    io_timeout_ms: u64,
+    /// [default: 4000, or what the storage needs]
+    #[arg(long, value_name = "MS", value_parser = milliseconds(50))]
+    io_timeout_ms: Option<u64>,
     /// Also discard the data of blocks that have read errors, although they may be intact
     #[arg(long)]
     accept_loss: bool,
@@ -264,7 +266,9 @@ pub(super) fn repair(
         &args.device,
         // A repair often follows a crash, so allow for writes of the stopped voters that are still in flight.
         match stopped.voters() {
-            Voters::Stopped => Voters::StoppedOrCrashed(Duration::from_millis(*io_timeout_ms)),
+            Voters::Stopped => {
+                Voters::StoppedOrCrashed(late_write_time(&Root::default(), &args.device, *io_timeout_ms))
+            }
             unconfirmed => unconfirmed,
         },
         if *accept_loss {

@@ -20,7 +20,7 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
         if agent.is_kill() && !options.is_on_image() {
             // `fence-kill` only kills local processes. That suffices if the volume is on loop devices, which
             // no other host can have.
-            let is_shared = super::paths::below(options, [options.device.clone()])
+            let is_shared = super::paths::below(&options.root, [options.device.clone()])
                 .iter()
                 .any(|disk| !disk.name().starts_with("loop"));
             about.risk_if(is_shared, "ostrakon fence-kill cannot fence another host", POWER);

@@ -15,7 +15,7 @@ mod storage;
 
 pub(super) use content::{examine as disk_contents, mountable};
 pub(super) use environment::{address_conflicts, tools};
-pub(super) use paths::{bottom_disks, has_iscsi, stop_obstacle};
+pub(super) use paths::{below, bottom_disks, has_iscsi, stop_obstacle};
 pub(super) use storage::{scheduler, write_caches};
 
 use super::{Findings, Options, Setup};

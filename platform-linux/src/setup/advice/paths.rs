@@ -12,6 +12,7 @@ use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Hazard, Options, Topic, io_timeout};
 use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect;
+use crate::sys::root::Root;
 use crate::untrusted::shell_line;
 
 const MULTIPATH_SETTINGS: [&str; 2] = ["/etc/multipath.conf", "/etc/multipath/conf.d"];
@@ -28,16 +29,17 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
 
 /// The physical disks below the volume and the data disks.
 pub(in crate::setup) fn bottom_disks(options: &Options) -> BTreeSet<BlockDevice> {
-    below(options, devices(options))
+    below(&options.root, devices(options))
 }
 
 /// The disks at the bottom of these devices' block stacks.
-pub(super) fn below(options: &Options, devices: impl IntoIterator<Item = PathBuf>) -> BTreeSet<BlockDevice> {
-    let named = devices.into_iter().filter_map(|node| options.root.disk(node));
+pub(in crate::setup) fn below(
+    root: &Root,
+    devices: impl IntoIterator<Item = PathBuf>,
+) -> BTreeSet<BlockDevice> {
+    let named = devices.into_iter().filter_map(|node| root.disk(node));
     let disks = named.flat_map(|disk| Stack::read(disk.sysfs_dir()).disks);
-    disks
-        .filter_map(|disk| options.root.disk_named(disk.name))
-        .collect()
+    disks.filter_map(|disk| root.disk_named(disk.name)).collect()
 }
 
 pub(in crate::setup) fn has_iscsi(options: &Options) -> bool {
@@ -53,7 +55,7 @@ pub(in crate::setup) fn stop_obstacle(options: &Options) -> Option<String> {
         // Every unmounted disk counts then, but only the volume's is certain to be one.
         Disks::All => vec![options.device.clone()],
     };
-    below(options, written)
+    below(&options.root, written)
         .into_iter()
         .find_map(leftovers::stop_obstacle)
 }
@@ -290,7 +292,7 @@ pub(super) fn fails_without_path(options: &Options, node: &Path) -> bool {
     let files = root.configuration_files(&MULTIPATH_SETTINGS);
     let configurations: Vec<_> = files.into_iter().map(|file| root.text(&file)).collect();
 
-    multipath_uuids(&below(options, [node.to_owned()]))
+    multipath_uuids(&below(&options.root, [node.to_owned()]))
         .iter()
         .any(|uuid| {
             let retries: Vec<_> = configurations

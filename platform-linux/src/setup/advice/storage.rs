@@ -85,7 +85,7 @@ pub(in crate::setup) fn scheduler(options: &Options, volume: &Volume, findings: 
     }
 
     let mut about = findings.about(Topic::Scheduler);
-    let mut disks = below(options, [options.device.clone()]);
+    let mut disks = below(&options.root, [options.device.clone()]);
     disks.extend(options.root.disk(&options.device).map(|disk| disk.whole_disk()));
     for disk in disks {
         let name = disk.name();

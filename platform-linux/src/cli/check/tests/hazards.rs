@@ -224,12 +224,20 @@ fn default_io_timeout_covers_late_writes_of_a_fenced_host() {
 }
 
 #[test]
-fn seats_keep_the_short_io_timeout() {
+fn seats_and_offline_commands_wait_as_long_as_a_fenced_voter() {
     let host = Host::new();
     host.sh("fact sda/device/transport tcp; fact sda/device/kato 5; fact sda/queue/io_timeout 30000");
     assert_eq!(host.io_timeout("--fence script:true"), Duration::from_secs(47));
-    assert_eq!(host.io_timeout("--seat 1"), Duration::from_secs(4));
-    assert_eq!(refused(host.options("--seat 1")), [""; 0]);
+    assert_eq!(host.io_timeout("--seat 1"), Duration::from_secs(47));
+    for line in ["--seat 1", "--seat 1 --io-timeout-ms 4000"] {
+        assert_eq!(refused(host.options(line)), [""; 0]);
+    }
+
+    let root = Root::at(&host.path(""));
+    let wait = |device, chosen_ms| crate::setup::late_write_time(&root, &host.path(device), chosen_ms);
+    assert_eq!(wait("dev/sda", None), Duration::from_secs(47));
+    assert_eq!(wait("dev/sda", Some(1000)), Duration::from_secs(1));
+    assert_eq!(wait("dev/sdb", None), Duration::from_secs(4));
 }
 
 #[test]
