@@ -85,15 +85,7 @@ impl CheckpointWriter<'_> {
     /// Moves a checkpoint's new pages from memory to disk, followed by its allocation map and its record.
     pub(super) fn write(&mut self, source: &mut Source<'_>, found: &Root) -> Result<()> {
         let codec = source.codec;
-        let mut map: Vec<u8> = Vec::new();
-        for at in codec.map_blocks(found.name) {
-            let bytes = source.read(at)?;
-            map.extend(
-                codec
-                    .read_map(&bytes, at, found.name)
-                    .expect("a map precedes its root"),
-            );
-        }
+        let map = source.new_map(found)?;
 
         // The map also marks the allocation zones, the free pages that are reserved for a leader. Without
         // them, it lists exactly the pages of the tree.

@@ -160,13 +160,15 @@ impl Draft {
         Ok((losses, replay(source, &mut Target::Memory)?))
     }
 
-    /// The overlay's newest tree. Its changed leaves are copied, so it outlives the overlay.
-    pub(super) fn from_overlay(source: &Source<'_>, survey: &Survey) -> Result<Self> {
+    /// The overlay's newest tree. Its changed leaves move out of the overlay, which the caller must then clear.
+    pub(super) fn from_overlay(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         let mut draft = Self::from_survey(&rescan(source, Scope::WithoutLeaves, survey)?);
         for (_, leaf) in &mut draft.leaves {
-            if matches!(leaf, DraftPage::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
-            {
+            let DraftPage::Stored(link) = leaf else { continue };
+            let at = source.codec.page_block(link.place);
+            if source.overlay.contains_key(&at) {
                 *leaf = DraftPage::New(Box::new(leaf.read(source)?));
+                source.overlay.remove(&at);
             }
         }
         Ok(draft)

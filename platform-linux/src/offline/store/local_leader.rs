@@ -203,7 +203,13 @@ impl<'s, 'a> LocalLeader<'s, 'a> {
         if has_exchanged {
             self.last_frame_at = self.now;
         }
-        Ok(self.transfer(&mut Target::Memory)? || has_exchanged || self.is_busy())
+
+        let before = self.newest_checkpoint;
+        let has_transferred = self.transfer(&mut Target::Memory)?;
+        if let Some(checkpoint) = self.newest_checkpoint.filter(|&newest| Some(newest) != before) {
+            self.source.drop_free_pages(&checkpoint)?;
+        }
+        Ok(has_transferred || has_exchanged || self.is_busy())
     }
 
     /// Advances the clock to the store's next timer. Call this if a request is open, but a turn did nothing.

@@ -66,7 +66,7 @@ pub(crate) fn change<T, E: From<StoreError>>(
         free_pages(&mut source, &mut Target::Memory)?;
     }
 
-    let draft = Draft::from_overlay(&source, &survey)?;
+    let draft = Draft::from_overlay(&mut source, &survey)?;
     source.overlay.clear();
     let draft = draft.repaired(&source, &survey)?;
     match locked.commit(&source, &survey, &draft, write) {

@@ -3,12 +3,12 @@
 //! Block numbers (`at`) are relative to the store. The *label* holds the store's layout, and is *closed*
 //! to leaders while that changes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::rules::{RootName, TURNS};
-use ostrakon_core::store::tools::{Codec, Link, Placed, Sheet};
+use ostrakon_core::store::tools::{Codec, Link, Placed, Root, Sheet};
 use ostrakon_core::store::{Block, Layout};
 
 use super::device::Device;
@@ -185,6 +185,33 @@ impl<'a> Source<'a> {
     pub(super) fn write_overlay(&mut self, blocks: impl IntoIterator<Item = (u64, Block)>) {
         self.overlay
             .extend(blocks.into_iter().map(|(at, block)| (at, Box::new(block))));
+    }
+
+    /// The allocation map of a checkpoint that was just written to the overlay.
+    pub(super) fn new_map(&self, checkpoint: &Root) -> Result<Vec<u8>> {
+        let mut map = Vec::new();
+        for at in self.codec.map_blocks(checkpoint.name) {
+            let bytes = self.read(at)?;
+            let part = self.codec.read_map(&bytes, at, checkpoint.name);
+            map.extend(part.expect("a map precedes its root"));
+        }
+        Ok(map)
+    }
+
+    /// Drops the overlay's pages that are free in this new checkpoint. The allocator cycles through all pages,
+    /// so the overlay would otherwise grow to the size of the store.
+    pub(super) fn drop_free_pages(&mut self, checkpoint: &Root) -> Result<()> {
+        let codec = self.codec;
+        let map = self.new_map(checkpoint)?;
+        let taken: HashSet<u64> = codec
+            .taken(&map)
+            .map(|page_no| codec.page_block(page_no))
+            .collect();
+
+        let pages = codec.page_block(codec.places().start)..codec.page_block(codec.places().end);
+        self.overlay
+            .retain(|at, _| !pages.contains(at) || taken.contains(at));
+        Ok(())
     }
 
     /// The page with this number, if it is valid, and the link that would point to it.
