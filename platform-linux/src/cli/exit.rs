@@ -117,6 +117,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         | StoreError::RequestNeedsUpgrade
         | StoreError::RequestNotForFirmware
         | StoreError::NotForFirmware
+        | StoreError::SizesAreDeclared
         | StoreError::UnfinishedReset
         | StoreError::GrownTooLittle(_)
         | StoreError::ChangeTooLarge

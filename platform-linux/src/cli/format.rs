@@ -12,12 +12,10 @@ use super::show::print_text;
 use super::size::parse_size;
 pub(super) use crate::offline::format::describe;
 use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
+use crate::offline::store::declaration;
 use crate::untrusted::printable_lines;
 
-/// What `ostrakon_kit::kv` derives from a memory declaration: its client table, and a request that holds
-/// two keys of 128 bytes and their encoding beside two values. A test compares both formats.
-const KV_CLIENTS: u32 = 8;
-const KV_REQUEST_BASE_BYTES: u64 = 2 * 128 + 64;
+/// The default `value_bytes` of a memory declaration.
 const KV_VALUE_BYTES_DEFAULT: u64 = 256;
 
 /// Create a volume on a device or image file.
@@ -79,7 +77,7 @@ impl Args {
         };
 
         let value_bytes = self.kv_value_bytes.unwrap_or(KV_VALUE_BYTES_DEFAULT);
-        let value_bytes_max = (volume_bytes / 512).min(16 << 10);
+        let value_bytes_max = (volume_bytes / 512).min(declaration::VALUE_BYTES_MAX as u64);
         if !(2 << 20..=1 << 30).contains(&volume_bytes) {
             return Err(format!(
                 "--kv-volume-bytes: found {volume_bytes}, expected 2M to 1G, as in the firmware"
@@ -96,7 +94,7 @@ impl Args {
         }
 
         let options = StoreOptions {
-            request_bytes: Some((KV_REQUEST_BASE_BYTES + 2 * value_bytes) as usize),
+            request_bytes: Some(declaration::request_bytes(value_bytes as usize)),
             ..StoreOptions::default()
         };
         Ok(Some((options, Leaders::Firmware)))
@@ -197,7 +195,7 @@ pub(super) fn run(args: &Args) -> Exit {
     };
     let options = FormatOptions {
         quorum_count: args.quorum_count,
-        clients_max: declared.map_or(args.clients_max, |_| KV_CLIENTS),
+        clients_max: declared.map_or(args.clients_max, |_| declaration::CLIENTS),
         size: args.size,
         force: args.force,
     };

@@ -28,11 +28,16 @@ use crate::stderr_log::log_error;
 
 const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";
 
+const FIRMWARE_MEMORY: &str = "a leader of this store now needs more memory. Firmware cannot lead it unless its \
+    memory declaration covers the new sizes. To return to the old ones, export the keys, and `format` the volume again";
+
 /// Expand the store or an application's volume.
 ///
 /// Enlarge the block device first, or use --size for files. With replicas, run this once, on either
 /// host. Clients of a running store see a short pause. If a running host cannot use the new size,
 /// nothing is changed.
+///
+/// Firmware needs more memory for a larger store, so the volume of a firmware pair grows only with --force.
 ///
 /// Keys, revisions and history are preserved. If the command is interrupted, run it again.
 #[derive(clap::Args, Debug)]
@@ -46,8 +51,9 @@ pub(super) struct Args {
     /// Add a key-value store, if the volume has none. All nodes must be stopped
     #[arg(long)]
     store: bool,
-    /// Add the store even if its space holds other data, such as an application's, and destroy that data
-    #[arg(long, requires = "store")]
+    /// With --store, destroy other data in the store's space, such as an application's. For a firmware pair's
+    /// volume, confirm that both controllers declare the new sizes
+    #[arg(long)]
     force: bool,
     #[command(flatten)]
     limits: StoreArgs,
@@ -79,6 +85,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let growth = GrowOptions {
         adds_store: args.store,
         overwrites: args.force,
+        ignores_declaration: args.force,
         device_blocks: args.size.map(|bytes| bytes / BLOCK_BYTES as u64),
         options: args.limits.options(),
         leaders: args.limits.leaders(),
@@ -166,9 +173,21 @@ fn grow_offline(device: &Path, growth: GrowOptions) -> Result<String, Exit> {
     match grow(device, growth, &mut write_durably) {
         Ok([_, None]) => Ok(describe_without_store(device)),
         Ok([old, Some(new)]) if old == Some(new) => Ok(format!("{UNCHANGED}: {}", describe(&new))),
-        Ok([_, Some(new)]) => Ok(describe(&new)),
+        Ok([old, Some(new)]) => {
+            if old.is_some_and(|old| needs_more_firmware_memory(&old, &new)) {
+                log_error(FIRMWARE_MEMORY);
+            }
+            Ok(describe(&new))
+        }
         Err(error) => Err(store_refusal(device, error)),
     }
+}
+
+fn needs_more_firmware_memory(old: &Layout, new: &Layout) -> bool {
+    let needs_more = new.map_bytes() > old.map_bytes()
+        || new.request_bytes() > old.request_bytes()
+        || new.cache_pages_min() > old.cache_pages_min();
+    needs_more && (old.is_for_small_caches() || old.may_have_firmware_leader())
 }
 
 fn describe_without_store(device: &Path) -> String {

@@ -9,7 +9,9 @@ use super::format::check_quorum_fits;
 use super::seat::Stopped;
 use super::show::print_line;
 use crate::disk::Access;
-use crate::offline::{Volume, change};
+use crate::offline::store::declaration::Declaration;
+use crate::offline::{StoreHead, Volume, change};
+use crate::stderr_log::log_error;
 
 /// Change the number of votes needed to elect a leader.
 ///
@@ -35,6 +37,13 @@ pub(super) fn run(args: &Args) -> Exit {
         } else if let Err(exit) = check_quorum_fits(args.count, volume.state().geometry.clients_max) {
             return exit;
         }
+
+        if args.count > 1 && is_for_firmware_pair(&volume) {
+            log_error(
+                "the volume is for a firmware pair, which by itself cannot fail over with a quorum count of 2, and \
+                 fails every call with a higher one. Unless it has other voters, set the count to 1",
+            );
+        }
     }
 
     match change::quorum_count(&args.device, args.count) {
@@ -45,4 +54,9 @@ pub(super) fn run(args: &Args) -> Exit {
         )),
         Err(error) => refusal(&args.device, error),
     }
+}
+
+fn is_for_firmware_pair(volume: &Volume) -> bool {
+    let layout = StoreHead::read(volume).and_then(|head| head.layout());
+    layout.is_some_and(|layout| Declaration::of(&layout, &volume.state().geometry).is_some())
 }

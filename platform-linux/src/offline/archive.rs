@@ -44,6 +44,15 @@ pub(crate) type Leases = BTreeMap<LeaseId, u64>;
 /// The TTL that a backup gives to a lease that has ended since the backup's revision.
 pub const ENDED_LEASE_MS: u64 = 1_000;
 
+/// Tells the operator about the leases that have [`ENDED_LEASE_MS`] in an export of a past revision.
+pub(crate) fn describe_ended_leases(count: u64) -> String {
+    format!(
+        "leases that have ended since the exported revision: {count}. Their TTL is unknown, so their keys are \
+         deleted a second after an import. To keep those keys, raise \"ttl_ms\":{ENDED_LEASE_MS} in the export, \
+         and import it with --edited"
+    )
+}
+
 /// Over 100,000 years. Tools such as `jq` round larger numbers.
 const LEASE_MS_MAX: u64 = 1 << 52;
 
@@ -74,6 +83,8 @@ pub(crate) struct Gaps {
     pub(crate) has_unfinished_import: bool,
     /// Whether the source was a replica that is not known to be current.
     pub(crate) may_be_out_of_date: bool,
+    /// The leases whose TTL is unknown, because they have ended since a past revision.
+    pub(crate) ended_leases: u64,
 }
 
 impl Gaps {
@@ -83,11 +94,12 @@ impl Gaps {
             lost_blocks: object["lost_blocks"].as_u64().unwrap_or(0),
             has_unfinished_import: object["unfinished_import"] == true,
             may_be_out_of_date: object["out_of_date"] == true,
+            ended_leases: object["ended_leases"].as_u64().unwrap_or(0),
         }
     }
 
-    pub(crate) fn is_empty(self) -> bool {
-        self == Self::default()
+    pub(crate) const fn may_lack_keys(self) -> bool {
+        self.lost_blocks > 0 || self.has_unfinished_import || self.may_be_out_of_date
     }
 }
 
@@ -235,6 +247,9 @@ impl<W: Write> Writer<W> {
         }
         if gaps.may_be_out_of_date {
             object["out_of_date"] = true.into();
+        }
+        if gaps.ended_leases > 0 {
+            object["ended_leases"] = gaps.ended_leases.into();
         }
 
         self.line(&object)?;

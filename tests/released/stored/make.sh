@@ -54,7 +54,7 @@ if [ $# = 3 ]; then
     seq 4000 | kv put long
     printf '\0\377\n' | kv put "$(printf 'bytes\376')"
     kv put empty ''
-    kv put leased yes --lease "$("$ostrakon" kv lease grant store.img 86400000)"
+    kv put leased yes --lease "$("$ostrakon" kv lease grant store.img 24h)"
     kv del k/2/ --prefix
     kv compact 4
     if [ -n "${LARGE:-}" ]; then

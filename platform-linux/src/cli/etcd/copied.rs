@@ -9,6 +9,7 @@ const KEY: u64 = 1;
 const LEASE: u64 = 2;
 const USERS: u64 = 3;
 const END: u64 = 4;
+const LATER: u64 = 5;
 
 /// One record of an etcd's contents. Lease IDs are those that the store will use.
 #[derive(PartialEq, Eq, Debug)]
@@ -28,9 +29,13 @@ pub enum Copied<'a> {
         directory: &'a [u8],
         is_enforced: bool,
     },
-    /// All keys of `revision` were sent. A running etcd's later revision follows in a second such record.
+    /// All keys of `revision` were sent.
     End {
         revision: u64,
+    },
+    /// The revisions that the clients of a running etcd have written since. This follows the import.
+    Later {
+        revisions: u64,
     },
 }
 
@@ -53,6 +58,7 @@ impl<'a> Copied<'a> {
                 is_enforced,
             } => ([USERS, is_enforced.into(), 0], [directory, &[]]),
             Self::End { revision } => ([END, revision, 0], [&[], &[]]),
+            Self::Later { revisions } => ([LATER, revisions, 0], [&[], &[]]),
         };
 
         out.write_all(words.map(u64::to_le_bytes).as_flattened())?;
@@ -70,7 +76,8 @@ impl<'a> Copied<'a> {
     pub(in crate::cli) fn read(input: &mut impl Read, buffer: &'a mut Vec<u8>) -> io::Result<Self> {
         let mut words: [[u8; 8]; 5] = [[0; _]; _];
         input.read_exact(words.as_flattened_mut())?;
-        let [kind @ KEY..=END, first, second, key_bytes, value_bytes] = words.map(u64::from_le_bytes) else {
+        let [kind @ KEY..=LATER, first, second, key_bytes, value_bytes] = words.map(u64::from_le_bytes)
+        else {
             return Err(io::Error::other(
                 "ostrakon-etcd is from another release: install both programs again",
             ));
@@ -98,7 +105,8 @@ impl<'a> Copied<'a> {
                 directory: key,
                 is_enforced: first != 0,
             },
-            _ => Self::End { revision: first },
+            END => Self::End { revision: first },
+            _ => Self::Later { revisions: first },
         })
     }
 }

@@ -17,7 +17,7 @@ use crate::kv::{
     UNFINISHED_IMPORT,
 };
 use crate::offline;
-use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Writer};
+use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Writer, describe_ended_leases};
 use crate::offline::change::ChangeError;
 use crate::offline::store::{Salvage, Source, StoreError};
 use crate::untrusted::printable;
@@ -31,7 +31,7 @@ use crate::untrusted::printable;
 pub(in crate::cli) struct Export {
     #[command(flatten)]
     volume: Volume,
-    /// Export this revision instead of the latest
+    /// Export this revision instead of the latest. A lease that has ended since gets a TTL of 1 s
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
     /// Skip corrupt blocks and list them. The exit code is then 10, as for a replica that may be out of date.
@@ -89,10 +89,13 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     if gaps.has_unfinished_import {
         eprintln!("ostrakon: {}", advice::complete(UNFINISHED_IMPORT));
     }
-    Ok(if gaps.is_empty() {
-        Exit::Done
-    } else {
+    if gaps.ended_leases > 0 {
+        eprintln!("ostrakon: {}", describe_ended_leases(gaps.ended_leases));
+    }
+    Ok(if gaps.may_lack_keys() {
         Exit::Salvaged
+    } else {
+        Exit::Done
     })
 }
 
@@ -142,9 +145,9 @@ fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Re
         read => read?,
     };
 
-    let past_lease = match args.revision {
-        Some(_) => first_lease(store, range)?,
-        None => None,
+    let mut past_leases = match args.revision {
+        Some(_) => leases_in(store, range)?,
+        None => BTreeSet::new(),
     };
 
     for part in store.send(&Request::of(&[Op::Range(range)])) {
@@ -152,9 +155,8 @@ fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Re
             // The revision is fixed now, so a lease that the list lacks has ended since.
             Part::Outcome { revision, .. } => {
                 let mut leases = leases(args, store)?;
-                if let Some(lease) = past_lease {
-                    leases.entry(lease).or_insert(ENDED_LEASE_MS);
-                }
+                past_leases.retain(|lease| !leases.contains_key(lease));
+                leases.extend(past_leases.iter().map(|&lease| (lease, ENDED_LEASE_MS)));
                 writer
                     .begin(args.revision.unwrap_or(revision), &users, &leases)
                     .map_err(failed)?;
@@ -178,12 +180,13 @@ fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Re
         lost_blocks: lost.len() as u64,
         has_unfinished_import,
         may_be_out_of_date: false,
+        ended_leases: past_leases.len() as u64,
     })
 }
 
-/// A lease that a key in `range` has, other than a mount's. Even if all leases have ended since the range's
-/// revision, the export then needs a version that has them.
-fn first_lease(store: &Connection, range: Range<'_>) -> Result<Option<LeaseId>, Error> {
+/// The leases of the keys in `range`, other than those of mounts.
+fn leases_in(store: &Connection, range: Range<'_>) -> Result<BTreeSet<LeaseId>, Error> {
+    let mut leases = BTreeSet::new();
     let keys = Range {
         detail: Detail::Keys,
         ..range
@@ -193,10 +196,10 @@ fn first_lease(store: &Connection, range: Range<'_>) -> Result<Option<LeaseId>, 
             && entry.lease != LeaseId::NONE
             && !entry.lease.is_of_mount()
         {
-            return Ok(Some(entry.lease));
+            leases.insert(entry.lease);
         }
     }
-    Ok(None)
+    Ok(leases)
 }
 
 fn leases(args: &Export, store: &Connection) -> Result<Leases, CommandError> {

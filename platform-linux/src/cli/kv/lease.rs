@@ -28,7 +28,7 @@ pub(in crate::cli) enum Command {
     Grant {
         #[command(flatten)]
         target: Target,
-        /// Time to live (TTL) after the last keep-alive, such as 30s. A bare number means milliseconds
+        /// Time to live (TTL) after the last keep-alive, with its unit, such as 30s or 500ms
         #[arg(value_name = "TIME", value_parser = parse_time)]
         time_ms: u64,
         /// Use this lease ID (hexadecimal). Fails if it is taken
@@ -75,10 +75,12 @@ fn parse_chosen(text: &str) -> Result<LeaseId, String> {
 }
 
 fn parse_time(text: &str) -> Result<u64, String> {
-    let time = text
-        .parse()
-        .map(Duration::from_millis)
-        .or_else(|_| time::parse_unlimited(text))?;
+    if let Ok(number) = text.parse::<u64>() {
+        return Err(format!(
+            "found no unit, expected one as in {number}s or {number}ms"
+        ));
+    }
+    let time = time::parse_unlimited(text)?;
 
     let time_ms = u64::try_from(time.as_millis())
         .ok()

@@ -81,7 +81,7 @@ pub(super) enum Command {
     AcceptImport(session::Volume),
     /// Disable etcd authentication without the root password.
     ///
-    /// Users and roles are kept, but any client that reaches a gateway gets full access. Set a new
+    /// Users and roles are kept, but any admitted client of a gateway gets full access. Set a new
     /// password immediately with `etcdctl user passwd root`, then run `etcdctl auth enable`.
     DisableAuth(session::Volume),
     /// Scan the whole store, and list corrupt blocks and the data they affect.

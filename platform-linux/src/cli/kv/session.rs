@@ -19,7 +19,7 @@ use crate::cli::Exit;
 use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
-use crate::kv::{Connection, Error, Failure, Keys, Op, PartialKeys, Request};
+use crate::kv::{Connection, Control, Error, Failure, Keys, Op, PartialKeys, Request};
 use crate::node;
 use crate::offline::store::StoreError;
 use crate::offline::{self, StoreHead};
@@ -68,7 +68,8 @@ impl Target {
     }
 }
 
-/// Only `kv del "" --prefix` accepts an unfinished import, so that an operator can replace it.
+/// Only `kv del "" --prefix` and `kv lease revoke` accept an unfinished import, so that an operator can
+/// replace it.
 pub(super) fn partial_keys_for(request: &Request<'_>) -> PartialKeys {
     match request {
         Request::Txn {
@@ -81,7 +82,8 @@ pub(super) fn partial_keys_for(request: &Request<'_>) -> PartialKeys {
                     },
                 ],
             otherwise: [],
-        } => PartialKeys::Accepted,
+        }
+        | Request::Control(Control::Revoke(_)) => PartialKeys::Accepted,
         _ => PartialKeys::Refused,
     }
 }

@@ -7,6 +7,7 @@ use ostrakon_core::store::{
     Layout, REQUEST_BYTES_LIMIT,
 };
 
+use super::declaration::{FORMAT_AGAIN, may_be_declared};
 use super::growth_yield::as_chosen;
 use crate::problem::Problem;
 
@@ -119,6 +120,9 @@ impl Limit {
             Self::Request if needs_format_4 => {
                 format!("To raise the limit, {upgrade}. If it is still too low, {grow}")
             }
+            Self::Request if may_be_declared(layout) => {
+                format!("This store is for firmware: raise value_bytes {FORMAT_AGAIN}")
+            }
             Self::Request => format!("To raise the limit, {grow}"),
             Self::Key | Self::List => format!("To raise the limit, {upgrade}"),
         }
@@ -185,12 +189,14 @@ mod tests {
     fn limit_advice_depends_on_store_layout() {
         let new = Layout::plan_large(4096, None).unwrap();
         let firmware = Layout::plan(4096).unwrap();
+        let card = Layout::plan_for(1024, 832).unwrap();
         let old = new.in_third_format();
         for (limit, layout, needed, expected) in [
             (Limit::Key, new, 4097, &["No store"][..]),
             (Limit::Key, old, 593, &["upgrade"]),
             (Limit::List, firmware, 129, &["for firmware"]),
             (Limit::Request, firmware, 1 << 20, &["grow"]),
+            (Limit::Request, card, 2000, &["for firmware"]),
             (Limit::Request, old, 1 << 20, &["grow"]),
             (Limit::Request, old, 2 << 20, &["upgrade", "grow"]),
             (Limit::Request, new, 10 << 20, &["grow"]),

@@ -8,6 +8,7 @@
 //! - `device`, `source`: batched block reads, through an in-memory overlay.
 //! - `label`: infers the layout if the first blocks are lost.
 //! - `limit`: the limits in the label, and how to raise them.
+//! - `declaration`: the sizes and limits of a firmware pair's volume.
 //! - `logs`: indexes all log blocks.
 //! - `rescue`: reconstructs a lost checkpoint record.
 //! - `survey`, `flaw`, `draft`: the scan, the corrupt blocks that it finds, and the repaired tree.
@@ -29,6 +30,7 @@
 //! - `revisions`: a revision from the wall clock.
 
 mod creation;
+pub(crate) mod declaration;
 mod device;
 mod disk_replay;
 mod draft;
@@ -107,6 +109,8 @@ pub(crate) enum StoreError {
     RequestNeedsUpgrade,
     RequestNotForFirmware,
     NotForFirmware,
+    /// A growth would change the sizes of a firmware pair's volume.
+    SizesAreDeclared,
     /// The volume has no client table, so it supports elections only.
     ForElectors,
     /// The store gains capacity only on a device of at least this many bytes.
@@ -153,6 +157,9 @@ impl fmt::Display for StoreError {
             Self::NeedsUpgrade => Problem::from(self).fmt(f),
             Self::MayHaveCrashed => f.write_str("the volume still lists nodes, which are running or have crashed. Stop ostrakon on every host, or power the host off. If the error persists after that, add --voters-are-stopped"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
+            Self::SizesAreDeclared => write!(f, "the volume is for a firmware pair, which fails every call with \
+                VolumeMismatch if the volume outgrows its memory. Raise the sizes {}. If both controllers \
+                already declare the new sizes, add --force instead", declaration::FORMAT_AGAIN),
             Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: stop all nodes, and run `ostrakon upgrade --store-for-linux` first"),
             Self::RequestNotForFirmware => f.write_str("a store for firmware allows requests of at most 1600K: lower --store-request-max"),
             Self::ForElectors => f.write_str("a store needs networked nodes, which a volume with \

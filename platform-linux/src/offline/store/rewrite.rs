@@ -48,6 +48,7 @@ use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 
 use super::creation;
+use super::declaration::Declaration;
 use super::growth::{Mode, plan_growth};
 pub(crate) use super::locked_volume::Voters;
 use super::locked_volume::{LockedVolume, survey_for_rewrite};
@@ -290,6 +291,8 @@ pub(crate) struct GrowOptions {
     pub(crate) adds_store: bool,
     /// Whether that store may overwrite other data.
     pub(crate) overwrites: bool,
+    /// Whether the volume of a firmware pair may change its sizes.
+    pub(crate) ignores_declaration: bool,
     /// The size to which an image file is extended.
     pub(crate) device_blocks: Option<u64>,
     pub(crate) options: StoreOptions,
@@ -314,6 +317,13 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
     let Some(old) = old else {
         return Ok([None, add_store(locked, geometry, growth, write)?]);
     };
+
+    let present = &locked.volume.state().geometry;
+    let changes_sizes = geometry.total_blocks() > present.total_blocks()
+        || (growth.options.request_bytes).is_some_and(|bytes| bytes != old.layout().request_bytes());
+    if changes_sizes && !growth.ignores_declaration && Declaration::of(old.layout(), present).is_some() {
+        return Err(StoreError::SizesAreDeclared);
+    }
 
     let layout = plan_growth(
         old.layout(),

@@ -68,7 +68,7 @@ impl<'a> Salvage<'a> {
         Ok(Gaps {
             lost_blocks: self.lost_blocks().count() as u64,
             has_unfinished_import: self.found.draft.has_unfinished_import(&self.source)?,
-            may_be_out_of_date: false,
+            ..Gaps::default()
         })
     }
 

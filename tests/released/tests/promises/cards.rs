@@ -8,7 +8,7 @@ use ostrakon_harness::processes::output;
 use ostrakon_released::Trial;
 use ostrakon_simulator::appliance::cards::Declaration;
 use ostrakon_simulator::appliance::{Appliance, Call, Chassis};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../../../docs/firmware/cards.md");
 
@@ -106,6 +106,88 @@ fn card_of_a_running_pair_takes_defaults_only_after_a_confirmation() {
     let expected = [("cfg/fan", "70"), ("cfg/name", "old")].map(|(key, value)| (key.into(), value.into()));
     assert!(rig.call(1, Call::List(Vec::new())).entries == expected);
     assert!(rig.call(0, Call::Put(b"k".into(), b"v".into())).succeeded());
+}
+
+/// Returns the exit code and the messages.
+fn attempt(trial: &Trial, line: &str) -> (Option<i32>, String) {
+    let output = trial.command(line).output().unwrap();
+    (output.status.code(), String::from_utf8(output.stderr).unwrap())
+}
+
+fn prepared_card(volume: &str) -> Trial {
+    let trial = Trial::new(binary_under_test()).unwrap();
+    let format = format!("format IMAGE --size {volume} --quorum-count 1 --kv-volume-bytes {volume}");
+    trial.run(&format).unwrap();
+    trial
+}
+
+#[test]
+fn defaults_that_overfill_a_card_fit_the_advised_declaration() {
+    let import = |trial: &Trial| {
+        let line = |number: usize| json!({ "key": number.to_string(), "value": "v".repeat(250) });
+        let defaults: Value = (0..5_000).map(line).collect();
+        trial.write("defaults", defaults.to_string()).unwrap();
+        attempt(trial, "kv import IMAGE defaults --offline")
+    };
+
+    let (code, refusal) = import(&prepared_card("2M"));
+    assert!(code == Some(3) && !refusal.contains("grow"), "{refusal}");
+    assert!(
+        refusal.contains("memory declaration") && refusal.contains("`format`"),
+        "{refusal}"
+    );
+
+    let (_, advice) = refusal.split_once("volume_bytes to ").unwrap();
+    let mib: u64 = advice.split_once('M').unwrap().0.parse().unwrap();
+    let trial = prepared_card(&format!("{mib}M"));
+    assert_eq!(import(&trial).0, Some(0));
+    let mut rig = boot(&fs::read(trial.cluster.image()).unwrap(), mib << 20, 256);
+    assert!(rig.call(0, Call::Put(b"k".into(), b"v".into())).succeeded());
+}
+
+#[test]
+fn no_command_makes_a_card_unusable_in_silence() {
+    let trial = prepared_card("2M");
+    let card = fs::read(trial.cluster.image()).unwrap();
+
+    for options in ["--size 8M", "--store-request-max 8K"] {
+        let (code, refusal) = attempt(&trial, &format!("grow IMAGE {options}"));
+        assert!(
+            code == Some(3) && refusal.contains("memory declaration"),
+            "{refusal}"
+        );
+        assert!(fs::read(trial.cluster.image()).unwrap() == card);
+    }
+
+    let (code, warning) = attempt(&trial, "grow IMAGE --size 8M --force");
+    assert!(
+        code == Some(0) && warning.contains("memory declaration"),
+        "{warning}"
+    );
+    let mut rig = boot(&fs::read(trial.cluster.image()).unwrap(), 8 << 20, 256);
+    assert!(rig.call(0, Call::Put(b"k".into(), b"v".into())).succeeded());
+
+    let (_, warning) = attempt(&trial, "set-quorum-count IMAGE 3");
+    assert!(warning.contains("firmware pair"), "{warning}");
+}
+
+#[test]
+fn card_takes_only_keys_and_values_that_its_firmware_could_write() {
+    let trial = prepared_card("2M");
+
+    for (key_bytes, value_bytes, code, cause) in [
+        (129, 1, 3, "at most 128"),
+        (1, 369, 3, "Raise value_bytes"),
+        (128, 368, 0, ""),
+    ] {
+        let line = json!({ "key": "k".repeat(key_bytes), "value": "v".repeat(value_bytes) });
+        trial.write("defaults", line.to_string()).unwrap();
+        let (found, text) = attempt(&trial, "kv import IMAGE defaults --offline --force");
+        assert!(found == Some(code) && text.contains(cause), "{text}");
+    }
+
+    let mut rig = boot(&fs::read(trial.cluster.image()).unwrap(), 2 << 20, 368);
+    assert!(rig.call(1, Call::List(Vec::new())).entries == [(vec![b'k'; 128], vec![b'v'; 368])]);
 }
 
 #[test]

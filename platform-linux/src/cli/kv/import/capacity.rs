@@ -14,6 +14,7 @@ use crate::cli::kv::users::Users;
 use crate::kv::{
     Connection, Detail, Entry, Error, Extension, Failure, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
 };
+use crate::offline::store::declaration::{Declaration, FORMAT_AGAIN};
 use crate::offline::store::growth::volume_mib_for;
 use crate::offline::store::limit::Limit;
 use crate::stderr_log::log_error;
@@ -26,10 +27,12 @@ pub(super) fn request_bytes(key: &[u8], value: &[u8]) -> usize {
     length
 }
 
-pub(super) fn check_put(key: &[u8], value: &[u8], layout: Layout) -> Result<(), CommandError> {
+pub(super) fn check_put(key: &[u8], value: &[u8], size: StoreSize) -> Result<(), CommandError> {
     const SHOWN_BYTES: usize = 60;
-    let checked =
-        limits::check_key(key, Some(layout)).and_then(|()| check_request(request_bytes(key, value), layout));
+    let checked = (size.declaration())
+        .map_or(Ok(()), |declared| declared.check_put(key.len(), value.len()))
+        .and_then(|()| limits::check_key(key, Some(size.layout)))
+        .and_then(|()| check_request(request_bytes(key, value), size.layout));
     checked.map_err(|why| {
         refused(format!(
             "key \"{}\": {why}",
@@ -76,11 +79,30 @@ impl StoreSize {
     pub(super) fn shortage(&self, needed: u64, kept: u64) -> String {
         // Leave a quarter of the quota free, so that the store does not warn of low space at once.
         let quota = (needed + kept) / 3 * 4;
-        let remedy = match volume_mib_for(&self.layout, self.geometry, quota) {
-            Some(mib) => format!("format a larger one, or use `ostrakon grow --size {mib}M`"),
-            None => "it cannot grow that far, so import fewer keys".to_owned(),
-        };
+        let remedy = self.enlargement(quota);
+        let remedy = remedy
+            .as_deref()
+            .unwrap_or("it cannot grow that far, so import fewer keys");
         format!("{}: {remedy}", self.comparison(needed, kept))
+    }
+
+    /// How to get a store with this quota, if there is a way.
+    fn enlargement(&self, quota_bytes: u64) -> Option<String> {
+        if let Some(declared) = self.declaration() {
+            let mib = declared.volume_mib_for(quota_bytes)?;
+            return Some(format!("raise volume_bytes to {mib}M {FORMAT_AGAIN}"));
+        }
+
+        let mib = volume_mib_for(&self.layout, self.geometry, quota_bytes)?;
+        let mut remedy = format!("format a larger one, or use `ostrakon grow --size {mib}M`");
+        if self.layout.is_for_small_caches() || self.layout.may_have_firmware_leader() {
+            remedy += ". If firmware leads the store, its memory declaration must cover that size";
+        }
+        Some(remedy)
+    }
+
+    const fn declaration(&self) -> Option<Declaration> {
+        Declaration::of(&self.layout, &self.geometry)
     }
 
     pub(super) fn comparison(&self, needed: u64, kept: u64) -> String {
@@ -200,7 +222,7 @@ impl OverQuota {
         let verb = if self.is_exact { "will" } else { "may" };
         log_error(format_args!(
             "the keys need {} KiB, and the quota is {} KiB. They are restored, but the store {verb} refuse \
-             puts until you delete keys or grow it",
+             puts until you delete keys or enlarge it",
             self.needed.div_ceil(1024),
             self.quota >> 10
         ));
@@ -208,7 +230,8 @@ impl OverQuota {
     }
 }
 
-fn entries(
+/// The stored keys from `from` on, in order.
+pub(super) fn entries(
     store: &Connection,
     from: &[u8],
     detail: Detail,

@@ -94,16 +94,16 @@ pub(super) fn read_running(input: &mut Input) -> Result<(Origin, RunningEtcd), C
 impl RunningEtcd {
     /// Why the snapshot may lack changes that etcd has by now. `None` if it certainly has all.
     pub(super) fn later_changes(mut self) -> Option<String> {
-        // The end of its input makes the child ask etcd for its revision.
+        // The end of its input makes the child ask etcd what has changed.
         drop(self.converter.child.stdin.take());
 
         let snapshot = self.snapshot_revision;
         match Copied::read(&mut self.converter.records, &mut Vec::new()) {
-            Ok(Copied::End { revision }) if revision <= snapshot => None,
-            Ok(Copied::End { revision }) => Some(format!(
-                "clients are still writing to etcd: the import is at revision {snapshot}, and lacks {} later \
-                 revisions. Before you migrate, stop these clients, and import again into a new volume",
-                revision - snapshot
+            Ok(Copied::Later { revisions: 0 }) => None,
+            Ok(Copied::Later { revisions }) => Some(format!(
+                "clients are still writing to etcd: the import is at revision {snapshot}, and lacks \
+                 {revisions} later revisions. Before you migrate, stop these clients, and import again into a \
+                 new volume"
             )),
             _ => Some(format!(
                 "the import is at revision {snapshot}, and may lack later ones, because etcd no longer \
@@ -135,6 +135,7 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Co
                     is_enforced,
                 }
             }
+            Copied::Later { .. } => return Err(read_failed(io::ErrorKind::UnexpectedEof.into())),
             Copied::End { revision } => {
                 return Ok(Origin {
                     revision: Some(revision),

@@ -9,6 +9,7 @@ use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
 
 use super::capacity::StoreSize;
 use super::etcd::{ChildInput, RunningEtcd};
+use super::mark::Fingerprint;
 use super::reader::{self, Item, Origin};
 use super::repeats::Repeats;
 use super::spool::{self, KeyIndex, Spool, Values};
@@ -24,6 +25,9 @@ use crate::untrusted::printable;
 /// once, because it may be endless.
 /// The margin allows for duplicate and skipped leased keys, which need no space.
 const INPUT_PER_CAPACITY_MAX: u64 = 2;
+
+/// Leases are kept in memory, and take so little space that a large store would never stop an endless stream.
+const STREAM_LEASES_MAX: usize = 500_000;
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -53,8 +57,7 @@ pub(super) struct Content {
     pub(super) origin: Origin,
     pub(super) index: KeyIndex,
     pub(super) values: Values,
-    /// Tells a rerun from the import of other keys. It is never empty.
-    pub(super) fingerprint: Vec<u8>,
+    pub(super) fingerprint: Fingerprint,
     pub(super) running_etcd: Option<RunningEtcd>,
     /// Whether the import may use the store's reserved space. It may if the store has no other keys,
     /// because the capacity check was then exact.
@@ -64,6 +67,18 @@ pub(super) struct Content {
 }
 
 impl Input {
+    fn new(size: StoreSize) -> Result<Self, CommandError> {
+        Ok(Self {
+            size,
+            spool: Spool::new().map_err(spool::failed)?,
+            packing: Packing::default(),
+            charged_bytes: 0,
+            repeats: None,
+            leases: Leases::new(),
+            checksum: 0,
+        })
+    }
+
     /// Validates and spools one key. `created` is its create revision in the source, and `None` if the input
     /// lacks leases. A leased key is then skipped.
     pub(super) fn add(
@@ -85,12 +100,19 @@ impl Input {
         if lease != LeaseId::NONE && created.is_none() {
             return self.spool.skip(key, lease).map_err(spool::failed);
         }
-        capacity::check_put(key, value, self.size.layout)?;
+        capacity::check_put(key, value, self.size)?;
         let added = self.spool.add(key, value, lease, created.unwrap_or(0));
         added.map_err(spool::failed)
     }
 
     pub(super) fn add_lease(&mut self, id: LeaseId, time_ms: u64) -> Result<(), CommandError> {
+        if self.repeats.is_some() && self.leases.len() == STREAM_LEASES_MAX {
+            return Err(refused(format!(
+                "the input has more than {STREAM_LEASES_MAX} leases, which is the limit for a stream. Save it \
+                 as a file, and import that"
+            )));
+        }
+
         self.packing.add(0, 0, 0);
         self.charged_bytes += LEASE_CHARGE;
         if self.admit(&id.0.to_le_bytes(), &[])? {
@@ -110,7 +132,7 @@ impl Input {
         repeats.admit(key, value).map_err(refused)?;
         if is_oversized {
             return Err(refused(format!(
-                "{}, and the input has not ended. To learn the size to which the store must grow, save the \
+                "{}, and the input has not ended. To learn the size that the store needs, save the \
                  input as a file, and import that",
                 self.size.comparison(self.packing.bytes(), 0)
             )));
@@ -124,15 +146,7 @@ impl Input {
 }
 
 pub(super) fn read(args: &Args, size: StoreSize) -> Result<Content, CommandError> {
-    let mut input = Input {
-        size,
-        spool: Spool::new().map_err(spool::failed)?,
-        packing: Packing::default(),
-        charged_bytes: 0,
-        repeats: None,
-        leases: Leases::new(),
-        checksum: 0,
-    };
+    let mut input = Input::new(size)?;
 
     let (origin, running_etcd) = match args.source.from_etcd {
         Some(_) => etcd::read_running(&mut input).map(|(origin, etcd)| (origin, Some(etcd)))?,
@@ -147,7 +161,7 @@ pub(super) fn read(args: &Args, size: StoreSize) -> Result<Content, CommandError
     capacity::check_users(&origin.users, size.layout)?;
     let over_quota = capacity::check_empty_store(&mut index, input.leases.len(), &origin, size)?;
     Ok(Content {
-        fingerprint: [&index.count().to_le_bytes()[..], &input.checksum.to_le_bytes()].concat(),
+        fingerprint: Fingerprint::new(index.count(), input.checksum, &input.leases),
         origin,
         index,
         values,
@@ -209,4 +223,32 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
             format!("cannot read the keys: {}", printable(why)),
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::Geometry;
+    use ostrakon_core::store::Layout;
+
+    use super::*;
+
+    #[test]
+    fn stream_has_a_limit_on_leases_that_a_file_lacks() {
+        const GIB_BLOCKS: u64 = 1 << 18;
+        let size = StoreSize {
+            layout: Layout::plan_large(GIB_BLOCKS, None).unwrap(),
+            geometry: Geometry::plan(GIB_BLOCKS, 8).unwrap(),
+        };
+        let mut input = Input::new(size).unwrap();
+        input.leases = (1..STREAM_LEASES_MAX as u64).map(|id| (LeaseId(id), 1)).collect();
+        let [last, excess] = [0, 1].map(|more| LeaseId(STREAM_LEASES_MAX as u64 + more));
+
+        input.repeats = Some(Repeats::new());
+        assert!(input.add_lease(last, 1).is_ok());
+        let refusal = input.add_lease(excess, 1);
+        assert!(matches!(refusal, Err(CommandError::Because(Exit::Refused, _))));
+
+        input.repeats = None;
+        assert!(input.add_lease(excess, 1).is_ok());
+    }
 }

@@ -46,6 +46,16 @@ struct Group {
     bytes: usize,
 }
 
+/// The state of the store when the loader starts.
+pub(super) struct Start {
+    /// How many leading keys are stored already.
+    pub(super) done: u64,
+    /// The input's leases that the store has already.
+    pub(super) leases: BTreeSet<LeaseId>,
+    /// Whether leases need renewals. A mark stops their clock, but not at a leader of the previous release.
+    pub(super) renews: bool,
+}
+
 /// Keeps one group in flight while the next is prepared.
 struct Loader<'a> {
     store: &'a Connection,
@@ -54,23 +64,25 @@ struct Loader<'a> {
     in_flight: Vec<(Batch, Answer)>,
     /// The leases not yet granted, with their TTLs in milliseconds.
     leases: BTreeMap<LeaseId, u64>,
+    /// The leases that are known to be the input's. No key may join any other.
+    own: BTreeSet<LeaseId>,
     /// Passes each granted lease on to [`Renewals`].
-    granted: Sender<Granted>,
+    granted: Option<Sender<Granted>>,
     leased_keys: LeasedKeys,
 }
 
 #[derive(Default)]
 struct LeasedKeys {
     counts: BTreeMap<LeaseId, u64>,
-    /// The leases that a put has not found.
+    /// The leases that the input lacks, that a client has taken, or that a put has not found.
     missing: BTreeSet<LeaseId>,
 }
 
-/// Puts all keys except the first `done`. Returns the number that the store lacks because their lease expired.
+/// Puts the remaining keys. Returns the number that the store lacks because their lease is missing.
 pub(super) fn put_all(
     store: &Connection,
     content: Content,
-    done: u64,
+    start: Start,
     layout: Layout,
 ) -> Result<u64, CommandError> {
     let (granted, to_renew) = mpsc::channel();
@@ -78,7 +90,7 @@ pub(super) fn put_all(
         let renewing = thread::Builder::new()
             .spawn_scoped(scope, move || Renewals::run(store, &to_renew))
             .map_err(|error| CommandError::failed("cannot start the thread that renews leases", &error))?;
-        let keys = load(store, content, done, layout, granted)?;
+        let keys = load(store, content, start, layout, granted)?;
 
         let expired = renewing.join().expect("renewals do not panic")?.finish()?;
         Ok(expired
@@ -91,7 +103,7 @@ pub(super) fn put_all(
 fn load(
     store: &Connection,
     content: Content,
-    done: u64,
+    start: Start,
     layout: Layout,
     granted: Sender<Granted>,
 ) -> Result<LeasedKeys, CommandError> {
@@ -114,7 +126,8 @@ fn load(
         may_use_reserve,
         in_flight: Vec::new(),
         leases,
-        granted,
+        own: start.leases,
+        granted: start.renews.then_some(granted),
         leased_keys: LeasedKeys::default(),
     };
 
@@ -122,7 +135,7 @@ fn load(
     let mut value_of = values.reader()?;
     for (spooled, number) in index.in_order_of_puts().zip(0..) {
         let spooled = spooled?;
-        if number < done {
+        if number < start.done {
             continue;
         }
 
@@ -194,6 +207,11 @@ impl Loader<'_> {
 
         for batch in batches {
             *self.leased_keys.counts.entry(batch.lease).or_default() += batch.pairs.len() as u64;
+            if batch.lease != LeaseId::NONE && !self.own.contains(&batch.lease) {
+                self.leased_keys.missing.insert(batch.lease);
+                continue;
+            }
+
             let before: Option<Compare<'_>> =
                 self.in_flight.last().and_then(|(before, _)| before.is_applied());
             let answer = put(store, before.as_slice(), &batch.pairs, batch.lease);
@@ -203,12 +221,13 @@ impl Loader<'_> {
     }
 
     fn grant(&mut self, leases: &[Granted]) -> Result<(), Error> {
-        let store = self.store;
-        self.retry_if_full(|| grant(store, leases))?;
+        self.retry_if_full(|loader| grant(loader.store, leases, &mut loader.own))?;
 
-        for &lease in leases {
-            // If the renewals have failed, `put_all` reports why.
-            let _ = self.granted.send(lease);
+        if let Some(granted) = &self.granted {
+            for &lease in leases.iter().filter(|(id, _)| self.own.contains(id)) {
+                // If the renewals have failed, `put_all` reports why.
+                let _ = granted.send(lease);
+            }
         }
         Ok(())
     }
@@ -244,7 +263,7 @@ impl Loader<'_> {
                 .into_iter()
                 .try_for_each(|half| self.handle_result(half, lease, wait(put(store, &[], half, lease)))),
             (Err(Error::Store(Failure::Full)), _) => {
-                self.retry_if_full(|| wait(put(store, &[], pairs, lease)))
+                self.retry_if_full(|_| wait(put(store, &[], pairs, lease)))
             }
             (result, _) => result,
         }
@@ -252,8 +271,8 @@ impl Loader<'_> {
 
     /// Runs a request. If the store is full, retries after compacting a fixed-size history, and then with
     /// the store's reserved space if that is allowed.
-    fn retry_if_full(&mut self, request: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
-        match request() {
+    fn retry_if_full(&mut self, request: impl Fn(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
+        match request(self) {
             Err(Error::Store(Failure::Full)) => self.drain()?,
             result => return result,
         }
@@ -264,11 +283,11 @@ impl Loader<'_> {
             wait(self.store.send(&Request::Control(compact)))?;
         }
 
-        match request() {
+        match request(self) {
             Err(Error::Store(Failure::Full)) if self.may_use_reserve => match self.store.use_reserve() {
                 // Firmware and older formats have no reserve.
                 Err(Error::Store(Failure::Malformed)) => Err(Error::Store(Failure::Full)),
-                granted => granted.and_then(|()| request()),
+                granted => granted.and_then(|()| request(self)),
             },
             result => result,
         }
@@ -279,18 +298,23 @@ fn wait(mut answer: Answer) -> Result<(), Error> {
     answer.try_for_each(|part| part.map(drop))
 }
 
-/// Grants the leases, and renews those that exist: an interrupted import may have granted them long ago.
-fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
+/// Grants the leases, and adds them to `own`. Renews those of `own` that exist, because they may be old.
+fn grant(store: &Connection, leases: &[Granted], own: &mut BTreeSet<LeaseId>) -> Result<(), Error> {
     let ask = |&(id, time_ms)| (id, store.send_extension(&Extension::Grant { id, time_ms }));
+    let mut result = Ok(());
+
     // Collecting sends all grants before the first wait.
     for (id, answer) in leases.iter().map(ask).collect::<Vec<_>>() {
-        let parts = answer.collect::<Result<Vec<_>, _>>()?;
-        // The response to a grant has no lease if its ID was taken already.
-        if !parts.iter().any(|part| matches!(part, Part::Lease(_))) {
-            store.keep_alive(id)?;
+        match answer.collect::<Result<Vec<_>, _>>() {
+            // Read the other responses too, so that a retry knows which leases are its own.
+            Err(error) => result = Err(error),
+            Ok(parts) if parts.iter().any(|part| matches!(part, Part::Lease(_))) => _ = own.insert(id),
+            // The response to a grant has no lease if its ID was taken already.
+            Ok(_) if own.contains(&id) => _ = store.keep_alive(id)?,
+            Ok(_) => {}
         }
     }
-    Ok(())
+    result
 }
 
 fn put(store: &Connection, compares: &[Compare<'_>], pairs: &[Pair], lease: LeaseId) -> Answer {

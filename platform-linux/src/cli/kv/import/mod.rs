@@ -1,15 +1,18 @@
 //! `ostrakon kv import`. All input is read and validated before the first write.
 //!
 //! 1. `input` reads JSON (`objects`, `reader`, `repeats`), or an etcd or its snapshot (`etcd`).
-//! 2. `spool` sorts the keys in temporary files, and `capacity` checks that they fit.
-//! 3. An empty store gets a *mark*, which makes gateways, `lock` and most `kv` commands refuse it.
+//! 2. `spool` sorts the keys in temporary files, and `capacity` checks that they fit. `leases` checks
+//!    that their lease IDs are free.
+//! 3. An empty store gets a `mark`, which makes gateways, `lock` and most `kv` commands refuse it.
 //! 4. `revision` picks the store's new revision, and the users are restored.
 //! 5. `loader` writes the keys while `renewal` keeps their leases alive, and the mark is cleared.
 
 mod capacity;
 mod etcd;
 mod input;
+mod leases;
 mod loader;
+mod mark;
 mod objects;
 mod reader;
 mod renewal;
@@ -31,21 +34,28 @@ use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
 use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range};
-use crate::offline::archive::Gaps;
+use crate::offline::archive::describe_ended_leases;
 use crate::stderr_log::log_error;
 use capacity::StoreSize;
 use input::Content;
+use leases::StoredLeases;
+use loader::Start;
+use mark::Unfinished;
+use reader::Origin;
 
 /// Load keys from a file or a running etcd into an empty store.
 ///
 /// The file can be an export, an etcd snapshot, lines such as {"key":"a","value":"b"}, or the output of
-/// `etcdctl get -w json`. All input is validated before the first write. Revisions, fencing tokens and
+/// `etcdctl get -w json` without --keys-only. All input is validated before the first write. Revisions, fencing tokens and
 /// lease IDs continue above those of the source. Exports and snapshots restore leases. Other files lack
 /// them, so their leased keys are skipped, and the exit code is 10. It is also 10 for a salvaged export that
 /// may lack keys.
 ///
+/// Leases keep their IDs. If the store has another lease with such an ID, that lease must end first.
+///
 /// Gateways, `lock` and the commands that use keys or leases refuse the store until an import into an
-/// empty store has finished. A rerun completes such an import, and needs no --force.
+/// empty store has finished, and no lease expires meanwhile. A rerun completes such an import, and needs
+/// no --force.
 ///
 /// With --offline, the keys are committed together instead, and no unfinished import is recorded. If the command
 /// is interrupted, run it again with --force, because the keys may already be in the store.
@@ -88,7 +98,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let keys = content.index.count();
     let skipped = content.index.skipped;
     let has_leases = content.origin.has_leases;
-    let export_gaps = content.origin.gaps;
+    let export_gaps = describe(&content.origin);
     let source = content.running_etcd.take();
     let expired = (args.writing).with_store(volume, |store| load(args, store, content, size))?;
 
@@ -109,12 +119,13 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
             .to_owned()
     });
     let lost_keys = (expired > 0).then(|| {
-        "the store lacks the keys whose leases had ended when the import finished. If the input has those \
-         leases, repeat the import with --force"
+        "the store lacks the keys whose leases were missing, had ended, or had their ID taken by a client \
+         during the import. If the input has those leases, repeat the import with --force"
             .to_owned()
     });
     let lacks_changes = source.and_then(etcd::RunningEtcd::later_changes);
-    let gaps: Vec<String> = describe(export_gaps)
+    let gaps: Vec<String> = export_gaps
+        .into_iter()
         .chain(lacks_keys)
         .chain(lost_keys)
         .chain(lacks_changes)
@@ -132,9 +143,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
 
 /// Steps 3 to 5. Returns the number of keys that the store lacks because their lease expired.
 fn load(args: &Args, store: &Connection, mut content: Content, size: StoreSize) -> Result<u64, CommandError> {
-    let done = prepare(store, &mut content, args.force, size)?;
-    let mark = content.fingerprint.clone();
-    let expired = loader::put_all(store, content, done, size.layout).inspect_err(|_| {
+    let (mark, start) = prepare(args, store, &mut content, size)?;
+    let expired = loader::put_all(store, content, start, size.layout).inspect_err(|_| {
         log_error(if args.writing.offline {
             "no key was imported"
         } else {
@@ -144,21 +154,29 @@ fn load(args: &Args, store: &Connection, mut content: Content, size: StoreSize) 
     })?;
 
     // An empty value clears the mark. Leave it if another import has replaced it with its own meanwhile.
-    if store.import_mark()? == mark {
+    if !mark.is_empty() && store.import_mark()? == mark {
         store.set_private(IMPORT_SLOT, &[])?;
     }
     Ok(expired)
 }
 
 /// One message for each gap that an export records.
-fn describe(gaps: Gaps) -> impl Iterator<Item = String> {
+fn describe(origin: &Origin) -> Vec<String> {
+    let gaps = origin.gaps;
     let causes = [
         (gaps.lost_blocks > 0).then(|| format!("keys; corrupt blocks: {}", gaps.lost_blocks)),
         (gaps.has_unfinished_import).then(|| "keys, because its store had an unfinished import".to_owned()),
         (gaps.may_be_out_of_date)
             .then(|| "recent changes, because its replica was not known to be current".to_owned()),
     ];
-    (causes.into_iter().flatten()).map(|cause| format!("this export was salvaged, and may lack {cause}"))
+    let salvaged = |cause| format!("this export was salvaged, and may lack {cause}");
+    let mut messages: Vec<String> = causes.into_iter().flatten().map(salvaged).collect();
+
+    // An edit may have given those leases another TTL.
+    if gaps.ended_leases > 0 && !origin.is_changed {
+        messages.push(describe_ended_leases(gaps.ended_leases));
+    }
+    messages
 }
 
 /// `kv accept-import`: clears the mark of an unfinished import.
@@ -184,12 +202,6 @@ fn check_origin(args: &Args, content: &Content) -> Result<(), CommandError> {
             add --edited";
         return Err(CommandError::Because(Exit::Failed, why.to_owned()));
     }
-    if content.values.are_all_empty() && content.index.count() > 0 {
-        log_error(
-            "all imported values are empty. If you ran etcdctl with --keys-only, run it without that \
-             option, and import again with --force",
-        );
-    }
     Ok(())
 }
 
@@ -205,24 +217,25 @@ fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), Co
     Err(refused(why.to_owned()))
 }
 
-/// Checks the store, and then sets its mark, its revision and its users. Returns how many leading keys are
-/// already stored and can be skipped.
+/// Checks the store, and then sets its mark, its revision and its users. Returns the mark, which is empty if
+/// the store gets none, and where the loader starts.
 fn prepare(
+    args: &Args,
     store: &Connection,
     content: &mut Content,
-    force: bool,
     size: StoreSize,
-) -> Result<u64, CommandError> {
+) -> Result<(Vec<u8>, Start), CommandError> {
     let first = Range {
         detail: Detail::Keys,
         limit: 1,
         ..Range::of(Keys::Prefix(b""))
     };
     let is_empty = store.txn(&[], &[Op::Range(first)], &[])?.entries.is_empty();
-    let mark = store.import_mark()?;
-    // The mark identifies the input of an unfinished import. Repeating that import needs no --force.
-    let is_rerun = mark == content.fingerprint;
-    let force = force || is_rerun;
+    let mut mark = store.import_mark()?;
+    let unfinished = content.fingerprint.compare(&mark);
+    // Repeating an unfinished import needs no --force.
+    let is_rerun = unfinished == Unfinished::SameInput;
+    let force = args.force || is_rerun;
 
     let mut done = 0;
     if is_empty && !size.layout.has_private_values() {
@@ -250,18 +263,29 @@ fn prepare(
     if !users.is_empty() {
         check_stored_users(&Users::read(store)?, users, force)?;
     }
-    if content.may_use_reserve
-        && let Some(backup) = &content.over_quota
-    {
-        backup.check_grant(store.use_reserve())?;
-    }
     let revision = (content.origin.revision)
         .map(|original| revision::after(original, clock::unix_ms()))
         .transpose()?;
 
     // Do not mark a store that was already serving keys, because the mark would take it out of service.
-    if is_empty || !mark.is_empty() {
-        store.set_private(IMPORT_SLOT, &content.fingerprint)?;
+    let needs_mark = (is_empty || !mark.is_empty()) && !is_rerun;
+    let leases = if needs_mark || !content.leases.is_empty() {
+        StoredLeases::check(store, content, unfinished, args.writing.offline)?
+    } else {
+        StoredLeases::default()
+    };
+
+    if content.may_use_reserve
+        && let Some(backup) = &content.over_quota
+    {
+        backup.check_grant(store.use_reserve())?;
+    }
+
+    // Revoke first, because a rerun takes every lease under its own mark for one of its own.
+    leases.revoke_abandoned(store)?;
+    if needs_mark {
+        mark = content.fingerprint.mark(leases.may_be_in_use).to_vec();
+        store.set_private(IMPORT_SLOT, &mark)?;
     }
 
     // Advance even with --force: the source store cannot be distinguished from a new one that has reached
@@ -276,6 +300,7 @@ fn prepare(
     }
 
     // Restore the users before any key, so that no key is ever unprotected.
+    let users = &content.origin.users;
     if !users.is_empty() {
         users.write(store)?;
         let state = if users.is_enforced { "on" } else { "off" };
@@ -283,5 +308,12 @@ fn prepare(
             "users and roles imported; authentication is {state}"
         ));
     }
-    Ok(done)
+
+    let start = Start {
+        done,
+        leases: leases.reused,
+        // No lease expires without a leader.
+        renews: !args.writing.offline,
+    };
+    Ok((mark, start))
 }

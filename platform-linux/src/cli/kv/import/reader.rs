@@ -22,6 +22,9 @@ const ENCODINGS: &str = "If the file is neither UTF-8 nor UTF-16 with a byte ord
 const CONSUL: &str = "found \"flags\", as in an export of Consul, whose values are in base64; expected plain \
     values. If they are all text, convert the file with `jq -c '.[] | {key, value: (.value | @base64d)}'`";
 
+const KEYS_ONLY: &str = "the etcdctl output has keys, but no value: run etcdctl without --keys-only. If all \
+    values really are empty, import a snapshot instead";
+
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
@@ -57,9 +60,26 @@ enum Stage {
     Users(Version, u64),
     /// Inside an export. Re-encodes it to compute the checksum, so that reformatted JSON still matches.
     Export(Writer<io::Sink>),
-    /// Plain objects or etcdctl output. Counts the keys since the end of the last etcdctl response.
-    Plain(u64),
+    /// Plain objects or etcdctl output.
+    Plain(EtcdKeys),
     End,
+}
+
+/// The keys in etcd's format since the end of the last etcdctl response.
+#[derive(Default)]
+struct EtcdKeys {
+    count: u64,
+    has_value: bool,
+}
+
+impl EtcdKeys {
+    /// etcd omits an empty value, so nothing else tells a dump with `--keys-only` from a complete one.
+    fn require_value(&self) -> Result<(), String> {
+        if self.count > 0 && !self.has_value {
+            return Err(KEYS_ONLY.to_owned());
+        }
+        Ok(())
+    }
 }
 
 impl Stage {
@@ -93,7 +113,8 @@ pub(super) fn read(
         Stage::Users(..) | Stage::Export(_) => {
             Err("the export is truncated: its final checksum line is missing".to_owned())
         }
-        Stage::Plain(_) | Stage::End => Ok(origin),
+        Stage::Plain(keys) => keys.require_value().map(|()| origin),
+        Stage::End => Ok(origin),
     }
 }
 
@@ -128,7 +149,7 @@ fn step(
             *stage = Stage::export(version, revision, &origin.users);
         }
         Stage::Start => {
-            *stage = Stage::Plain(0);
+            *stage = Stage::Plain(EtcdKeys::default());
             return step(stage, origin, object, in_kvs);
         }
         Stage::Export(writer) if has("crc32c") => {
@@ -166,16 +187,18 @@ fn step(
                 ));
             }
 
-            let found = std::mem::take(keys);
-            let counted = object["count"].as_u64().unwrap_or(0);
+            let keys = std::mem::take(keys);
+            let found = keys.count;
+            let counted = etcd_number(&object["count"]).unwrap_or(0);
             if object["more"] == true || (found == 0 && counted > 0) {
                 return Err(format!(
                     "the etcdctl output has only {found} of {counted} keys: run etcdctl without --limit and \
                      --count-only"
                 ));
             }
+            keys.require_value()?;
 
-            origin.revision = origin.revision.max(object["header"]["revision"].as_u64());
+            origin.revision = origin.revision.max(etcd_number(&object["header"]["revision"]));
         }
         Stage::Plain(_) if has("crc32c") => {
             return Err("the export has a checksum line, but its header line is missing".to_owned());
@@ -183,16 +206,14 @@ fn step(
         Stage::Plain(_) if has("key") && object["flags"].is_number() => {
             return Err(CONSUL.to_owned());
         }
-        Stage::Plain(keys) => {
-            *keys += 1;
-            origin.revision = origin.revision.max(object["mod_revision"].as_u64());
-            return if in_kvs || has("mod_revision") {
-                etcd_record(object)
-            } else {
-                plain_record(object)
-            }
-            .map(|record| Some(Item::Key(record)));
+        Stage::Plain(keys) if in_kvs || has("mod_revision") => {
+            let record = etcd_record(object)?;
+            keys.count += 1;
+            keys.has_value |= !record.value.is_empty();
+            origin.revision = origin.revision.max(etcd_number(&object["mod_revision"]));
+            return Ok(Some(Item::Key(record)));
         }
+        Stage::Plain(_) => return Ok(Some(Item::Key(plain_record(object)?))),
         Stage::End => {
             return Err(
                 "found more data after the export's last line: import one export at a time".to_owned(),
@@ -217,6 +238,11 @@ fn plain_record(object: &Value) -> Result<Record, String> {
 fn lease_of(object: &Value) -> Result<LeaseId, String> {
     let number = LeaseId(object["lease"].as_u64().unwrap_or(0));
     object["lease"].as_str().map_or(Ok(number), parse_lease)
+}
+
+/// etcdctl writes a 64-bit integer as a number, and etcd's HTTP API as a string.
+fn etcd_number(value: &Value) -> Option<u64> {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
 /// etcdctl omits an empty value, and the lease 0. Any lease becomes ID 1, because leased keys are skipped.

@@ -1,4 +1,4 @@
-//! Keeps the leases of an import alive, because their holders cannot renew them until it has finished.
+//! Keeps the leases of an import alive, because their holders may not renew them until it has finished.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};

@@ -112,7 +112,6 @@ impl Spool {
         };
         let values = Values {
             file: self.values.into_inner()?,
-            length: self.length,
         };
         Ok((index, values))
     }
@@ -154,14 +153,9 @@ impl KeyIndex {
 
 pub(super) struct Values {
     file: File,
-    length: u64,
 }
 
 impl Values {
-    pub(super) const fn are_all_empty(&self) -> bool {
-        self.length == 0
-    }
-
     pub(super) fn reader(
         &self,
     ) -> Result<impl FnMut(&SpooledKey) -> Result<Vec<u8>, CommandError>, CommandError> {

@@ -108,7 +108,7 @@ fn commands_refuse_the_keys_of_an_unfinished_import() {
         "kv del IMAGE k --prefix",
         "kv txn IMAGE --then get k000000",
         "kv watch IMAGE k --prefix --from 1 --limit 1",
-        "kv lease grant IMAGE 60000",
+        "kv lease grant IMAGE 60s",
         "kv lease list IMAGE",
         "kv lease keys IMAGE 1",
         "lock IMAGE job -- true",
@@ -182,6 +182,7 @@ fn import_reports_the_export_of_an_out_of_date_replica() {
 
 #[test]
 fn export_of_a_past_revision_has_a_lease_that_has_ended_since() {
+    const ENDED: &str = "ended since the exported revision: 1.";
     let site = Site::of_size("4M");
     let store = site.connect_despite_import();
     let unleased = store.put(b"a", b"").unwrap();
@@ -196,13 +197,61 @@ fn export_of_a_past_revision_has_a_lease_that_has_ended_since() {
     store.revoke(lease).unwrap();
 
     for (revision, version) in [(unleased, 1), (leased, 3)] {
-        let export = site.stdout(0, &format!("kv export IMAGE --revision {revision}"));
+        let line = format!("kv export IMAGE --revision {revision}");
+        let (export, warning) = site.fixture.expect(0, &words(&line));
         assert!(
             export.starts_with(&format!("{{\"ostrakon_export\":{version},")),
             "{export}"
         );
         assert_eq!(export.contains("\"ttl_ms\":1000}"), version == 3, "{export}");
+        assert_eq!(warning.contains(ENDED), version == 3, "{warning}");
+        if version == 3 {
+            assert_import_lacks(&export, ENDED);
+        }
     }
+}
+
+#[test]
+fn dump_without_a_value_is_refused() {
+    const KEYS_ONLY: &str = r#"{"header":{"revision":9},"kvs":[{"key":"YQ==","mod_revision":9}],"count":1}"#;
+    const COMPLETE: &str = r#"{"header":{"revision":9},"kvs":[{"key":"Yg==","value":"dg=="}],"count":1}"#;
+    let site = Site::of_size("4M");
+    site.stdout(0, "kv put IMAGE a precious");
+
+    for dump in [
+        KEYS_ONLY,
+        &format!("{COMPLETE} {KEYS_ONLY}"),
+        &format!("{KEYS_ONLY} {COMPLETE}"),
+        r#"{"key":"YQ==","mod_revision":9}"#,
+        r#"{"header":{"revision":"9"},"count":"1"}"#,
+    ] {
+        let output = site.feed("kv import IMAGE --force", dump.as_bytes());
+        let names_option = String::from_utf8_lossy(&output.stderr).contains("-only");
+        assert!(output.status.code() == Some(1) && names_option, "{output:?}");
+        assert_eq!(site.stdout(0, "kv get IMAGE a --below z"), "a\tprecious\n");
+    }
+}
+
+#[test]
+fn empty_values_of_an_export_import_without_a_warning() {
+    let site = Site::of_size("4M");
+    site.connect().put(b"a", b"").unwrap();
+    let export = site.stdout(0, "kv export IMAGE");
+
+    let output = site.feed("kv import IMAGE --force", export.as_bytes());
+
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+}
+
+#[test]
+fn dump_of_the_http_api_has_a_revision() {
+    let site = Site::of_size("4M");
+    let dump = r#"{"header":{"revision":"900"},"kvs":[{"key":"YQ==","mod_revision":"7","value":"dg=="}],"count":"1"}"#;
+
+    let output = site.feed("kv import IMAGE", dump.as_bytes());
+
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    assert!(site.connect().get(b"a").unwrap().unwrap().modified > 900);
 }
 
 /// Imports 8,000 keys of one lease into a slow store, and runs `meanwhile` once the first key is stored.

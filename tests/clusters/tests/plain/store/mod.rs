@@ -4,6 +4,7 @@ mod backup;
 mod growth;
 mod hyphens;
 mod import;
+mod import_leases;
 mod linux;
 mod lock_descendants;
 mod lock_remainder;
@@ -219,7 +220,7 @@ fn basic_kv_commands_work() {
 }
 
 fn keys_end_with_their_leases(site: &Site) {
-    let lease = site.stdout(0, "kv lease grant IMAGE 600000").trim().to_owned();
+    let lease = site.stdout(0, "kv lease grant IMAGE 10m").trim().to_owned();
     site.stdout(0, &format!("kv put IMAGE a 1 --lease {lease}"));
     site.stdout(0, &format!("kv lease keep-alive IMAGE {lease}"));
     // The list takes several responses.
@@ -477,7 +478,7 @@ fn store_client_creates_no_lock_file() {
 fn txn_accepts_lease_and_does_not_treat_value_as_help_flag() {
     let site = Site::new();
     site.stdout(2, "kv txn IMAGE --then put job -h");
-    let lease = site.stdout(0, "kv lease grant IMAGE 60000");
+    let lease = site.stdout(0, "kv lease grant IMAGE 60s");
     site.stdout(
         0,
         &format!("kv txn IMAGE --lease {} --then put job me", lease.trim()),

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use ostrakon_harness::processes::{is_installed, output};
@@ -112,25 +112,71 @@ fn import_copies_users_and_reports_writes_after_its_snapshot() {
     let addr = free_addr();
     let _etcd = start_etcd(&fixture, &addr);
     etcdctl(&addr, "etcdctl put town Delphi; etcdctl user add ann:word");
-    let import = ["kv", "import", "IMAGE", "--from-etcd", &format!("http://{addr}")];
-
-    // The import joins the cluster only after it has read its snapshot, and then waits for the paused leader.
     let mut voter = fixture.voter(&[]);
     voter.wait("store_ready");
-    voter.signal(Signal::STOP);
-    let mut command = fixture.command(&[&import[..], &["--timeout-ms", "600000"]].concat());
-    let running = command.stderr(Stdio::piped()).spawn().unwrap();
-    until("the snapshot is read", || {
-        has_thread(running.id(), "ostrakon-signal")
-    });
-    etcdctl(&addr, "etcdctl put town Athens");
-    voter.signal(Signal::CONT);
 
-    let output = running.wait_with_output().unwrap();
+    let output = import_during(&fixture, &voter, &addr, "etcdctl put town Athens");
+
     assert_eq!(output.status.code(), Some(10), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("lacks 1 later revisions"));
     let gateway = Gateway::standalone(&fixture, &[]);
     assert_eq!(etcdctl(&gateway.addr, "etcdctl user list").trim(), "ann");
+}
+
+#[test]
+fn end_of_a_lease_after_the_snapshot_is_no_write() {
+    if !is_installed("etcd") || !is_installed("etcdctl") {
+        return skipped::note("an import from etcd", "etcd or etcdctl is missing");
+    }
+    let source = Fixture::empty();
+    let addr = free_addr();
+    let _etcd = start_etcd(&source, &addr);
+
+    // To etcd's keys, a revocation is the same as an expiry.
+    for (write, code) in [
+        ("", 0),
+        ("etcdctl del town", 10),
+        ("etcdctl put a b; etcdctl del a", 10),
+    ] {
+        let fixture = store("16M");
+        let mut voter = fixture.voter(&[]);
+        voter.wait("store_ready");
+        let lease = etcdctl(&addr, "etcdctl lease grant 600 | cut -d' ' -f2");
+        let lease = lease.trim();
+        etcdctl(
+            &addr,
+            &format!("etcdctl put town Delphi; etcdctl put event x --lease {lease}"),
+        );
+
+        let script = format!("etcdctl lease revoke {lease}; {write}");
+        let output = import_during(&fixture, &voter, &addr, &script);
+
+        assert_eq!(output.status.code(), Some(code), "{write}: {output:?}");
+    }
+}
+
+/// Imports from etcd, and runs the script between the snapshot and the first write.
+fn import_during(fixture: &Fixture, voter: &Node, addr: &str, script: &str) -> Output {
+    // The import joins the cluster only after it has read its snapshot, and then waits for the paused leader.
+    voter.signal(Signal::STOP);
+    let url = format!("http://{addr}");
+    let mut command = fixture.command(&[
+        "kv",
+        "import",
+        "IMAGE",
+        "--from-etcd",
+        &url,
+        "--timeout-ms",
+        "600000",
+    ]);
+    let running = command.stderr(Stdio::piped()).spawn().unwrap();
+    until("the snapshot is read", || {
+        has_thread(running.id(), "ostrakon-signal")
+    });
+
+    etcdctl(addr, script);
+    voter.signal(Signal::CONT);
+    running.wait_with_output().unwrap()
 }
 
 fn has_thread(process: u32, name: &str) -> bool {

@@ -34,7 +34,7 @@ const WITH_SERVER: [&str; 16] = [
     "kv del IMAGE town --json",
     "kv watch IMAGE town --from 5 --limit 2 --previous --json",
     "kv usage IMAGE --json",
-    "kv lease grant IMAGE 60000 --json",
+    "kv lease grant IMAGE 60s --json",
     "kv lease list IMAGE --json",
     "kv lease revoke IMAGE ffff",
     "kv compact IMAGE 5 --json",
