@@ -37,11 +37,15 @@ impl StoredLeases {
         is_offline: bool,
     ) -> Result<Self, CommandError> {
         let mut taken = BTreeSet::new();
+        let mut with_same_ttl = BTreeSet::new();
         let mut has_leases = false;
         store.each_lease(|lease| {
             has_leases = true;
-            if content.leases.contains_key(&lease.id) {
+            if let Some(&time_ms) = content.leases.get(&lease.id) {
                 taken.insert(lease.id);
+                if time_ms == lease.time_ms {
+                    with_same_ttl.insert(lease.id);
+                }
             }
             Ok::<_, Error>(())
         })?;
@@ -58,7 +62,7 @@ impl StoredLeases {
         }
 
         if unfinished != Unfinished::SameInput && !taken.is_empty() {
-            let unrelated = unrelated(store, &mut content.index, &taken)?;
+            let unrelated = unrelated(store, &mut content.index, &taken, with_same_ttl)?;
             if !unrelated.is_empty() {
                 return Err(refusal(&unrelated, is_offline));
             }
@@ -81,13 +85,18 @@ impl StoredLeases {
     }
 }
 
-/// The leases of `taken` that have no key in the store, or one that the input does not have on them.
+/// The leases of `taken` that may not be the input's. A lease is the input's if it has keys, and the input has
+/// them all on it. One that has no key on either side endangers none, so its TTL decides.
 fn unrelated(
     store: &Connection,
     index: &mut KeyIndex,
     taken: &BTreeSet<LeaseId>,
+    with_same_ttl: BTreeSet<LeaseId>,
 ) -> Result<Vec<LeaseId>, CommandError> {
-    let mut with_input_key = BTreeSet::new();
+    let mut matching = with_same_ttl;
+    for spooled in index.by_key() {
+        matching.remove(&spooled?.lease);
+    }
     let mut with_other_key = BTreeSet::new();
 
     // Both lists are sorted, so one pass compares them.
@@ -104,13 +113,13 @@ fn unrelated(
         }
         match &next {
             Some(spooled) if spooled.key == entry.key && spooled.lease == entry.lease => {
-                with_input_key.insert(entry.lease)
+                matching.insert(entry.lease)
             }
             _ => with_other_key.insert(entry.lease),
         };
     }
 
-    let is_unrelated = |id: &LeaseId| with_other_key.contains(id) || !with_input_key.contains(id);
+    let is_unrelated = |id: &LeaseId| with_other_key.contains(id) || !matching.contains(id);
     Ok(taken.iter().copied().filter(is_unrelated).collect())
 }
 

@@ -83,6 +83,22 @@ fn lease_is_reused_if_the_input_has_all_its_keys() {
 }
 
 #[test]
+fn lease_without_a_key_on_either_side_is_reused_if_its_ttl_matches() {
+    let site = Site::of_size("4M");
+    site.stdout(0, "kv lease grant IMAGE 1h --id 1f");
+    let import = |ttl_ms| {
+        let input = export(&[(0x1f, ttl_ms)], &[("plain", 0)]);
+        site.feed("kv import IMAGE --edited --force", input.as_bytes())
+    };
+
+    assert_names_lease(&import(2 * HOUR_MS), "1f");
+    assert!(import(HOUR_MS).status.success());
+
+    site.stdout(0, "kv put IMAGE own old --lease 1f");
+    assert_names_lease(&import(HOUR_MS), "1f");
+}
+
+#[test]
 fn key_whose_lease_the_input_lacks_joins_no_other() {
     let site = Site::of_size("4M");
     site.stdout(0, "kv lease grant IMAGE 1h --id 1f");
