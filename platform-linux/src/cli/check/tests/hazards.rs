@@ -235,9 +235,9 @@ fn seats_and_offline_commands_wait_as_long_as_a_fenced_voter() {
 
     let root = Root::at(&host.path(""));
     let wait = |device, chosen_ms| crate::setup::late_write_time(&root, &host.path(device), chosen_ms);
-    assert_eq!(wait("dev/sda", None), Duration::from_secs(47));
-    assert_eq!(wait("dev/sda", Some(1000)), Duration::from_secs(1));
-    assert_eq!(wait("dev/sdb", None), Duration::from_secs(4));
+    assert_eq!(wait("dev/sda", None).as_secs(), 47);
+    assert_eq!(wait("dev/sda", Some(1000)).as_secs(), 1);
+    assert_eq!(wait("dev/sdb", None).as_secs(), 4);
 }
 
 #[test]

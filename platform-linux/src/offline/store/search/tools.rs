@@ -235,6 +235,7 @@ impl Image {
     fn draw_tool(&self, rng: &mut Rng) -> Tool {
         let blocks = self.layout().blocks() + rng.u64(256..500);
         let growth = GrowOptions {
+            ignores_declaration: true,
             device_blocks: Some(self.first + blocks),
             options: StoreOptions {
                 bytes: Some(blocks * BLOCK_BYTES as u64),
