@@ -1,15 +1,12 @@
-//! A boot's memory stays valid, unless the test asks to free it. This is a program of its own, because it measures
+//! A boot's memory is freed if the test asks for that. This is a program of its own, because it measures
 //! the whole process.
 
 #![cfg(target_os = "linux")]
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
 use ostrakon_kit::kv::{self, Node, Options, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{Clock, Duration, Kit};
+use ostrakon_kit::{Duration, Kit};
 use ostrakon_testkit::hardware::sleep_async;
 use ostrakon_testkit::{Hardware, Pair};
 
@@ -71,26 +68,4 @@ fn freed_memory_does_not_grow_with_boots() {
     // A leak of the nodes' memory would take 300 MiB, and one page per boot 8 MiB.
     println!("{before:?} before, and {after:?} after 2,000 boots");
     assert!(after.0 < before.0 + 1_024 && after.1 < before.1 + 50);
-}
-
-#[test]
-fn boot_leaks_no_more_than_the_guide_says() {
-    let bytes = size_of::<Memory>() + (32 << 10) + size_of::<LinkMemory>();
-    assert!((150 << 10..=200 << 10).contains(&bytes), "{bytes}");
-}
-
-#[test]
-fn reference_that_outlives_its_boot_stays_valid() {
-    let first = Rc::new(Cell::new(None));
-    let shared = first.clone();
-    let mut pair = Pair::new(1, move |hw| {
-        let memory: &u64 = hw.memory(hw.clock.now().0);
-        shared.set(shared.get().or(Some((memory, *memory))));
-    });
-
-    pair.run(Duration::from_secs(10));
-    drop(pair);
-
-    let (memory, value) = first.get().unwrap();
-    assert_eq!(*std::hint::black_box(memory), value);
 }

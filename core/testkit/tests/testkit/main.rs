@@ -2,6 +2,7 @@
 
 mod faults;
 mod guide;
+mod leaks;
 mod media;
 mod mistakes;
 mod readme;
