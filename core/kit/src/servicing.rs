@@ -81,7 +81,8 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     }
 
     /// One event loop iteration of [`switch_over`](Self::switch_over). Call it instead of
-    /// [`poll_elector`](Self::poll_elector), until it returns the result in `Break`.
+    /// [`poll_elector`](Self::poll_elector), until it returns the result in `Break`. An ordinary iteration
+    /// abandons the call.
     pub fn poll_switch_over(
         &mut self,
         elector: &mut Elector,
@@ -99,7 +100,6 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     }
 
     fn run_call(&mut self, elector: &mut Elector, goal: Goal) -> Result<(), HandoverError> {
-        elector.forget_call();
         loop {
             match self.poll_call(elector, goal) {
                 ControlFlow::Continue(time) => self.board.sleep(time),

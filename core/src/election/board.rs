@@ -75,6 +75,10 @@ impl Election {
         self.voter.inputs.is_fence_faulty = is_faulty;
     }
 
+    pub(crate) const fn is_fence_faulty(&self) -> bool {
+        self.voter.inputs.is_fence_faulty
+    }
+
     /// Makes a leader read the region, and overwrite one block that counts as damaged (R10).
     pub(crate) fn repair_region(&mut self, now: Instant) {
         self.voter.inputs.repairs_region = self.elected().is_some();

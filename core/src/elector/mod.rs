@@ -170,6 +170,7 @@ impl Elector {
             lifecycle: Lifecycle::Running,
             standbys: StandbyCount::NEW,
             call: CallStage::Idle,
+            is_call_attended: false,
             has_started: false,
             leading: None,
             beats_until: None,

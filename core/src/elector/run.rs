@@ -93,6 +93,7 @@ impl Elector {
     pub fn turn(&mut self, platform: &mut impl ElectorPlatform) -> Option<Unmounted> {
         let now = platform.now();
         self.check_platform_contract(now, platform);
+        self.forget_abandoned_call();
         self.poll(now);
 
         self.dispatch_leadership(platform);

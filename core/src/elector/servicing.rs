@@ -81,6 +81,7 @@ impl Elector {
         if self.lifecycle != Lifecycle::Running {
             return None;
         }
+        self.is_call_attended = true;
 
         let next = if let Leadership::Lead { .. } = self.leadership(now) {
             self.advance_as_leader(now, goal, backoff)
@@ -91,10 +92,10 @@ impl Elector {
         next.break_value()
     }
 
-    /// For the kit: forgets a call that its caller has abandoned.
-    #[doc(hidden)]
-    pub fn forget_call(&mut self) {
-        if !self.is_leaving_for_update() {
+    /// A turn that does not follow [`advance_call`](Self::advance_call) shows that the caller has given up.
+    pub(super) fn forget_abandoned_call(&mut self) {
+        let is_attended = core::mem::take(&mut self.is_call_attended);
+        if !is_attended && !self.is_leaving_for_update() {
             self.call = CallStage::Idle;
         }
     }
@@ -115,6 +116,8 @@ impl Elector {
         match self.call {
             CallStage::HandingOver { .. } => Break(fail_handover(now, goal, backoff)),
             _ if is_delayed || !self.has_ready_standby() => Break(Verdict::PeerNotReady),
+            // Without a fence, it could not take the work back from a successor that hangs.
+            _ if self.election.is_fence_faulty() => Break(Verdict::PeerNotReady),
             // A standby that has just lost its power or its disk still counts as ready for 20 s.
             CallStage::Confirming { since } if self.has_seen_peer(now, since) => {
                 backoff.begin_attempt(now);

@@ -57,6 +57,8 @@ pub struct Elector {
     pub(super) polled_at: Instant,
     pub(super) standbys: StandbyCount,
     pub(super) call: CallStage,
+    /// The call was advanced since the last turn.
+    pub(super) is_call_attended: bool,
     pub(super) heartbeat: Heartbeat,
     pub(super) supers: SuperStore,
     pub(super) election: Election,

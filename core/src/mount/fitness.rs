@@ -202,6 +202,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    /// For the kit: the last value of [`set_fence_faulty`](Self::set_fence_faulty).
+    #[doc(hidden)]
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub fn is_fence_faulty(&self) -> bool {
+        self.election
+            .as_ref()
+            .is_some_and(|election| election.is_fence_faulty())
+    }
+
     /// For the kit, which has found that this leader has the board's own slot.
     #[doc(hidden)]
     #[cfg(all(feature = "store", feature = "voter"))]

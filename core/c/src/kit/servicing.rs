@@ -47,7 +47,6 @@ impl KitBody {
 unsafe fn run_call(kit: *mut ostrakon_kit, goal: Goal) -> KitOutcome {
     // SAFETY: the caller guarantees the pointer. The kit is not borrowed during `sleep`.
     unsafe {
-        enter(kit, |body| body.with_elector(|elector, _| elector.forget_call()))?;
         loop {
             match enter(kit, |body| Ok((body.turn_call(goal)?, body.sleep, body.context)))? {
                 (None, ..) => return Ok(()),

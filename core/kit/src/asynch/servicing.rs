@@ -58,7 +58,6 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
         sleep: impl AsyncFnMut(Duration),
         goal: Goal,
     ) -> Result<(), HandoverError> {
-        elector.forget_call();
         let advance = |kit: &mut Self, elector: &mut Elector| kit.advance_call(elector, goal);
 
         match self.run_until(elector, sleep, advance).await? {

@@ -139,6 +139,9 @@ pub struct LineMonitor {
     /// `NEVER` while the line is high.
     low_since: Instant,
     peer_alive_at: Instant,
+    /// When a faulty line last went high. Its contact may be loose, so a low level counts again only once the peer
+    /// has been seen alive since.
+    recovered_at: Instant,
 }
 
 impl LineMonitor {
@@ -146,6 +149,7 @@ impl LineMonitor {
     pub const NEW: Self = Self {
         low_since: Instant::NEVER,
         peer_alive_at: Instant(0),
+        recovered_at: Instant(0),
     };
 
     /// Records that the peer was running at this time.
@@ -153,13 +157,19 @@ impl LineMonitor {
         self.peer_alive_at = at;
     }
 
-    /// Reads the line, and returns whether a low level can confirm a fence.
+    /// Reads the line, and returns whether a reset pulse would prove a fence.
     pub fn sample(&mut self, now: Instant, line: &mut impl ResetPeer) -> bool {
-        self.low_since = if line.is_line_high() {
-            Instant::NEVER
-        } else {
-            self.low_since.min(now)
-        };
-        self.peer_alive_at <= self.low_since + POWER_DOWN_TIME
+        let was_low_beside_live_peer = self.peer_alive_at > self.low_since + POWER_DOWN_TIME;
+
+        if line.is_line_high() {
+            if was_low_beside_live_peer {
+                self.recovered_at = now;
+            }
+            self.low_since = Instant::NEVER;
+            return true;
+        }
+
+        self.low_since = self.low_since.min(now);
+        !was_low_beside_live_peer && self.peer_alive_at >= self.recovered_at
     }
 }

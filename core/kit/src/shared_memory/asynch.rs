@@ -166,7 +166,6 @@ impl<C: Clock, M: AsyncSharedMemory, B: Board> Kit<C, MemoryDisk<'_, Async<M>>, 
         mut sleep: impl AsyncFnMut(Duration),
         goal: Goal,
     ) -> Result<(), HandoverError> {
-        elector.forget_call();
         loop {
             let verdict = self.advance_call(elector, goal);
             let turned = self.poll_elector_async(elector).await;

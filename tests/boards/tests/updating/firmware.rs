@@ -49,6 +49,8 @@ pub(crate) struct Controller {
     pub(crate) is_hung: Cell<bool>,
     pub(crate) has_slow_heartbeat: Cell<bool>,
     pub(crate) wants_switchover: Cell<bool>,
+    /// A blocking elector polls a switchover only until it has resigned.
+    pub(crate) abandons_switchover: Cell<bool>,
     /// The last switchover's result, as text.
     pub(crate) switchover: Cell<Option<String>>,
 }
@@ -195,6 +197,13 @@ impl Controller {
             }
             if self.wants_switchover.take() {
                 self.note_switchover(kit.switch_over(elector));
+            }
+            if self.abandons_switchover.take() {
+                while elector.spares().is_some()
+                    && let ControlFlow::Continue(time) = kit.poll_switch_over(elector)
+                {
+                    sleep(time);
+                }
             }
         }
         Ok(elect_until_update(kit, elector, || self.is_update_staged())?)

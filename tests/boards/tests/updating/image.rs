@@ -78,6 +78,10 @@ impl Board for ImageBoard<'_> {
         true
     }
 
+    fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
+        self.inner.check_fence(now, peer_alive_at)
+    }
+
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         match (self.image, leadership) {
             (Image::HangsAfter(time), Leadership::Lead { .. }) => {

@@ -210,6 +210,29 @@ fn leader_keeps_its_image_beside_one_that_cannot_work() {
 }
 
 #[test]
+fn leader_that_cannot_fence_does_not_hand_over() {
+    for mut rig in Rig::of_each_kind() {
+        rig.install_on_standby(Image::HangsAfter(Duration::ZERO));
+        rig.pair.cut_reset_wire(rig.active);
+        rig.pair.run(Duration::from_secs(12));
+
+        rig.controllers.of(rig.active).staged.set(Some(Image::Good));
+        assert!(rig.outages(40).is_empty());
+    }
+}
+
+#[test]
+fn abandoned_switchover_does_not_affect_the_next_one() {
+    let mut rig = Rig::new(Kind::Fram, Style::Blocking, |_| {});
+    rig.controllers.of(rig.active).abandons_switchover.set(true);
+    rig.pair.run(Duration::from_secs(30));
+    assert_eq!(rig.switch_over(rig.standby), "Ok(())");
+
+    rig.pair.run(Duration::from_secs(30));
+    assert_eq!(rig.switch_over(rig.active), "Ok(())");
+}
+
+#[test]
 fn delay_after_a_failed_handover_begins_at_a_minute_and_doubles() {
     for mut rig in Rig::of_each_kind() {
         rig.install_on_standby(Image::HangsAfter(Duration::ZERO));

@@ -52,6 +52,37 @@ fn cut_reset_wire_is_reported_and_confirms_no_fence_until_it_is_repaired() {
 }
 
 #[test]
+fn loose_wire_that_makes_brief_contact_confirms_no_later_fence() {
+    for kind in KINDS {
+        let (mut rig, leader) = Rig::settled(kind, Wiring::Correct, 1);
+        let standby = peer(leader);
+        rig.pair.cut_reset_wire(standby);
+        rig.pair.run(NOTICE_TIME);
+
+        // The contact ends before the standby misses its leader.
+        rig.pair.hang(leader);
+        rig.pair.connect_reset_wire(standby);
+        rig.pair.run(Duration::from_millis(400));
+        rig.pair.cut_reset_wire(standby);
+        rig.assert_no_takeover(standby);
+    }
+}
+
+#[test]
+fn repaired_wire_confirms_the_fence_of_a_leader_that_loses_power() {
+    for kind in KINDS {
+        let (mut rig, leader) = Rig::settled(kind, Wiring::Correct, 1);
+        rig.pair.cut_reset_wire(peer(leader));
+        rig.pair.run(NOTICE_TIME);
+        rig.pair.connect_reset_wire(peer(leader));
+        rig.pair.run(NOTICE_TIME);
+
+        rig.pair.cut_power(leader);
+        assert_eq!(rig.pair.run_until_working(), peer(leader));
+    }
+}
+
+#[test]
 fn leader_reports_its_own_cut_wire_and_keeps_working() {
     for kind in [Kind::Electors, Kind::Store] {
         let (mut rig, leader) = Rig::settled(kind, Wiring::Correct, 1);

@@ -159,6 +159,11 @@ impl Engine {
         if goal == Goal::LeaveForUpdate && self.handover_backoff.is_waiting(self.polled_at) {
             return Err(Error::PeerNotReady);
         }
+        // Without a fence, it could not take the work back from a successor that hangs.
+        if expect_mount(self.mount).is_fence_faulty() {
+            return Err(Error::PeerNotReady);
+        }
+
         let Stage::Pinging(since) = self.servicing.stage else {
             return self.ping_standby();
         };
