@@ -1,11 +1,12 @@
 //! Decides what happens to the processes that outlive the first one of a lock's program, the *job*. Runs in the
 //! supervisor, which reports the job's end only after its last process.
 //!
-//! The job's own processes may take as long as they need. A daemon, which has left the job's session, is stopped
-//! soon after them. After a signal, the job stops like a service.
+//! The job's own processes may take as long as they need. A daemon is stopped soon after them. After a signal,
+//! the job stops like a service.
 
 use ostrakon_core::platform::time::{Duration, Instant};
-use rustix::process::{Pid, Signal, getpid};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, getpid, getsid, test_kill_process_group};
 
 use super::stop::{self, Stop, WaitNotice};
 use super::wire::{Ending, Report};
@@ -28,15 +29,29 @@ pub(super) struct Job {
     stop: Stop,
     /// The signal that may end the job, and when it was forwarded.
     forwarded: Option<(Signal, Instant)>,
+    orphaned: OrphanedLeaders,
 }
 
 /// A job whose first process has ended.
 pub(super) struct JobRemainder {
     stop: Stop,
     session: Pid,
+    orphaned: OrphanedLeaders,
     ending: Ending,
     stage: Stage,
     notice: WaitNotice,
+}
+
+/// The leaders that have ended as orphans, and whose process groups live on. The job has not waited for them.
+#[derive(Default)]
+struct OrphanedLeaders(Vec<Pid>);
+
+impl OrphanedLeaders {
+    fn note_exit(&mut self, orphan: Pid) {
+        self.0.push(orphan);
+        self.0
+            .retain(|&leader| test_kill_process_group(leader) != Err(Errno::SRCH));
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -63,7 +78,12 @@ impl Job {
         Self {
             stop: Stop::below(getpid()),
             forwarded: None,
+            orphaned: OrphanedLeaders::default(),
         }
+    }
+
+    pub(super) fn note_orphan_exit(&mut self, orphan: Pid) {
+        self.orphaned.note_exit(orphan);
     }
 
     /// Sends a signal to the process group of the `first` process.
@@ -98,6 +118,7 @@ impl Job {
         JobRemainder {
             stop,
             session: first,
+            orphaned: self.orphaned,
             ending,
             stage,
             notice: WaitNotice::default(),
@@ -109,6 +130,10 @@ impl JobRemainder {
     /// That of the first process, unless it has succeeded and the rest of the job was cut short.
     pub(super) const fn ending(&self) -> Ending {
         self.ending
+    }
+
+    pub(super) fn note_orphan_exit(&mut self, orphan: Pid) {
+        self.orphaned.note_exit(orphan);
     }
 
     /// Has the next [`poll`](Self::poll) send a signal to all remaining processes.
@@ -161,11 +186,19 @@ impl JobRemainder {
         self.notice.poll(now, &remaining)
     }
 
-    /// `su` runs a whole job in a new session. There, the end of a pipeline still differs from a daemon.
+    /// In another session, only the root of a tree counts, because a daemon's children are part of it.
     fn has_own_process(&self, remaining: &[Process]) -> bool {
-        remaining
-            .iter()
-            .any(|process| process.session == self.session || process.drains_a_pipe())
+        remaining.iter().any(|process| {
+            process.session == self.session
+                || (process.parent.is_none()
+                    && self.has_waited_for(process.session)
+                    && !process.is_detached())
+        })
+    }
+
+    /// `su` waits for the leader of the session that it starts. A daemon's leader lives on, or ends as an orphan.
+    fn has_waited_for(&self, leader: Pid) -> bool {
+        getsid(Some(leader)) == Err(Errno::SRCH) && !self.orphaned.0.contains(&leader)
     }
 
     /// A job that is cut short must not report success.

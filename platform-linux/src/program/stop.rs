@@ -11,10 +11,13 @@ use std::os::fd::OwnedFd;
 use std::thread;
 
 use ostrakon_core::platform::time::{Duration, Instant};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 use super::wire::Report;
 use crate::clock;
+use crate::sys::pipes::{self, PipeEnd, PipeId};
 use crate::sys::processes::{self, Process, ProcessId};
 
 /// How often the remaining processes are listed. The kernel reports neither an adoption nor a new session.
@@ -29,14 +32,17 @@ const NAMES_MAX: usize = 8;
 /// The most pipes that one stop keeps open.
 const PIPES_MAX: usize = 16;
 
+/// The most bytes that are discarded from one pipe. Then it is closed, because only SIGPIPE may end its writer.
+const DISCARDED_MAX: usize = 64 << 20;
+
 /// One stop of a program.
 pub(super) struct Stop {
     /// The parent of the program's orphans.
     supervisor: Pid,
     /// The processes that existed when a signal was sent.
     known: HashMap<ProcessId, Delivery>,
-    /// The inodes of the pipes that were kept open.
-    pipes: HashSet<u64>,
+    /// The pipes that were kept open.
+    pipes: HashSet<PipeId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,13 +83,16 @@ impl Stop {
     fn add_recipient(&mut self, process: &Process) {
         self.known.insert(process.id, Delivery::Sent);
 
-        if self.pipes.len() < PIPES_MAX
-            && let Some(pipe) = process.input_pipe()
-            && let Ok(stat) = rustix::fs::fstat(&pipe)
-            && self.pipes.insert(stat.st_ino)
-        {
-            // Without a thread, the pipe is just closed.
-            let _ = thread::Builder::new().spawn(move || keep_open(&pipe));
+        let supervisor = self.supervisor;
+        for end in PipeEnd::all_of(process.id.pid).unwrap_or_default() {
+            if self.pipes.len() < PIPES_MAX
+                && end.is_input()
+                && let Some(pipe) = end.open()
+                && self.pipes.insert(end.pipe)
+            {
+                // Without a thread, the pipe is just closed.
+                let _ = thread::Builder::new().spawn(move || keep_open(&pipe, end.pipe, supervisor));
+            }
         }
     }
 
@@ -131,16 +140,65 @@ impl Stop {
     }
 }
 
-/// Returns when the pipe's writers have ended, or might block. This never reads, which could take data from a
-/// reader that still lives.
-fn keep_open(pipe: &OwnedFd) {
+/// Stands in for a pipe's readers once they have ended. Returns when the program no longer writes to it.
+fn keep_open(pipe: &OwnedFd, id: PipeId, supervisor: Pid) {
     // The kernel fills a pipe in pages, so it may be full at half its capacity.
     let unread_max = rustix::pipe::fcntl_getpipe_size(pipe).unwrap_or(0) as u64 / 4;
-    while processes::has_writer(pipe)
-        && rustix::io::ioctl_fionread(pipe).is_ok_and(|unread| unread < unread_max)
-    {
-        thread::sleep(clock::std_duration(SCAN_INTERVAL));
+    let mut discarded = 0;
+    while pipes::has_writer(pipe) && discarded < DISCARDED_MAX {
+        let may_block = rustix::io::ioctl_fionread(pipe).is_ok_and(|unread| unread >= unread_max);
+        match may_block.then(|| users_of(id, supervisor)) {
+            None | Some(PipeUsers::Reader) => thread::sleep(clock::std_duration(SCAN_INTERVAL)),
+            Some(PipeUsers::OnlyWriters) => discarded += discard_briefly(pipe),
+            Some(PipeUsers::Nobody) => return,
+        }
     }
+}
+
+/// Which of the program's processes have a pipe open.
+enum PipeUsers {
+    Reader,
+    OnlyWriters,
+    Nobody,
+}
+
+fn users_of(pipe: PipeId, supervisor: Pid) -> PipeUsers {
+    let mut program = processes::trees(processes::children(supervisor));
+    program.retain(|process| process.id.pid != getpid());
+
+    let mut users = PipeUsers::Nobody;
+    for process in program {
+        let Some(ends) = PipeEnd::all_of(process.id.pid) else {
+            // A process that hides its descriptors may be a writer.
+            users = PipeUsers::OnlyWriters;
+            continue;
+        };
+        for end in ends.iter().filter(|end| end.pipe == pipe) {
+            if end.is_readable {
+                return PipeUsers::Reader;
+            }
+            users = PipeUsers::OnlyWriters;
+        }
+    }
+    users
+}
+
+/// Returns the number of bytes. It returns soon, because a named FIFO may get a new reader.
+fn discard_briefly(pipe: &OwnedFd) -> usize {
+    let until = clock::now() + SCAN_INTERVAL;
+    let timeout = Timespec::try_from(clock::std_duration(SCAN_INTERVAL)).unwrap_or_default();
+    let mut bytes = [0; 16 << 10];
+    let mut discarded = 0;
+    while clock::now() < until {
+        match rustix::io::read(pipe, &mut bytes[..]) {
+            Ok(length @ 1..) => discarded += length,
+            Err(Errno::AGAIN) => {
+                let _ = rustix::event::poll(&mut [PollFd::new(pipe, PollFlags::IN)], Some(&timeout));
+            }
+            Ok(0) | Err(_) => break,
+        }
+    }
+    discarded
 }
 
 /// Also resumes the group, because a stopped process cannot handle a signal.

@@ -340,6 +340,12 @@ impl Supervisor {
         if self.child == Some(pid) {
             self.child = None;
             self.handle_first_exit(pid, ending);
+            return;
+        }
+        match &mut self.phase {
+            Phase::Running(Program::Job(job)) => job.note_orphan_exit(pid),
+            Phase::Remainder(Remainder::Job(job)) => job.note_orphan_exit(pid),
+            _ => {}
         }
     }
 

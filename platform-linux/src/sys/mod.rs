@@ -16,6 +16,7 @@ pub(crate) mod mount_table;
 pub(crate) mod mounted;
 pub(crate) mod netlink;
 pub(crate) mod output_buffers;
+pub(crate) mod pipes;
 pub(crate) mod processes;
 pub(crate) mod root;
 pub(crate) mod signature;

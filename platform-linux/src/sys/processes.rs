@@ -1,14 +1,12 @@
 //! Inspects processes through `/proc`, mainly to find those that a program has left. Field numbers are those of
 //! proc_pid_stat(5).
 
-use std::os::fd::OwnedFd;
 use std::{fmt, fs, io};
 
-use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal};
 
 use super::inspect::{self, entries};
+use super::pipes::{self, PipeEnd};
 use crate::untrusted::printable;
 
 /// Names a process even after its pid is reused.
@@ -45,31 +43,28 @@ impl Process {
         })
     }
 
-    /// Opens another read end of this process's stdin, if that is a pipe, and not merely our own stdin.
-    pub(crate) fn input_pipe(&self) -> Option<OwnedFd> {
-        let stdin = format!("/proc/{}/fd/0", self.id.pid.as_raw_pid());
-        let target = fs::read_link(&stdin).ok()?;
-        let is_pipe = target.as_os_str().as_encoded_bytes().starts_with(b"pipe:");
-        if !is_pipe || fs::read_link("/proc/self/fd/0").is_ok_and(|own| own == target) {
-            return None;
-        }
-
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        rustix::fs::open(&stdin, flags, Mode::empty()).ok()
-    }
-
     /// Whether this is the end of a pipeline that has all its input, and so is about to finish by itself. The
     /// leader of a session never counts.
     pub(crate) fn drains_a_pipe(&self) -> bool {
-        self.session != self.id.pid && self.input_pipe().is_some_and(|pipe| !has_writer(&pipe))
+        self.session != self.id.pid
+            && PipeEnd::stdin_of(self.id.pid)
+                .filter(PipeEnd::is_input)
+                .and_then(|stdin| stdin.open())
+                .is_some_and(|pipe| !pipes::has_writer(&pipe))
     }
-}
 
-/// Whether any process has the other end of this pipe open.
-pub(crate) fn has_writer(pipe: &OwnedFd) -> bool {
-    let mut fds = [PollFd::new(pipe, PollFlags::IN)];
-    let polled = rustix::event::poll(&mut fds, Some(&Timespec::default()));
-    polled.is_err() || !fds[0].revents().contains(PollFlags::HUP)
+    /// Whether this has given up its standard streams, as a daemon does. A shell's background command may have none
+    /// either, but it ignores SIGINT and SIGQUIT.
+    pub(crate) fn is_detached(&self) -> bool {
+        let pid = self.id.pid.as_raw_pid();
+        let is_unused = |fd: &u8| match fs::read_link(format!("/proc/{pid}/fd/{fd}")) {
+            Ok(target) => target.as_os_str() == "/dev/null",
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        let keyboard_signals = (1 << (Signal::INT.as_raw() - 1)) | (1 << (Signal::QUIT.as_raw() - 1));
+        let ignored = stat_of(pid).and_then(|stat| field(&stat, 33)?.parse::<u64>().ok());
+        [0, 1, 2].iter().all(is_unused) && ignored.is_some_and(|ignored| ignored & keyboard_signals == 0)
+    }
 }
 
 impl fmt::Display for Process {

@@ -42,18 +42,47 @@ fn stop_signals_each_process_once_and_waits_for_the_last() {
 
 #[test]
 fn program_may_write_to_a_logger_that_has_stopped() {
-    // The second writes more than a pipe holds, and must not block.
-    for last_words in ["echo bye", "head -c 1000000 /dev/zero"] {
-        let rig = DiskRig::new();
-        let program = format!(
-            "trap 'sleep 0.3; {last_words}; echo saved >>$W; exit' TERM; echo ready; while :; do sleep 0.01; done"
-        );
-        let mut host = rig.host(AGENT, &format!("({program}) | cat >>$W"));
-        rig.wait_for_first_line();
+    // The shell itself writes more than a pipe holds, so it must neither block nor get SIGPIPE.
+    let program = "(trap 'sleep 0.3; printf %01000000d 0; echo saved >>$W; exit' TERM; echo ready; \
+                   while :; do sleep 0.01; done)";
+    for script in [
+        format!("{program} | cat >>$W"),
+        format!("mkfifo $W.fifo; cat $W.fifo >>$W & {program} >$W.fifo; :"),
+    ] {
+        for kind in SERVICE_KINDS {
+            let rig = DiskRig::new();
+            let mut host = rig.host(&[AGENT, kind].concat(), &script);
+            rig.wait_for_first_line();
 
-        host.expect_clean_stop();
-        assert_eq!(rig.lines(), ["ready", "saved"], "{last_words}");
+            host.expect_clean_stop();
+            assert_eq!(rig.lines(), ["ready", "saved"], "{script} {kind:?}");
+        }
     }
+}
+
+#[test]
+fn slow_reader_gets_all_its_input_during_a_stop() {
+    let rig = DiskRig::new();
+    let script = "trap '' TERM; head -c 1000000 /dev/zero | \
+                  { echo ready >>$W; until [ -e $W.go ]; do sleep 0.01; done; sleep 0.3; wc -c >>$W; }";
+    let mut host = rig.host(AGENT, script);
+    rig.wait_for_first_line();
+
+    host.signal(Signal::TERM);
+    host.wait("program_stopping");
+    fs::write(rig.witness().with_extension("go"), "").unwrap();
+    assert_eq!(host.wait_exit().code(), Some(0));
+    assert_eq!(rig.lines(), ["ready", "1000000"]);
+}
+
+#[test]
+fn endless_writer_still_ends_by_sigpipe() {
+    let rig = DiskRig::new();
+    let script = "(trap '' TERM; echo ready >>$W; exec yes) | sleep 300";
+    let mut host = rig.host(&[AGENT, ENDLESS_STOP].concat(), script);
+    rig.wait_for_first_line();
+
+    host.expect_clean_stop();
 }
 
 #[test]

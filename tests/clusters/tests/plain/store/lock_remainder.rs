@@ -34,14 +34,15 @@ impl Site {
 
 #[test]
 fn lock_is_held_until_the_last_process_has_ended() {
-    // The second is a pipeline in a new session, as behind `su`.
+    // The others are in a new session, as behind `su`.
     let writer = format!("{{ {AWAIT_GO}; cat >out; }}");
     let scripts = [
         format!("echo whole | {writer} & exit 3"),
         format!("setsid sh -c 'echo whole | {writer} &'; exit 3"),
+        format!("setsid sh -c '({AWAIT_GO}; echo whole >out) >/dev/null &'; exit 3"),
     ];
     let sites = scripts.each_ref().map(|_| Site::new());
-    let mut lockers = [0, 1].map(|index| sites[index].lock_with_stderr(&scripts[index]));
+    let mut lockers = [0, 1, 2].map(|index| sites[index].lock_with_stderr(&scripts[index]));
     for site in &sites {
         let stderr = site.lines_of("stderr", 1);
         assert!(
@@ -100,7 +101,7 @@ fn reload_does_not_stop_the_job() {
 fn daemons_are_stopped_and_then_killed_without_changing_the_exit_code() {
     let site = Site::new();
     site.write("worker", WORKER);
-    let script = "setsid sh worker & trap '' TERM; setsid sh -c 'sleep 300 & echo $! >deaf'; \
+    let script = "setsid sh worker & trap '' TERM; setsid sleep 300 & echo $! >deaf; \
                   until [ -s job ]; do sleep 0.01; done";
     let mut locker = site.lock_with_stderr(script);
 
@@ -108,6 +109,23 @@ fn daemons_are_stopped_and_then_killed_without_changing_the_exit_code() {
     assert_eq!(site.lines_of("job", 1), SAVED);
     assert!(!runs(&site.lines_of("deaf", 1)));
     assert!(site.lines_of("stderr", 2).contains("killing"));
+}
+
+#[test]
+fn daemon_does_not_hold_the_lock() {
+    let scripts = [
+        "echo password | setsid -f sh -c 'sleep 300; :'",
+        // Two forks, with an inherited pipe.
+        "echo password | setsid -f sh -c 'exec 3<&0; sleep 300 <&3 &'",
+        // Two forks, of which the job waits for the first.
+        "setsid env --default-signal sh -c 'env --default-signal sleep 300 &' >/dev/null",
+    ];
+    let sites = scripts.map(|_| Site::new());
+    let lockers = [0, 1, 2].map(|index| sites[index].lock_with_stderr(scripts[index]));
+
+    for (script, mut locker) in scripts.iter().zip(lockers) {
+        assert_eq!(locker.wait_exit(), Some(0), "{script}");
+    }
 }
 
 #[test]
