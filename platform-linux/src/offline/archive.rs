@@ -49,7 +49,8 @@ pub(crate) fn describe_ended_leases(count: u64) -> String {
     format!(
         "leases that have ended since the exported revision: {count}. Their TTL is unknown, so their keys are \
          deleted a second after an import. To keep those keys, raise \"ttl_ms\":{ENDED_LEASE_MS} in the export, \
-         and import it with --edited"
+         and import it with --edited into a newly formatted volume. For a store that is in use, add --force, and \
+         if the import names leases that must end, end them and repeat it"
     )
 }
 

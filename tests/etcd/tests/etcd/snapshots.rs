@@ -225,11 +225,21 @@ fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
         imported.stdout.starts_with(b"keys imported: 248;"),
         "{imported:?}"
     );
-    let again = import(
-        &gateways,
-        &["--force", "--skip-hash-check"],
-        &snapshot[..length - 32],
-    );
+
+    // Nothing shows that the lease without a key is the snapshot's.
+    let repeat = || {
+        import(
+            &gateways,
+            &["--force", "--skip-hash-check"],
+            &snapshot[..length - 32],
+        )
+    };
+    let refused = repeat();
+    assert_eq!(refused.status.code(), Some(3), "{refused:?}");
+    let idle = leases.lines().find(|line| line.contains("TTL(700s)")).unwrap();
+    let revoke = format!("etcdctl lease revoke {}", idle.split(' ').nth(1).unwrap());
+    script(&gateways.cluster, gateways.addr(0), &revoke)?;
+    let again = repeat();
     assert!(again.status.success(), "{again:?}");
     let (copy, copied_leases) = content(&gateways, gateways.addr(0))?;
     let fields = |response: &Value, name: &str| {

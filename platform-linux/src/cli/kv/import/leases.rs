@@ -22,8 +22,8 @@ const LISTED_MAX: usize = 100;
 pub(super) struct StoredLeases {
     /// The input's own, which it uses as they are.
     pub(super) reused: BTreeSet<LeaseId>,
-    /// Those of another unfinished import, whose IDs the input needs.
-    abandoned: BTreeSet<LeaseId>,
+    /// Those of an unfinished import that must be granted anew, in the order of their revocation.
+    abandoned: Vec<LeaseId>,
     /// Whether any may belong to a client.
     pub(super) may_be_in_use: bool,
 }
@@ -37,41 +37,47 @@ impl StoredLeases {
         is_offline: bool,
     ) -> Result<Self, CommandError> {
         let mut taken = BTreeSet::new();
-        let mut with_same_ttl = BTreeSet::new();
+        let mut with_other_ttl = BTreeSet::new();
         let mut has_leases = false;
         store.each_lease(|lease| {
             has_leases = true;
             if let Some(&time_ms) = content.leases.get(&lease.id) {
                 taken.insert(lease.id);
-                if time_ms == lease.time_ms {
-                    with_same_ttl.insert(lease.id);
+                if time_ms != lease.time_ms {
+                    with_other_ttl.insert(lease.id);
                 }
             }
             Ok::<_, Error>(())
         })?;
 
-        if unfinished
-            == (Unfinished::OtherInput {
+        let mut leases = Self {
+            may_be_in_use: has_leases,
+            ..Self::default()
+        };
+        match unfinished {
+            Unfinished::OtherInput {
                 owns_all_leases: true,
-            })
-        {
-            return Ok(Self {
-                abandoned: taken,
-                ..Self::default()
-            });
-        }
-
-        if unfinished != Unfinished::SameInput && !taken.is_empty() {
-            let unrelated = unrelated(store, &mut content.index, &taken, with_same_ttl)?;
-            if !unrelated.is_empty() {
-                return Err(refusal(&unrelated, is_offline));
+            } => {
+                leases.abandoned.extend(taken);
+                leases.may_be_in_use = false;
+            }
+            Unfinished::SameInput if with_other_ttl.is_empty() => leases.reused = taken,
+            // The mark does not cover TTLs, so these were edited. All leases start over, or a lock's waiter
+            // could stay ahead of its holder. The edited ones end last, in case this run is interrupted too.
+            Unfinished::SameInput => {
+                leases.abandoned.extend(taken.difference(&with_other_ttl));
+                leases.abandoned.extend(with_other_ttl);
+            }
+            Unfinished::None | Unfinished::OtherInput { .. } if taken.is_empty() => {}
+            Unfinished::None | Unfinished::OtherInput { .. } => {
+                let unrelated = unrelated(store, &mut content.index, &taken, with_other_ttl)?;
+                if !unrelated.is_empty() {
+                    return Err(refusal(&unrelated, is_offline));
+                }
+                leases.reused = taken;
             }
         }
-        Ok(Self {
-            reused: taken,
-            abandoned: BTreeSet::new(),
-            may_be_in_use: has_leases,
-        })
+        Ok(leases)
     }
 
     pub(super) fn revoke_abandoned(&self, store: &Connection) -> Result<(), Error> {
@@ -85,19 +91,16 @@ impl StoredLeases {
     }
 }
 
-/// The leases of `taken` that may not be the input's. A lease is the input's if it has keys, and the input has
-/// them all on it. One that has no key on either side endangers none, so its TTL decides.
+/// The leases of `taken` that may not be the input's. A lease is the input's if it has the same TTL, it has
+/// keys, and the input has them all on it.
 fn unrelated(
     store: &Connection,
     index: &mut KeyIndex,
     taken: &BTreeSet<LeaseId>,
-    with_same_ttl: BTreeSet<LeaseId>,
+    with_other_ttl: BTreeSet<LeaseId>,
 ) -> Result<Vec<LeaseId>, CommandError> {
-    let mut matching = with_same_ttl;
-    for spooled in index.by_key() {
-        matching.remove(&spooled?.lease);
-    }
-    let mut with_other_key = BTreeSet::new();
+    let mut with_input_key = BTreeSet::new();
+    let mut differing = with_other_ttl;
 
     // Both lists are sorted, so one pass compares them.
     let mut input = index.by_key();
@@ -113,13 +116,13 @@ fn unrelated(
         }
         match &next {
             Some(spooled) if spooled.key == entry.key && spooled.lease == entry.lease => {
-                matching.insert(entry.lease)
+                with_input_key.insert(entry.lease)
             }
-            _ => with_other_key.insert(entry.lease),
+            _ => differing.insert(entry.lease),
         };
     }
 
-    let is_unrelated = |id: &LeaseId| with_other_key.contains(id) || !matching.contains(id);
+    let is_unrelated = |id: &LeaseId| differing.contains(id) || !with_input_key.contains(id);
     Ok(taken.iter().copied().filter(is_unrelated).collect())
 }
 
@@ -138,9 +141,9 @@ fn refusal(unrelated: &[LeaseId], is_offline: bool) -> CommandError {
     let leases = if unrelated.len() == 1 { "lease" } else { "leases" };
     let needs_leader = if is_offline { " Both need a leader." } else { "" };
     refused(format!(
-        "the store's {leases} {names} must end first, so nothing was imported. The input uses the same ID for \
-         another lease, and the end of either would delete the keys of both. Stop the holder and let the lease \
-         expire, or end it with `kv lease revoke DEVICE ID`, which deletes its keys.{needs_leader} You can also \
-         import into a newly formatted volume"
+        "the store's {leases} {names} must end first, so nothing was imported. The input has the same ID with \
+         other keys, no keys or another TTL, so it may be another lease, and the end of either would delete the \
+         keys of both. Stop the holder and let the lease expire, or end it with `kv lease revoke DEVICE ID`, \
+         which deletes its keys.{needs_leader} You can also import into a newly formatted volume"
     ))
 }

@@ -51,7 +51,8 @@ use reader::Origin;
 /// them, so their leased keys are skipped, and the exit code is 10. It is also 10 for a salvaged export that
 /// may lack keys.
 ///
-/// Leases keep their IDs. If the store has another lease with such an ID, that lease must end first.
+/// Leases keep their IDs. A lease of the store with such an ID must end first, unless it has the same TTL,
+/// it has keys, and the input has them all on it.
 ///
 /// Gateways, `lock` and the commands that use keys or leases refuse the store until an import into an
 /// empty store has finished, and no lease expires meanwhile. A rerun completes such an import, and needs

@@ -22,8 +22,8 @@ const ENCODINGS: &str = "If the file is neither UTF-8 nor UTF-16 with a byte ord
 const CONSUL: &str = "found \"flags\", as in an export of Consul, whose values are in base64; expected plain \
     values. If they are all text, convert the file with `jq -c '.[] | {key, value: (.value | @base64d)}'`";
 
-const KEYS_ONLY: &str = "the etcdctl output has keys, but no value: run etcdctl without --keys-only. If all \
-    values really are empty, import a snapshot instead";
+const KEYS_ONLY: &str = "an etcdctl response has keys, but no value: run etcdctl without --keys-only. If its \
+    values really are empty, get them in one response with a key that has a value, or import a snapshot";
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Record {

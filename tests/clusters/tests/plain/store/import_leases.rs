@@ -83,19 +83,49 @@ fn lease_is_reused_if_the_input_has_all_its_keys() {
 }
 
 #[test]
-fn lease_without_a_key_on_either_side_is_reused_if_its_ttl_matches() {
+fn lease_without_a_key_must_end_first() {
     let site = Site::of_size("4M");
     site.stdout(0, "kv lease grant IMAGE 1h --id 1f");
-    let import = |ttl_ms| {
-        let input = export(&[(0x1f, ttl_ms)], &[("plain", 0)]);
-        site.feed("kv import IMAGE --edited --force", input.as_bytes())
-    };
+    let input = export(&[(0x1f, HOUR_MS)], &[("plain", 0)]);
+    let import = || site.feed("kv import IMAGE --edited", input.as_bytes());
 
-    assert_names_lease(&import(2 * HOUR_MS), "1f");
-    assert!(import(HOUR_MS).status.success());
+    assert_names_lease(&import(), "1f");
 
-    site.stdout(0, "kv put IMAGE own old --lease 1f");
-    assert_names_lease(&import(HOUR_MS), "1f");
+    site.stdout(0, "kv lease revoke IMAGE 1f");
+    assert!(import().status.success());
+}
+
+#[test]
+fn advice_to_raise_the_ttl_of_an_ended_lease_works() {
+    let mut site = Site::of_size("4M");
+    site.stdout(0, "kv lease grant IMAGE 1h --id 1f");
+    let revision = site.stdout(0, "kv put IMAGE a precious --lease 1f");
+    site.stdout(0, "kv lease revoke IMAGE 1f");
+    let past = site.stdout(0, &format!("kv export IMAGE --revision {}", revision.trim()));
+    let raised = past.replace("\"ttl_ms\":1000", &format!("\"ttl_ms\":{HOUR_MS}"));
+    site.leader.expect_clean_stop();
+
+    let first = site.feed("kv import IMAGE --offline", past.as_bytes());
+    assert_eq!(first.status.code(), Some(10), "{first:?}");
+    let second = site.feed("kv import IMAGE --offline --edited --force", raised.as_bytes());
+    assert_names_lease(&second, "1f");
+
+    site.leader = site.fixture.voter(&[]);
+    site.leader.wait("store_ready");
+    let store = site.connect();
+    until("the lease expires", || store.get(b"a").unwrap().is_none());
+    let third = site.feed("kv import IMAGE --edited --force", raised.as_bytes());
+    assert!(third.status.success(), "{third:?}");
+    assert_eq!(store.keep_alive(LeaseId(0x1f)).unwrap().time_ms, HOUR_MS);
+    assert_eq!(site.stdout(0, "kv lease keys IMAGE 1f"), "a\n");
+
+    let new = Site::of_size("4M");
+    assert!(
+        new.feed("kv import IMAGE --edited", raised.as_bytes())
+            .status
+            .success()
+    );
+    assert_eq!(new.connect().keep_alive(LeaseId(0x1f)).unwrap().time_ms, HOUR_MS);
 }
 
 #[test]
@@ -146,6 +176,22 @@ fn rerun_reuses_its_own_leases_even_without_their_keys() {
 
         assert_eq!(site.stdout(0, "kv lease keys IMAGE 1"), "holder\n");
     }
+}
+
+#[test]
+fn rerun_applies_an_edited_ttl_and_keeps_the_order_of_a_lock() {
+    let mut site = Site::of_size("8M");
+    let import = kill_import(&mut site);
+    let file = site.fixture.image().with_file_name("keys");
+    let [old, new] = [HOUR_MS, 2 * HOUR_MS].map(|ttl_ms| format!("\"ttl_ms\":{ttl_ms}"));
+    fs::write(&file, fs::read_to_string(&file).unwrap().replacen(&old, &new, 1)).unwrap();
+
+    site.stdout(0, &import);
+
+    let store = site.connect();
+    assert_eq!(store.keep_alive(LeaseId(1)).unwrap().time_ms, 2 * HOUR_MS);
+    let created = |key: &[u8]| store.get(key).unwrap().unwrap().created;
+    assert!(created(b"holder") < created(b"waiter"));
 }
 
 #[test]
