@@ -51,8 +51,8 @@ pub(super) struct Args {
     /// Add a key-value store, if the volume has none. All nodes must be stopped
     #[arg(long)]
     store: bool,
-    /// With --store, destroy other data in the store's space, such as an application's. For a firmware pair's
-    /// volume, confirm that both controllers declare the new sizes
+    /// With --store, destroy other data in the store's space. For a firmware pair's volume, confirm that both
+    /// controllers declare the new sizes
     #[arg(long)]
     force: bool,
     #[command(flatten)]
