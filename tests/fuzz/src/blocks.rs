@@ -102,6 +102,10 @@ fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
     let mut again = [0xa5; BLOCK_BYTES];
     if let Ok(state) = SuperBlock::decode(bytes, at, Some(volume), checksum) {
         assert_eq!(identify(bytes, at, checksum), Ok(volume));
+        assert_eq!(
+            SuperBlock::peek_server(bytes).map(|(server, _)| server),
+            state.server
+        );
         state.encode_led(SuperBlock::leader(bytes), at, checksum, &mut again);
         same(again);
     }

@@ -195,7 +195,12 @@ fn check_decoders(bytes: &[u8]) {
         let as_entry = codec.read_undo_entry(UndoId::MIN, at, &block, || block);
         assert!(label.is_none() || as_entry == Some([0; BLOCK_BYTES]));
     }
-    assert!(label.is_none() || codec.read_undo_header(bytes).is_none());
+    let undo_id = codec.read_undo_header(bytes).map(|header| header.id);
+    assert!(label.is_none() || undo_id.is_none());
+    assert_eq!(
+        codec.is_undo_header_of(UndoId::MIN, bytes),
+        undo_id == Some(UndoId::MIN)
+    );
     let own = identify([bytes, &[]], checksum).filter(|(identity, _)| *identity == IDENTITY);
     assert_eq!(own.map(|(_, label)| label), label);
 }
