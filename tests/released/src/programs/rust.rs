@@ -55,6 +55,7 @@ const GUIDE_HAL: &str = "core/kit/tests/guide/hal.rs";
 /// The other crates that the programs import. `Cargo.lock` pins their versions.
 const DEPENDENCIES: &str = "\
 critical-section = { version = '*', features = ['std'] }
+ctrlc = '*'
 embassy-executor = { version = '*', features = ['platform-std', 'executor-thread'] }
 embassy-futures = '*'
 embassy-net = { version = '*', features = ['medium-ethernet', 'proto-ipv4', 'udp'] }
