@@ -14,11 +14,17 @@ pub const BLOCK_BYTES: usize = 4096;
 /// Bytes that a device writes atomically. A block can tear between sectors (A1).
 pub const SECTOR_BYTES: usize = 512;
 
-/// Q: blocks in the quorum region.
+/// Q: blocks in the quorum region, unless the volume is for a pair.
 pub const REGION_BLOCKS: usize = 64;
 
 /// P: processes that may take part in an election at once, including the candidate (assumption A5).
 pub const VOTERS_MAX: usize = 16;
+
+/// P of a volume for a pair. It leaves a margin for a board that is being replaced, or a Linux host that joins.
+pub const PAIR_VOTERS_MAX: usize = 4;
+
+/// Q of a volume for a pair. Its seal still succeeds if T blocks are unwritable.
+pub(crate) const PAIR_REGION_BLOCKS: usize = seal_blocks(PAIR_VOTERS_MAX) + TORN_MAX;
 
 /// Voter slots in a server: P for admitted voters, and P more for leaders that were elected before any
 /// server admitted them.
@@ -40,7 +46,12 @@ pub const LEFT_OUT_MAX: usize = 2;
 
 /// N: blocks that must carry a ballot at once before it is sealed (rule R4).
 #[doc(hidden)]
-pub const SEAL_BLOCKS: usize = VOTERS_MAX + TORN_MAX + LATE_MAX + LEFT_OUT_MAX;
+pub const SEAL_BLOCKS: usize = seal_blocks(VOTERS_MAX);
+
+/// N for this P.
+pub(crate) const fn seal_blocks(voters_max: usize) -> usize {
+    voters_max + TORN_MAX + LATE_MAX + LEFT_OUT_MAX
+}
 
 /// Entries that the election log of one block can hold: as many as fit, with 108 bytes each.
 #[doc(hidden)]

@@ -29,7 +29,7 @@
 //! - A2: data that any host has read is durable.
 //! - A3: a write takes effect within W (`Config::write_time_max`), or never.
 //! - A4: a fenced host issues no more writes. One that is in flight lands within W, or never.
-//! - A5: at most [`VOTERS_MAX`](crate::bounds::VOTERS_MAX) voters take part in an election at once.
+//! - A5: at most [P](crate::format::VolumeFormat::voters_max) voters take part in an election at once.
 
 /// Whether this build can disable rules, or has the simulator's insecure keys. Every platform refuses to
 /// compile if this is true.

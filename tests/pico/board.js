@@ -7,7 +7,7 @@ import { FLASH_START } from './elf.js';
 import { connectController } from './i2c.js';
 import { Log } from './log.js';
 
-const PIN = { sda: 6, scl: 7, request: 10, turn: 11, peerRequest: 12, peerTurn: 13, reset: 14, slot: 15, button: 16, led: 25 };
+const PIN = { sda: 6, scl: 7, heartbeat: 8, peerHeartbeat: 9, request: 10, turn: 11, peerRequest: 12, peerTurn: 13, reset: 14, slot: 15, button: 16, led: 25 };
 const BOOT2_BYTES = 256;
 const CYCLE_NS = 8;
 const IDLE_STEP_NS = 1_000_000;
@@ -52,6 +52,11 @@ export class Board {
 
   get isLeader() {
     return this.#drives(PIN.led, GPIOPinState.High);
+  }
+
+  /** Whether this board pulses its heartbeat wire, or has not started yet. */
+  get isPulsing() {
+    return !this.#drives(PIN.heartbeat, GPIOPinState.High);
   }
 
   get isTransferring() {
@@ -173,6 +178,7 @@ export class Board {
         (bus.level('sda') << PIN.sda) |
         (bus.level('scl') << PIN.scl) |
         ((this.isRequestInputStuck || peer.#drives(PIN.request, GPIOPinState.High)) << PIN.peerRequest) |
+        (peer.#drives(PIN.heartbeat, GPIOPinState.High) << PIN.peerHeartbeat) |
         (peer.#drives(PIN.turn, GPIOPinState.High) << PIN.peerTurn) |
         ((peer.#hasPower && !this.#drives(PIN.reset, GPIOPinState.Low)) << PIN.reset) |
         ((this.isStrapOpen ? mcu.gpio[PIN.slot].pullupEnabled : this.name === 'B') << PIN.slot) |

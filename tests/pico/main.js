@@ -6,6 +6,8 @@ import { readElf } from './elf.js';
 import { Bus } from './i2c.js';
 
 const FLASH_BYTES_MAX = 95_000;
+/** Without the heartbeat wire, the detection alone takes 600 ms more than the election. */
+const WIRED_FAILOVER_MS_MAX = 700;
 const STEP_LIMIT_MS = 20_000;
 /** How far a board may run ahead of its peer. This is below the arbiter's settling time. */
 const SKEW_NS = 2_000;
@@ -88,8 +90,12 @@ assert.deepEqual([first.isLeader, first.boots, first.peer.boots], [true, 1, 2]);
 console.log(`${first.name} still leads`);
 
 console.log('\nThe leader loses power');
+waitFor('a pulse', () => first.isPulsing);
+run(40);
+const lostAtMs = nowMs;
 first.setPower(false);
 const second = waitForLeader(1);
+assert(nowMs - lostAtMs < WIRED_FAILOVER_MS_MAX, 'the standby has waited for missed heartbeats');
 pressButton(second, 2);
 
 console.log('\nIts power returns, and then the new leader hangs while it holds the bus');

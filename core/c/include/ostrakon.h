@@ -796,6 +796,10 @@ enum ostrakon_pin
     OSTRAKON_PIN_SCL = 6,
     // The same for the I2C data line.
     OSTRAKON_PIN_SDA = 7,
+    // Output to the peer's PEER_HEARTBEAT. Used only after `ostrakon_pin_board_use_heartbeat_wire`.
+    OSTRAKON_PIN_HEARTBEAT = 8,
+    // Input with a pull-down. Used only after that call too.
+    OSTRAKON_PIN_PEER_HEARTBEAT = 9,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1184,6 +1188,12 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_OLD_LAYOUT = 181,
     // A warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
     OSTRAKON_KIT_ERROR_WRITES_DROPPED = 182,
+    // A warning, on the standby and at most once a minute: a heartbeat wire is faulty, or the leader's firmware
+    // does not use it. Check both wires.
+    OSTRAKON_KIT_ERROR_HEARTBEAT_WIRE = 183,
+    // An option was set on a pin board that is not initialized, or from one of its callbacks, or the progress limit
+    // is 0.
+    OSTRAKON_KIT_ERROR_PIN_BOARD_OPTION = 184,
     // The other controller is absent, not ready or leaving, or did not start to work after a handover for an
     // update. The elector runs on.
     OSTRAKON_KIT_ERROR_PEER_NOT_READY = 190,
@@ -1391,6 +1401,9 @@ enum ostrakon_peer_signal
     // The peer has failed. After ALIVE, this starts a failover at once. A leader that still responds
     // on the disk is not fenced.
     OSTRAKON_PEER_SIGNAL_DOWN = 2,
+    // Two independent lines show that the other controller of a pair is off or in reset. After ALIVE, this starts an
+    // election without any check on the disk, so a wrong STOPPED gets a healthy leader fenced.
+    OSTRAKON_PEER_SIGNAL_STOPPED = 3,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -2186,7 +2199,7 @@ typedef struct ostrakon_link_counters {
 #if defined(OSTRAKON_KIT)
 // The memory of a pin board. Keep it in a static, because the kit uses it until the machine is reset.
 typedef struct ostrakon_pin_board {
-    uint64_t opaque[58];
+    uint64_t opaque[88];
 } ostrakon_pin_board;
 #endif
 
@@ -3029,6 +3042,16 @@ int32_t ostrakon_kv_set_timeout(struct ostrakon_kit *kit, uint64_t timeout_us);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Converts a card that release 0.10.0 or earlier has formatted to short blocks. **Those releases cannot open it
+// afterwards,** so update both controllers first. Only the Rust kit's `Sdmmc` writes short blocks.
+//
+// The call returns at once. The active controller converts the card with one handover, and a standby when it next leads.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_convert_volume(struct ostrakon_kit *kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Stops leading, even if no standby can take over, and returns at once. For a planned switchover, use
 // `ostrakon_kv_switch_over`.
 //
@@ -3314,6 +3337,36 @@ uint32_t ostrakon_spi_fram_block_protection(struct ostrakon_pin_board *pin_board
 #endif
 
 #if defined(OSTRAKON_KIT)
+// Makes the kit drive HEARTBEAT and read PEER_HEARTBEAT. A standby then takes over at once when its leader loses
+// power, and idle electors rarely write to the disk. A turn is due at least every 5 ms, and
+// `ostrakon_kit_set_peer_signal` has no effect. Call this after `ostrakon_pin_board_init`.
+//
+// `pin_board` is null or valid. No other task is using it or its kit.
+int32_t ostrakon_pin_board_use_heartbeat_wire(struct ostrakon_pin_board *pin_board);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Resets a peer that holds the bus for `limit_us` without progress, if it has shown progress before. Any other
+// peer still gets `hold_max_us`. The limit must exceed the longest stall of a controller, and must not be 0: for
+// example 1 s for electors, and 2 s for voters. Call this after `ostrakon_pin_board_init`, if your disk callbacks
+// call `ostrakon_pin_board_note_wait`.
+//
+// `pin_board` is null or valid. No other task is using it or its kit.
+int32_t ostrakon_pin_board_set_progress_limit(struct ostrakon_pin_board *pin_board,
+                                              uint32_t limit_us);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Shows the peer that this controller waits for its disk, and does not hang. Call it in each round of every
+// waiting loop in your disk callbacks and in the `work` of `ostrakon_pin_board_with_bus`, with the time of one
+// round. It does nothing outside those, or if `pin_board` is not initialized.
+//
+// `pin_board` is null or valid. No other task is using it or its kit.
+void ostrakon_pin_board_note_wait(struct ostrakon_pin_board *pin_board,
+                                  uint32_t time_us);
+#endif
+
+#if defined(OSTRAKON_KIT)
 // Hands an elector's work to the standby, and runs turns until that controller has worked for a second. This
 // one stays as its standby. The work first continues until the standby's next report on the disk, usually for up
 // to 3 s. If the standby has just failed, the call is refused after up to 20 s.
@@ -3351,6 +3404,17 @@ int32_t ostrakon_kit_poll_switch_over(struct ostrakon_kit *kit, uint64_t *sleep_
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `sleep_us` is null or valid.
 int32_t ostrakon_kit_poll_leave_for_update(struct ostrakon_kit *kit, uint64_t *sleep_us);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Converts a card that release 0.10.0 or earlier has formatted to short blocks. **Those releases cannot open it
+// afterwards,** so update both controllers first. Only the Rust kit's `Sdmmc` writes short blocks.
+//
+// The call returns at once. A leader converts the card with one handover, and a standby when it next leads. On
+// shared memory, or a converted card, it does nothing. A store node has `ostrakon_kv_convert_volume` instead.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...`.
+int32_t ostrakon_kit_convert_volume(struct ostrakon_kit *kit);
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -3652,6 +3716,13 @@ ostrakon_error ostrakon_format(const struct ostrakon_new_volume *volume,
                                uint8_t *block,
                                void *context,
                                uint32_t (*write)(void *context, uint64_t at, const uint8_t *block));
+
+// Turns each short block in `bytes` into the whole block that it stands for. A port that shares a card with the Rust
+// kit's `Sdmmc` calls this after each read. The C kit does so itself.
+//
+// `bytes` is null or points to `length` bytes.
+ostrakon_error ostrakon_expand_blocks(uint8_t *bytes,
+                                      size_t length);
 
 #ifdef __cplusplus
 }  // extern "C"

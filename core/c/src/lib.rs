@@ -99,7 +99,7 @@ pub use status::*;
 #[cfg(feature = "store")]
 pub use store::*;
 pub use types::*;
-pub use volume::{ostrakon_format, ostrakon_new_volume};
+pub use volume::{ostrakon_expand_blocks, ostrakon_format, ostrakon_new_volume};
 
 use ostrakon_core::bounds;
 

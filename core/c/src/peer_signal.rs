@@ -18,6 +18,9 @@ pub enum ostrakon_peer_signal {
     /// The peer has failed. After ALIVE, this starts a failover at once. A leader that still responds
     /// on the disk is not fenced.
     Down = 2,
+    /// Two independent lines show that the other controller of a pair is off or in reset. After ALIVE, this starts an
+    /// election without any check on the disk, so a wrong STOPPED gets a healthy leader fenced.
+    Stopped = 3,
 }
 
 pub(crate) fn read_signal(signal: u32) -> Outcome<PeerSignal> {
@@ -25,6 +28,7 @@ pub(crate) fn read_signal(signal: u32) -> Outcome<PeerSignal> {
         unknown if unknown == ostrakon_peer_signal::Unknown as u32 => Ok(PeerSignal::Unknown),
         alive if alive == ostrakon_peer_signal::Alive as u32 => Ok(PeerSignal::Alive),
         down if down == ostrakon_peer_signal::Down as u32 => Ok(PeerSignal::Down),
+        stopped if stopped == ostrakon_peer_signal::Stopped as u32 => Ok(PeerSignal::Stopped),
         _ => Err(ostrakon_error::UnknownValue),
     }
 }

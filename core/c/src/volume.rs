@@ -58,6 +58,18 @@ pub unsafe extern "C" fn ostrakon_format(
     outcome.err().unwrap_or(ostrakon_error::None)
 }
 
+/// Turns each short block in `bytes` into the whole block that it stands for. A port that shares a card with the Rust
+/// kit's `Sdmmc` calls this after each read. The C kit does so itself.
+///
+/// # Safety
+/// `bytes` is null or points to `length` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_expand_blocks(bytes: *mut u8, length: usize) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointer.
+    let outcome = unsafe { buffer(bytes, length, length) }.map(ostrakon_core::format::expand_blocks);
+    outcome.err().unwrap_or(ostrakon_error::None)
+}
+
 impl ostrakon_new_volume {
     /// # Safety
     /// As for [`ostrakon_format`].

@@ -111,12 +111,6 @@ pub trait Driver {
         self.write(sector, bytes, time_left()?)
     }
 
-    /// Receives the time while this board leads and no earlier leader's write can still land. `None` says that it
-    /// does not lead, or that a request has failed.
-    ///
-    /// A wrapper should forward this call. Otherwise `Sdmmc` writes every sector, also those that it has already zeroed.
-    fn note_leadership(&mut self, _now: Option<Instant>) {}
-
     /// Whether a fence's `Done` counts as `Drained`. That holds if the disk is the only shared storage, and no call
     /// can succeed before the earlier writes of all boards have ended.
     ///
@@ -264,7 +258,7 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         let result = self
             .driver
             .read_before(sector, bytes, time_left)
-            .and_then(|()| request.check_filled(bytes))
+            .and_then(|()| request.finish_read(bytes))
             .and_then(|()| time_left());
 
         let is_confirmed = self
@@ -375,7 +369,6 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
-        self.driver.note_leadership(None);
         self.guard = SwapGuard::new(write_time_max);
         self.pending = None;
         self.failures = FailureTracker::new(write_time_max);
@@ -387,10 +380,6 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
 
     fn set_read_retry_time(&mut self, time_max: Duration) {
         self.guard.set_retry_time(time_max, &mut self.failures);
-    }
-
-    fn note_leadership(&mut self, now: Option<Instant>) {
-        self.driver.note_leadership(now);
     }
 
     fn is_drained_by_fence(&self) -> bool {
@@ -421,7 +410,6 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         self.buffer = buffer;
         if error.is_some() {
             self.guard.record_failure();
-            self.driver.note_leadership(None);
         }
 
         let now = clock.now();

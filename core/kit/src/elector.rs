@@ -12,6 +12,7 @@ use ostrakon_core::{
 };
 
 use crate::kit::{KitPlatform, StartEntropy, is_empty};
+use crate::wire::WireRole;
 use crate::{Board, Clock, Disk, Error, Kit, Order};
 
 impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
@@ -144,24 +145,35 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     fn deliver_elector_input(&mut self, elector: &mut Elector) {
         // It counts as a power-on until this boot has seen a leader. The last leader then goes first.
         elector.use_board_timing(self.last_seen_leader.is_none());
-        let clock = &self.clock;
-        self.disk
-            .complete(clock, |id, outcome| elector.handle_disk(clock.now(), id, outcome));
-        if let Some(fault) = self.disk.take_fault(clock) {
+        self.disk.complete(&self.clock, |id, outcome| {
+            self.disk_health.note_outcome(&outcome);
+            elector.handle_disk(self.clock.now(), id, outcome);
+        });
+        if let Some(fault) = self.disk.take_fault(&self.clock) {
             elector.report_fault(fault);
         }
 
-        if let Some(signal) = self.board.peer_signal() {
-            elector.set_peer_signal(clock.now(), signal);
+        let role = if elector.is_beating() {
+            WireRole::Answers
+        } else if elector.follows().is_some() {
+            WireRole::AsksOften
+        } else {
+            WireRole::Idle
+        };
+        // A pulse stands for a heartbeat, so the writes must work too.
+        let is_disk_working = self.disk_health.has_succeeded && !self.disk_health.has_failed_write;
+        if let Some(signal) = self.poll_peer_signal(role, is_disk_working) {
+            elector.set_peer_signal(self.clock.now(), signal);
         }
 
         let now = loop {
-            let now = clock.now();
+            let now = self.clock.now();
             match self.board.next_order(now) {
                 Some(Order::Fenced(victim, outcome)) => {
                     elector.handle_fence(now, victim, self.outcome_on_disk(outcome));
                 }
                 Some(Order::Unmount) => elector.unmount(now),
+                Some(Order::ConvertVolume) => elector.convert_volume(now),
                 Some(Order::Force) => elector.force(),
                 // Reachability concerns the network, and an elector has none.
                 Some(Order::Reachable(_)) => {}

@@ -91,6 +91,9 @@ pub enum Error {
     /// Warning: the reset line reads low while the peer runs. Until it has been high, this board confirms no fence,
     /// and is not ready.
     ResetLine,
+    /// Warning, on the standby and at most once a minute: a heartbeat wire is faulty, or the leader's firmware does
+    /// not use it. Failures are then detected through the disk or the link.
+    HeartbeatWire,
     /// Warning, after each open: the chip has layout 1, in which one stray write can destroy the settings.
     #[cfg(feature = "shared-memory")]
     OldLayout,
@@ -124,6 +127,7 @@ impl fmt::Display for Error {
             Self::SharedMemoryConfig => "shared memory needs the defaults of can_fence, lease, host, boot and server_addr",
             #[cfg(feature = "embedded-hal")]
             Self::PeerHangs => "the peer keeps hanging on the bus, and is held in reset: repair or replace that board",
+            Self::HeartbeatWire => "the leader runs, but its heartbeat wire does not pulse as expected: check both wires and its firmware",
             Self::ResetLine => "the reset line is low while the peer runs, expected high: check its wire and pull-up",
             #[cfg(feature = "shared-memory")]
             Self::OldLayout => "the chip has the fragile layout 1, expected 2: update both boards, and call convert_area",

@@ -12,6 +12,7 @@ use ostrakon_core::{
     Leadership, Remains, Rid, Unmounted,
 };
 
+use crate::wire::DiskHealth;
 use crate::{Board, Clock, Disk, Error, Trace};
 
 /// Entropy for one start: 8 bytes for the rid, then a 32-byte seed.
@@ -81,11 +82,11 @@ pub struct Kit<C, D, B, N = ()> {
     has_twin: bool,
     /// The last result of [`Board::check_fence`].
     can_fence: Option<bool>,
+    /// The longest sleep that the heartbeat wire allows, or 0 without one.
+    pub(crate) wire_poll_ms: u8,
+    pub(crate) disk_health: DiskHealth,
     /// The disk knows this run's volume.
     pub(crate) is_volume_bound: bool,
-    /// The volume has no fence, so an earlier leader may still write while this one leads.
-    #[cfg(feature = "store")]
-    pub(crate) has_seats: bool,
     /// The mount has found that its rid was used before.
     #[cfg(feature = "client")]
     pub(crate) has_reused_rid: bool,
@@ -118,7 +119,7 @@ pub struct Kit<C, D, B, N = ()> {
     #[cfg(feature = "shared-memory")]
     pub(crate) has_lost_chip: bool,
     /// The times of the peer's latest signs of life. It was still running at the first of them.
-    signs_of_life: [Instant; SIGNS_OF_LIFE],
+    pub(crate) signs_of_life: [Instant; SIGNS_OF_LIFE],
     /// For electors. It outlasts a run, because a failed handover may end that.
     pub(crate) handover_backoff: HandoverBackoff,
     pub(crate) clock: C,
@@ -162,9 +163,9 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             last_seen_leader: None,
             has_twin: false,
             can_fence: None,
+            wire_poll_ms: 0,
+            disk_health: DiskHealth::NEW,
             is_volume_bound: false,
-            #[cfg(feature = "store")]
-            has_seats: false,
             #[cfg(feature = "client")]
             has_reused_rid: false,
             #[cfg(feature = "client")]
@@ -288,7 +289,11 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     pub(crate) fn time_to_sleep(&self, deadline: Option<Instant>, network: Option<Instant>) -> Duration {
         let now = self.clock.now();
         // Read the counter after half of its span, which leaves the other half as margin for oversleeping.
-        let reading = now + Duration(self.clock.span().0 / 2);
+        let mut sleep_max = Duration(self.clock.span().0 / 2);
+        if self.wire_poll_ms > 0 {
+            sleep_max = sleep_max.min(Duration::from_millis(self.wire_poll_ms.into()));
+        }
+        let reading = now + sleep_max;
         let due = [deadline, network, self.disk.next_deadline(), Some(reading)];
         let due = ostrakon_core::platform::time::earliest(&due);
         due.unwrap_or(now).since(now)
@@ -316,6 +321,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     pub(crate) fn submit(&mut self, request: DiskRequest) {
         let now = self.clock.now();
         if !self.clock.has_failed() {
+            self.disk_health.note_request(&request);
             self.disk.submit(now, request);
         }
     }
@@ -338,11 +344,6 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             let until = now;
             leadership = Leadership::StepDown { ballot, by, until };
         }
-
-        let is_sole_writer = matches!(leadership, Leadership::Lead { .. });
-        #[cfg(feature = "store")]
-        let is_sole_writer = is_sole_writer && !self.has_seats;
-        self.disk.note_leadership(is_sole_writer.then_some(now));
 
         if matches!(leadership, Leadership::Lead { .. }) {
             Trace::Leads.report();

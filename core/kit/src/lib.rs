@@ -119,6 +119,7 @@ mod trace;
 mod traits;
 #[cfg(feature = "virtio")]
 pub mod virtio;
+mod wire;
 
 #[cfg(feature = "blocking")]
 pub use blocking::{BlockingDisk, Driver};
@@ -145,6 +146,7 @@ pub use ticks::TickRate;
 #[doc(hidden)]
 pub use trace::Trace;
 pub use traits::{Board, Clock, Disk, LinkState, Order};
+pub use wire::{WireStatus, WireTurn};
 
 // The types of core that the kit's signatures use, and those inside them.
 pub use ostrakon_core::format::{Mark, Offer};

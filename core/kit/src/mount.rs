@@ -18,6 +18,7 @@ use ostrakon_core::{
 };
 
 use crate::kit::{KitPlatform, StartEntropy};
+use crate::wire::WireRole;
 use crate::{Board, Clock, Disk, Error, Kit, LinkState, Order};
 
 /// A leader counts as unreachable once its link's recent outages add up to this.
@@ -261,20 +262,20 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         if !self.is_volume_bound
             && let Some(view) = mount.super_view()
         {
-            #[cfg(feature = "store")]
-            {
-                self.has_seats = view.state.geometry.has_seats();
-            }
             self.bind_volume(view.state.volume);
         }
 
-        let clock = &self.clock;
-        if let Some(signal) = self.board.peer_signal() {
-            mount.set_peer_signal(clock.now(), signal);
+        let role = if mount.sees_alive().is_some() {
+            WireRole::AsksRarely
+        } else {
+            WireRole::Answers
+        };
+        if let Some(signal) = self.poll_peer_signal(role, self.disk_health.has_succeeded) {
+            mount.set_peer_signal(self.clock.now(), signal);
         }
 
         loop {
-            let now = clock.now();
+            let now = self.clock.now();
             let order = self.board.next_order(now);
             #[cfg(feature = "kv")]
             if let Some(Order::Unmount | Order::Force) = order {
@@ -285,6 +286,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                     mount.handle_fence(now, victim, self.outcome_on_disk(outcome));
                 }
                 Some(Order::Unmount) => mount.unmount(now),
+                Some(Order::ConvertVolume) => mount.convert_volume(now),
                 Some(Order::Force) => mount.force(),
                 Some(Order::Reachable(is_reachable)) => self.is_reachable = is_reachable,
                 None => {
@@ -332,6 +334,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                 self.has_new_timeout |=
                     matches!(outcome, DiskOutcome::Failed(ostrakon_core::DiskError::TimedOut));
             }
+            self.disk_health.note_outcome(&outcome);
             handle(self.clock.now(), id, outcome);
         });
     }

@@ -3,6 +3,7 @@
 use core::fmt;
 use core::ops::ControlFlow;
 
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::volume::{OpenError, Opened, Opener, Slot, Step, VolumePlan};
 use ostrakon_core::{Config, Duration, FenceParam, VolumeId, VolumeKey};
 
@@ -135,7 +136,11 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         self.begin_elector_run(&config)?;
 
         // A volume for electors has 0 clients.
-        let plan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
+        let mut plan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
+        if self.board.is_one_of_two() {
+            plan = plan.in_format(VolumeFormat::Pair);
+        }
+
         let mut id = VolumeId([0; _]);
         let mut key = VolumeKey([0; _]);
         if !(self.board.random(&mut id.0) && self.board.random(&mut key.0)) {
@@ -154,7 +159,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
             match command {
                 Order::Fenced(victim, outcome) => opener.handle_fence(clock.now(), victim, outcome),
                 Order::Unmount | Order::Force => return ControlFlow::Break(Err(StartError::Stopped)),
-                Order::Reachable(_) => {}
+                Order::Reachable(_) | Order::ConvertVolume => {}
             }
         }
 

@@ -75,6 +75,10 @@ impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
         self.board.fence(now, request)
     }
 
+    fn is_one_of_two(&self) -> bool {
+        self.board.is_one_of_two()
+    }
+
     fn is_fence_immediate(&self) -> bool {
         self.board.is_fence_immediate()
     }
@@ -97,6 +101,10 @@ impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
 
     fn peer_signal(&mut self) -> Option<PeerSignal> {
         self.board.peer_signal()
+    }
+
+    fn poll_heartbeat_wire(&mut self, turn: crate::WireTurn) -> Option<crate::WireStatus> {
+        self.board.poll_heartbeat_wire(turn)
     }
 
     fn supports_lease(&self) -> bool {

@@ -2,6 +2,7 @@
 //! deadlines, retries, short-read detection, and detection of a permanently failed disk.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
+use ostrakon_core::format::expand_blocks;
 use ostrakon_core::platform::read_mark::ReadMark;
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId};
 
@@ -260,16 +261,17 @@ impl PendingRequest {
         Ok((self.first_block << shift, bytes))
     }
 
-    /// Precedes a read: fills its buffer with the pattern that `check_filled` searches for.
+    /// Precedes a read: fills its buffer with the pattern that `finish_read` searches for.
     pub(crate) fn mark_unfilled(&self, bytes: &mut [u8]) {
         self.mark().apply(bytes);
     }
 
-    /// Detects a short read: fails if any of the fill pattern is still in the buffer.
-    pub(crate) fn check_filled(&self, bytes: &[u8]) -> Result<(), DiskError> {
+    /// Follows a read: fails if any of the fill pattern is still in the buffer, and expands short blocks.
+    pub(crate) fn finish_read(&self, bytes: &mut [u8]) -> Result<(), DiskError> {
         if self.mark().remains_in(bytes) {
             return Err(DiskError::Failed);
         }
+        expand_blocks(bytes);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use ostrakon_core::{
     FenceRequest, Instant, IoId, Leadership, PeerSignal, Remains,
 };
 
-use crate::Error;
+use crate::{Error, WireStatus, WireTurn};
 
 /// Your controller's hooks for fencing, leadership, entropy, sleep and logging. Only
 /// [`sleep`](Self::sleep) may block.
@@ -56,6 +56,13 @@ pub trait Board {
         None
     }
 
+    /// Whether the hardware lets exactly two boards reach the disk. The kit then formats a volume
+    /// [for a pair](ostrakon_core::format::VolumeFormat::Pair), whose elections are faster. Nothing can stop a fifth
+    /// elector there, and two could then lead. A wrapper should forward this call.
+    fn is_one_of_two(&self) -> bool {
+        false
+    }
+
     /// Applies the leadership state, by starting or stopping the leader's work. Called in every event
     /// loop iteration.
     ///
@@ -82,6 +89,12 @@ pub trait Board {
     /// Return `Unknown` if you cannot tell any more. In async firmware, a task that owns the pin can store its
     /// level in an atomic, and wake the run's `sleep`. `TickRate` has an example.
     fn peer_signal(&mut self) -> Option<PeerSignal> {
+        None
+    }
+
+    /// Reads and drives the heartbeat wire of a `PinBoard`, in every event loop iteration. A result replaces
+    /// [`peer_signal`](Self::peer_signal). A wrapper should forward this call, or the wire stays unused.
+    fn poll_heartbeat_wire(&mut self, _turn: WireTurn) -> Option<WireStatus> {
         None
     }
 
@@ -143,6 +156,9 @@ pub enum Order {
     /// A loss takes effect at once, and also counts towards flapping. After any loss, a standby holds back for
     /// another 1 to 2 s, or for 11 s after flapping.
     Reachable(bool),
+    /// Converts a card that release 0.10.0 or earlier has formatted, as [`Elector::convert_volume`] does. It is ignored
+    /// until the volume is open.
+    ConvertVolume,
 }
 
 /// A monotonic clock that keeps running during sleep. Implemented for any `Fn() -> Instant`, which must never wrap.
@@ -254,13 +270,6 @@ pub trait Disk {
     /// A store node calls this after [`bind_volume`](Self::bind_volume). It limits how long [`check_medium`](Self::check_medium)
     /// may wait for read errors to pass. A wrapper should forward this call.
     fn set_read_retry_time(&mut self, _time_max: Duration) {}
-
-    /// Called in each turn, with the current time if this board leads and no earlier leader's write can
-    /// still land, and otherwise with `None`.
-    ///
-    /// While it gets a time, the disk may rely on what it has written since. A wrapper should forward
-    /// this call.
-    fn note_leadership(&mut self, _now: Option<Instant>) {}
 
     /// Whether a fence's `Done` counts as `Drained`, because this is the only shared storage, and no request can
     /// succeed before the earlier writes of all boards have ended. A wrapper should forward this call.

@@ -427,6 +427,15 @@ impl Client {
         self.connection_lost(now, parting);
     }
 
+    /// The other board of a pair has stopped. If it ran the server, that counts as its crash notice.
+    pub(crate) fn note_server_stop(&mut self, now: Instant) {
+        if self.connected_to().is_some_and(|(_, addr)| addr.is_some()) {
+            self.disconnect(now, Parting::Died);
+        } else {
+            self.reconnect.note_death();
+        }
+    }
+
     /// Forgets the connection and its keys.
     fn reset_connection(&mut self) {
         self.phase = ConnPhase::Seeking;

@@ -117,6 +117,13 @@ impl Reconnect {
         self.has_read
     }
 
+    /// The lost server, if there is one, is now known to be dead.
+    pub(super) const fn note_death(&mut self) {
+        if self.lost.is_some() {
+            self.parting = Parting::Died;
+        }
+    }
+
     /// Whether `server` is the lost server, and an attempt to reach it has just failed. The client then
     /// checks for a successor first.
     pub(super) fn has_just_failed(&self, now: Instant, server: Ballot) -> bool {

@@ -10,7 +10,7 @@
 
 use crate::bounds::{
     ACTIVITY_WINDOW, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE, HELPERS_MAX,
-    LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, STANDBY_PAUSE, VOTERS_MAX,
+    LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, STANDBY_PAUSE,
 };
 use crate::election::rules::seal::Blocks;
 use crate::election::rules::votes::{CYCLES_MAX, Peer};
@@ -189,7 +189,7 @@ impl Election {
         seen.may_write = false;
         seen.begin_merge(self.stage.ballot().is_some());
         seen.begin_purge_scan();
-        self.collect.begin(seen.seal.invalid_blocks());
+        self.collect.begin(seen.seal.region(), seen.seal.invalid_blocks());
         if safety::left_out(Rule::MergeAllTerms) {
             seen.log.clear();
         }
@@ -248,7 +248,7 @@ impl Election {
                 None
             }
             CycleStep::WriteDue(index) => {
-                let is_merged = self.voter.seen.overflow.writable().has(index);
+                let is_merged = self.voter.seen.writable().has(index);
                 assert!(is_merged, "R12: a write keeps all entries of its block");
                 let id = self.ids.next_id();
                 let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
@@ -348,12 +348,12 @@ impl Election {
         let random = self.voter.random() >> u8::from(core::mem::take(&mut self.voter.inputs.repairs_region));
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
-        let writable = self.voter.seen.overflow.writable();
+        let writable = self.voter.seen.writable();
         let mut damage = seal.damage().or(self.collect.persistently_bad());
 
         // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
         // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
-        let is_careful = self.stage.is_sealed() && seal.carriers().count() >= SEAL_BLOCKS;
+        let is_careful = self.stage.is_sealed() && seal.carriers().count() >= self.voter.seen.seal_blocks();
         if self.stage.is_sealed() && damage.count() <= tolerated {
             damage = Blocks::NONE;
             if let (true, Some(index)) = (is_careful, seal.own_carrier())
@@ -585,7 +585,8 @@ impl Voter {
 
         if let (None, Some(cycle)) = (stage.ballot(), self.slow_sealer(now)) {
             // Writes help the ballot to spread. After that they only disturb the seal.
-            let has_spread = self.seen.seal.carriers().count() >= SEAL_BLOCKS + VOTERS_MAX;
+            let has_spread =
+                self.seen.seal.carriers().count() >= self.seen.seal_blocks() + self.seen.voters_max();
             return cycle
                 .min(if has_spread { CYCLES_MAX } else { ACTIVITY_WINDOW })
                 .max(short);

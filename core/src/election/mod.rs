@@ -41,6 +41,7 @@ use cycle::CycleStep;
 use disk_watch::DiskWatch;
 use region_reader::Collect;
 use stages::VoterStage;
+use super_steps::Conversion;
 use voter::Voter;
 
 /// Facts about the server that runs under this node's ballot.
@@ -106,6 +107,7 @@ pub struct Election {
     /// because reads for the client update it.
     #[cfg(feature = "rules-off")]
     last_read: Option<crate::superblock::SuperView>,
+    conversion: Conversion,
     disk_watch: DiskWatch,
     stage: VoterStage,
     collect: Collect,
@@ -132,6 +134,7 @@ impl Election {
             cycle_began: Instant(0),
             io_began: Instant(0),
             no_writes_until: Instant(0),
+            conversion: Conversion::NotRequested,
             disk_watch: DiskWatch::NEW,
             #[cfg(feature = "rules-off")]
             last_read: None,
@@ -210,11 +213,15 @@ impl Election {
         self.wake(now);
     }
 
-    /// Handles the level of the peer signal, and returns whether it raises an alarm. Only a change from
-    /// alive to down does, so a stuck signal has no effect.
+    /// Handles the level of the peer signal, and returns whether it raises an alarm or reports a stop. Only a
+    /// change from alive does, so a stuck signal has no effect.
     pub(crate) fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) -> bool {
         let inputs = &mut self.voter.inputs;
-        inputs.peer_was_alive |= signal == PeerSignal::Alive;
+        inputs.peer_was_alive |= matches!(signal, PeerSignal::Alive | PeerSignal::Pulsing);
+        // One loose wire cannot fake a stop, so stops are not spaced out.
+        if signal == PeerSignal::Stopped {
+            return core::mem::take(&mut inputs.peer_was_alive);
+        }
         let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
 
         // Alarms are spaced out, so that a loose wire cannot cause one election after another.

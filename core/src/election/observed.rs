@@ -97,6 +97,7 @@ impl Observed {
             doorbell: state.geometry.doorbell,
         });
         self.quorum_count = state.quorum_count;
+        self.seal.format = state.geometry.format;
         if cfg!(feature = "store") {
             self.has_seats = state.geometry.has_seats();
         }
@@ -128,6 +129,16 @@ impl Observed {
     /// Block `index` of the region.
     pub(super) fn region_block(&self, index: usize) -> Option<BlockNo> {
         Some(BlockNo(self.volume?.region.0 + index as u64))
+    }
+
+    /// P: the most voters of this volume (A5).
+    pub(super) const fn voters_max(&self) -> usize {
+        self.seal.format.voters_max()
+    }
+
+    /// N: the carriers that a seal needs on this volume (R4).
+    pub(super) const fn seal_blocks(&self) -> usize {
+        self.seal.format.seal_blocks()
     }
 
     pub(super) const fn quorum_count(&self) -> u16 {

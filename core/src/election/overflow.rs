@@ -45,24 +45,25 @@ impl Overflow {
     pub(super) const fn protect(&mut self, index: usize) {
         self.protected.set(index, true);
     }
-
-    /// The blocks that a write after the last collect may overwrite.
-    pub(super) const fn writable(&self) -> Blocks {
-        self.protected.complement()
-    }
 }
 
 impl super::Election {
     pub(crate) fn limit_log(&mut self, entries: u8) {
         self.voter.seen.log.lower_limit(entries);
+        self.conversion = super::Conversion::Pointless;
     }
 }
 
 impl Observed {
+    /// The blocks that a write after the last collect may overwrite.
+    pub(super) const fn writable(&self) -> Blocks {
+        self.seal.region().and(self.overflow.protected.complement())
+    }
+
     /// Starts a collect's merge. If no block fitted last time, a voter without a ballot empties its log.
     /// The first block then fits, which gives it somewhere to write its votes.
     pub(super) fn begin_merge(&mut self, has_ballot: bool) {
-        if self.overflow.writable() == Blocks::NONE && !has_ballot {
+        if self.writable() == Blocks::NONE && !has_ballot {
             self.log.displace_all();
         }
         self.overflow.protected = Blocks::NONE;

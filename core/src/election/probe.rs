@@ -9,7 +9,6 @@ use super::cycle::CycleStep;
 use super::rules::block_choice;
 use super::rules::seal::Blocks;
 use super::stages::VoterStage;
-use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
 use crate::format::RegionBlock;
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
@@ -25,11 +24,12 @@ impl Election {
         let voter = &mut self.voter;
         // If a collect takes a single request, prefer it: it also shows which blocks other voters have
         // already written for this seal.
-        let collect_pays =
-            voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.has_active_peer(now);
+        let collect_pays = voter.config.transfer_blocks as usize >= voter.seen.seal.format.region_blocks()
+            && voter.has_active_peer(now);
         // Only a collect can confirm the seal, so probes end once enough blocks should carry the ballot.
         let done = voter.seen.seal.expected_carriers(ballot);
-        let spreads = done.count() < SEAL_BLOCKS && voter.inputs.wanted && safety::holds(Rule::Seal);
+        let spreads =
+            done.count() < voter.seen.seal_blocks() && voter.inputs.wanted && safety::holds(Rule::Seal);
         if !spreads
             || collect_pays
             || voter.skips_seal(ballot)

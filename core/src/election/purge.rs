@@ -90,7 +90,7 @@ impl Observed {
         }
 
         let is_due = !seals && self.collect_began > self.purge.quiet_at && self.may_purge();
-        self.purge.holders = self.purge.holders.and(self.overflow.writable());
+        self.purge.holders = self.purge.holders.and(self.writable());
         self.purge.is_on = is_due && self.purge.holders != Blocks::NONE;
 
         let evicts = is_due && may_evict && self.overflow.is_partial && !self.overflow.is_evicting();

@@ -5,7 +5,7 @@
 
 use crate::bounds::{BLOCK_BYTES, LEFT_OUT_MAX, REGION_BLOCKS, REREADS};
 use crate::election::rules::seal::Blocks;
-use crate::format::{RegionBlock, RegionEntries};
+use crate::format::{RegionBlock, RegionEntries, VolumeFormat, has_short_block};
 use crate::platform::disk::{DiskError, DiskOutcome, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
@@ -72,9 +72,9 @@ impl Collect {
         }
     }
 
-    pub(super) const fn begin(&mut self, invalid: Blocks) {
+    pub(super) const fn begin(&mut self, region: Blocks, invalid: Blocks) {
         *self = Self {
-            due: Blocks::ALL,
+            due: region,
             bad_before: invalid,
             unreadable: self.unreadable,
             reported: self.reported,
@@ -166,7 +166,12 @@ impl Collect {
         voter: &mut Voter,
     ) -> Option<Result<CollectProgress, DiskError>> {
         let (first, count) = self.completed(id)?;
+        let allows_short = voter.seen.seal.format != VolumeFormat::Original;
         match outcome {
+            // The platform has not expanded a short block. Its vote must not pass for corruption (R10).
+            DiskOutcome::Read(bytes) if allows_short && has_short_block(bytes) => {
+                return Some(Err(DiskError::Failed));
+            }
             DiskOutcome::Read(bytes) if bytes.len() == count * BLOCK_BYTES => {
                 // A block that was unreadable is always read alone, so only `first` can be one.
                 self.unreadable.set(first, false);
@@ -390,7 +395,7 @@ mod tests {
     fn reads(bad: usize, alone: Blocks) -> usize {
         let mut collect = Collect::new();
         collect.unreadable = alone;
-        collect.begin(Blocks::NONE);
+        collect.begin(Blocks::ALL, Blocks::NONE);
         let mut reads = 0;
         loop {
             reads += 1;

@@ -11,12 +11,21 @@ use super::rules::succession;
 use super::stages::lead::Lead;
 use super::stages::{Next, VoterStage};
 use super::voter::Voter;
-use crate::format::{PackedEntry, SUPER_COPIES};
+use crate::format::{PackedEntry, SUPER_COPIES, SuperBlock, VolumeFormat};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault, GaveUp};
 use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::{Reading, Refused, SuperError, SuperStore, SuperView};
+
+/// Whether this node's superblock updates convert the volume to short blocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Conversion {
+    NotRequested,
+    Requested,
+    /// The medium packs its blocks. A conversion would only lock older releases out.
+    Pointless,
+}
 
 impl Election {
     /// Begins a read, before a collect or `after` it.
@@ -111,11 +120,32 @@ impl Election {
         // `refused` is the copy of the superblock whose last write failed, if any.
         let refused = self.voter.failed_writes.failed_copy.take();
         let refused = if self.stage.is_claimed() { refused } else { None };
-        supers.update(reading, refused, |state| match &self.stage {
-            VoterStage::Claim(claim) => succession::claim(state, claim.ballot),
-            VoterStage::Stop(stop) => succession::stop(state, stop.ballot),
-            _ => unreachable!("no other stage writes the superblock"),
+        supers.update(reading, refused, |state| {
+            if self.converts(state) {
+                state.geometry.format = VolumeFormat::Short;
+            }
+            match &self.stage {
+                VoterStage::Claim(claim) => succession::claim(state, claim.ballot),
+                VoterStage::Stop(stop) => succession::stop(state, stop.ballot),
+                _ => unreachable!("no other stage writes the superblock"),
+            }
         });
+    }
+
+    /// Makes the next claim or clean stop convert the volume to short blocks. Returns whether this leader must
+    /// stop for that.
+    pub(crate) fn request_conversion(&mut self, supers: &SuperStore) -> bool {
+        if self.conversion == Conversion::NotRequested {
+            self.conversion = Conversion::Requested;
+        }
+        self.elected().is_some() && supers.view().is_some_and(|view| self.converts(&view.state))
+    }
+
+    /// A volume with seats has no single writer of the superblock, so it keeps its version.
+    fn converts(&self, state: &SuperBlock) -> bool {
+        self.conversion == Conversion::Requested
+            && state.geometry.format == VolumeFormat::Original
+            && !state.geometry.has_seats()
     }
 
     /// Issues the next write of the update, unless the lease has expired.

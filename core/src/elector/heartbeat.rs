@@ -42,6 +42,9 @@
 //! its own heartbeat was overwritten, and to the first doorbell every 5 s, so it refutes a false alarm as
 //! fast as any leader. Followers allow 120 reads without a heartbeat (12 until they have seen it alive),
 //! and report every 4 to 10 s.
+//!
+//! Pulses on the kit's heartbeat wire slow the heartbeat too. A follower that has seen them allows only the usual
+//! number of reads, and counts them from the end of the pulses. After a *stop*, it waits for no read at all.
 
 use core::num::NonZeroU64;
 
@@ -50,7 +53,7 @@ use crate::bounds::{ALARM_INTERVAL, BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{Doorbell, SuperBlock};
 use crate::platform::config::BaseConfig;
-use crate::platform::detection::Detection;
+use crate::platform::detection::{Detection, PeerSignal};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Fault, Spares};
 use crate::platform::time::{Duration, Instant};
@@ -69,6 +72,9 @@ const SLOW_MISSED_MAX: u32 = 120;
 
 /// A follower of such a leader reports this many times less often.
 const SLOW_REPORT_FACTOR: u8 = 4;
+
+/// A stopped leader can leave an unread beat in each doorbell, and a late one. The next beat refutes the stop.
+const BEATS_TO_REFUTE_STOP: u8 = 4;
 
 /// Indices into `Heartbeat::is_failing`.
 const WRITES: usize = 1;
@@ -114,6 +120,12 @@ struct Watch {
     is_slow: bool,
     /// The peer signal says that the leader is down, and the disk has not decided yet.
     is_alarmed: bool,
+    /// The peer signal says that the leader has stopped, until this many more new beats are read.
+    stopped_for_beats: u8,
+    /// The leader has pulsed its heartbeat wire.
+    has_pulsed: bool,
+    /// The reads since the last beat that a pulse has excused.
+    excused: u8,
     /// New beats in the first doorbell until the next report to the leader. A report overwrites a beat in
     /// the second one, which other followers can tolerate only while the first one works.
     report_after: u8,
@@ -171,10 +183,9 @@ pub(super) struct Heartbeat {
     /// Writes of this elector so far.
     written: u64,
     detection: Detection,
-    /// The platform allows a slow heartbeat. It is used only while `is_peer_alive`.
+    /// The platform allows a slow heartbeat. It is used only while the peer signal says `Alive`.
     pub(super) may_slow_down: bool,
-    /// The hardware's peer signal says that the other board runs.
-    pub(super) is_peer_alive: bool,
+    peer_signal: PeerSignal,
     /// The heartbeat stays fast until this time, because a follower has suspected a failure.
     fast_until: Instant,
     /// When the next slow beat is due.
@@ -208,7 +219,7 @@ impl Heartbeat {
             written: 0,
             detection: Detection::of(silence_max),
             may_slow_down: false,
-            is_peer_alive: false,
+            peer_signal: PeerSignal::Unknown,
             fast_until: Instant(0),
             slow_beat_at: Instant(0),
             round_us: 0,
@@ -244,6 +255,31 @@ impl Heartbeat {
         }
     }
 
+    pub(super) const fn set_peer_signal(&mut self, signal: PeerSignal) {
+        let was_pulsing = matches!(
+            core::mem::replace(&mut self.peer_signal, signal),
+            PeerSignal::Pulsing
+        );
+        if matches!(signal, PeerSignal::Pulsing) {
+            self.watch.has_pulsed = true;
+        } else if was_pulsing && self.watch.is_slow {
+            // The count of missed beats begins now, not at the next read.
+            self.wake();
+        }
+    }
+
+    /// The peer signal says that the leader has stopped.
+    pub(super) const fn note_stop(&mut self) {
+        if self.live_leader().is_some() {
+            self.watch.stopped_for_beats = BEATS_TO_REFUTE_STOP;
+            self.watch.is_alarmed = false;
+        }
+    }
+
+    pub(super) const fn is_beating(&self) -> bool {
+        matches!(self.role, Role::Beats(_))
+    }
+
     /// Makes a follower tell its leader that it leaves. The leader would otherwise count it for 20 s.
     pub(super) const fn begin_farewell(&mut self) {
         if core::mem::replace(&mut self.has_reported, false) {
@@ -264,6 +300,7 @@ impl Heartbeat {
     /// The watched leader, if it is presumed dead or reported down.
     pub(super) const fn dead(&self) -> Option<Ballot> {
         match self.role {
+            Role::Watches(leader) if self.watch.stopped_for_beats > 0 => Some(leader),
             Role::Watches(leader) if self.is_alarmed() || matches!(self.watch.verdict, Verdict::Dead) => {
                 Some(leader)
             }
@@ -334,11 +371,13 @@ impl Heartbeat {
 
     /// Whether a leader skips the beats that would only replace its own.
     fn is_slow(&self, now: Instant) -> bool {
-        self.may_slow_down
-            && self.is_peer_alive
-            && self.is_working
-            && now >= self.fast_until
-            && self.is_failing == [[false; 2]; 2]
+        let is_allowed = match self.peer_signal {
+            PeerSignal::Alive => self.may_slow_down,
+            // Pulses are too rare for a shorter failure-detection time than the default.
+            PeerSignal::Pulsing => interval_us(self.detection) == BEAT_INTERVAL.0 as u32,
+            _ => false,
+        };
+        is_allowed && self.is_working && now >= self.fast_until && self.is_failing == [[false; 2]; 2]
     }
 
     /// The pause between two requests. A follower does not read faster than its leader writes.
@@ -360,6 +399,7 @@ impl Heartbeat {
             (true, _) if detection == self.detection && self.watch.announced != Detection::default() => {
                 usual / 2
             }
+            (false, true) if self.watch.has_pulsed => usual,
             (false, true) if self.live_leader().is_some() => SLOW_MISSED_MAX + usual - BEATS_MISSED_MIN,
             // After a cold start the beats may be old. A live leader answers the first report at once.
             (false, true) => usual + BEATS_MISSED_MIN,
@@ -601,8 +641,10 @@ impl Heartbeat {
             watch.peer_seen_at = now;
 
             watch.missed = 0;
+            watch.excused = 0;
             watch.rung = [false; 2];
             watch.is_alarmed = false;
+            watch.stopped_for_beats = watch.stopped_for_beats.saturating_sub(1);
             watch.announced = Detection::announced_in(ring.get());
             watch.is_slow = ring.get() & SLOW != 0;
         }
@@ -636,6 +678,14 @@ impl Heartbeat {
         // The leader may have stopped cleanly, which only the superblock shows.
         self.missed_beat = true;
         if watch.verdict == Verdict::Dead {
+            return;
+        }
+
+        // A pulse replaces a beat, but not for ever, because a loose wire can fake pulses.
+        let is_pulsing = self.peer_signal == PeerSignal::Pulsing;
+        if is_pulsing && watch.is_slow && u32::from(watch.excused) < SLOW_MISSED_MAX {
+            watch.excused += 1;
+            watch.missed = 0;
             return;
         }
 

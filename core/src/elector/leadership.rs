@@ -71,6 +71,17 @@ impl Elector {
         }
     }
 
+    /// Converts a volume of format version 1 to [short blocks](crate::format::VolumeFormat::Short), which spare an SD
+    /// card most of its writes. **Release 0.10.0 cannot open it afterwards,** so update all nodes first.
+    ///
+    /// A leader converts the volume with a clean stop, as after [`resign`](Self::resign). Any other voter does so
+    /// when it next becomes leader. A power failure at any point is safe. On shared memory, or a converted volume, the call does nothing.
+    pub fn convert_volume(&mut self, now: Instant) {
+        if self.election.request_conversion(&self.supers) {
+            self.resign(now);
+        }
+    }
+
     /// Leaves cleanly, as [`Unmounted::Farewell`]. A leader steps down first. A standby tells a live leader
     /// first, which takes up to six heartbeats.
     #[doc(alias("shutdown", "leave"))]

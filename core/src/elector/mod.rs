@@ -260,9 +260,13 @@ impl Elector {
     /// Sets what the hardware says about the other board. When that changes from alive to down, a
     /// standby starts its election at once. It fences only after half of `silence_max` without a beat.
     pub fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) {
-        self.heartbeat.is_peer_alive = signal == PeerSignal::Alive;
+        self.heartbeat.set_peer_signal(signal);
         if self.election.set_peer_signal(now, signal) {
-            self.heartbeat.raise_alarm();
+            if signal == PeerSignal::Stopped {
+                self.heartbeat.note_stop();
+            } else {
+                self.heartbeat.raise_alarm();
+            }
             self.has_input = true;
         }
     }
@@ -334,6 +338,12 @@ impl Elector {
     #[doc(hidden)]
     pub const fn take_sign_of_life(&mut self) -> bool {
         core::mem::replace(&mut self.heartbeat.has_sign_of_life, false)
+    }
+
+    /// For the kit: whether this elector leads, and writes the heartbeat.
+    #[doc(hidden)]
+    pub const fn is_beating(&self) -> bool {
+        self.heartbeat.is_beating()
     }
 
     /// For the kit: keeps a follower whose fence would fail from counting as ready.

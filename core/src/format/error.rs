@@ -3,8 +3,8 @@
 
 use core::fmt;
 
-use super::Kind;
 use super::ids::{BlockNo, VolumeId};
+use super::{Kind, SHORT_VERSION, VERSION};
 
 /// Why a block is invalid: what was found, and what was expected.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
@@ -67,7 +67,10 @@ impl fmt::Display for BlockError {
             Self::Length { found } => write!(f, "{found} bytes, expected {}", crate::bounds::BLOCK_BYTES),
             Self::Magic { found } => write!(f, "not an ostrakon block (magic {found:08x})"),
             Self::Version { found } => {
-                write!(f, "format version {found}, this build reads {}", super::VERSION)
+                write!(
+                    f,
+                    "format version {found}, this build reads {VERSION} and {SHORT_VERSION}"
+                )
             }
             Self::Checksum { found, computed } => {
                 write!(
@@ -139,7 +142,7 @@ fields! {
     Region "region",
     Reserved "reserved",
     Reserved12 "reserved_12",
-    Reserved139 "reserved_139",
+    Reserved140 "reserved_140",
     Reserved163 "reserved_163",
     Reserved176 "reserved_176",
     Reserved20 "reserved_20",
@@ -161,6 +164,7 @@ fields! {
     Term "term",
     UnmountBarrier "unmount_barrier",
     VoidTerm "void_term",
+    VotersMax "voters_max",
 }
 
 impl fmt::Display for Field {

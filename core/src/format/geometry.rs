@@ -7,8 +7,11 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::field::{BadField, check, zero};
-use super::{CLIENTS_PER_BLOCK, Field};
-use crate::bounds::{CLIENTS_LIMIT, DEVICE_BLOCKS_LIMIT, REGION_BLOCKS};
+use super::{CLIENTS_PER_BLOCK, Field, SHORT_VERSION, VERSION};
+use crate::bounds::{
+    CLIENTS_LIMIT, DEVICE_BLOCKS_LIMIT, PAIR_REGION_BLOCKS, PAIR_VOTERS_MAX, REGION_BLOCKS, VOTERS_MAX,
+    seal_blocks,
+};
 use crate::format::ids::BlockNo;
 
 /// Copies of the superblock.
@@ -19,10 +22,56 @@ const REGION_FIRST: u64 = 64;
 
 const _: () = assert!(REGION_FIRST > SUPER_COPIES[1].0 && SUPER_COPIES[1].0 > SUPER_COPIES[0].0);
 
+/// A volume's format version, and its limit on voters.
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum VolumeFormat {
+    /// Version 1, which every release opens. It has 16 voters, and blocks are written whole.
+    Original,
+    /// Version 5, in which a block may state its length. It has 16 voters.
+    Short,
+    /// Version 5 with 4 voters, and so with a smaller quorum region and a faster election.
+    Pair,
+}
+
+impl VolumeFormat {
+    /// The version in the superblock.
+    pub const fn version(self) -> u16 {
+        match self {
+            Self::Original => VERSION,
+            Self::Short | Self::Pair => SHORT_VERSION,
+        }
+    }
+
+    /// P: the most voters that may take part in an election at once (A5).
+    pub const fn voters_max(self) -> usize {
+        match self {
+            Self::Original | Self::Short => VOTERS_MAX,
+            Self::Pair => PAIR_VOTERS_MAX,
+        }
+    }
+
+    /// N: the blocks that must carry a ballot before it is sealed (R4).
+    pub const fn seal_blocks(self) -> usize {
+        seal_blocks(self.voters_max())
+    }
+
+    /// Q: the blocks of the quorum region.
+    pub const fn region_blocks(self) -> usize {
+        match self {
+            Self::Original | Self::Short => REGION_BLOCKS,
+            Self::Pair => PAIR_REGION_BLOCKS,
+        }
+    }
+}
+
 /// The volume's layout, in blocks. Chosen when the volume is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Geometry {
-    /// First block of the quorum region ([`crate::bounds::REGION_BLOCKS`] blocks).
+    /// The version, and the size of the quorum region.
+    pub format: VolumeFormat,
+    /// First block of the quorum region. Every format leaves space for [`crate::bounds::REGION_BLOCKS`] blocks.
     pub region: BlockNo,
     /// The block that a voter writes to ask whether the leader is alive. On a volume for *electors* (voters
     /// without a network), the next block is a second doorbell.
@@ -65,6 +114,7 @@ impl Geometry {
         }
 
         Ok(Self {
+            format: VolumeFormat::Original,
             region: BlockNo(region),
             doorbell: BlockNo(doorbell),
             clients: BlockNo(clients),
@@ -73,6 +123,12 @@ impl Geometry {
             reserved: BlockNo(reserved),
             reserved_blocks: crate::base::clamp(device_blocks, 0, DEVICE_BLOCKS_LIMIT) - reserved,
         })
+    }
+
+    /// The same new volume in another format.
+    #[must_use]
+    pub const fn in_format(self, format: VolumeFormat) -> Self {
+        Self { format, ..self }
     }
 
     /// Whether the volume has no client table. Only electors use such a volume, and they use no
@@ -206,8 +262,9 @@ impl GeometryBytes {
     }
 
     /// The geometry, which must have passed [`validate`](Self::validate).
-    pub(super) fn get(&self) -> Geometry {
+    pub(super) fn get(&self, format: VolumeFormat) -> Geometry {
         Geometry {
+            format,
             region: BlockNo(self.region.get()),
             doorbell: BlockNo(self.doorbell.get()),
             clients: BlockNo(self.clients.get()),

@@ -8,12 +8,18 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmut
 
 use super::field::zero_array;
 use super::ids::{BlockNo, VolumeId};
-use super::{BlockError, Field};
+use super::{BlockError, Field, VolumeFormat};
 use crate::base::checksum::{Checksum, Zeros};
 use crate::bounds::BLOCK_BYTES;
 
-/// Format version that this build writes and reads.
+/// The original format version, which the blocks of every volume may have.
 pub const VERSION: u16 = 1;
+
+/// The format version of a volume that allows short blocks. Versions 2 to 4 belong to replicas.
+pub const SHORT_VERSION: u16 = 5;
+
+/// Where a short block states its number of sectors. That byte is zero in a whole block.
+pub(super) const SECTORS_AT: usize = offset_of!(Header, reserved_12);
 
 /// The kind of a block.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
@@ -53,7 +59,7 @@ const CHECKSUM_BYTES: usize = 4;
 pub(super) struct Header {
     crc: U32,
     magic: U32,
-    version: U16,
+    pub(super) version: U16,
     kind: U16,
     reserved_12: [u8; 4],
     volume: [u8; 16],
@@ -70,6 +76,33 @@ const _: () = assert!(offset_of!(Header, kind) == 10);
 const _: () = assert!(offset_of!(Header, volume) == 16);
 const _: () = assert!(offset_of!(Header, block) == 32);
 const _: () = assert!(offset_of!(Header, reserved_40) == 40);
+
+impl Header {
+    const fn has_known_version(&self) -> bool {
+        matches!(self.version.get(), VERSION | SHORT_VERSION)
+    }
+}
+
+/// What the header of an unverified block says.
+pub(super) struct Claim {
+    pub(super) version: u16,
+    pub(super) kind: u16,
+    pub(super) sectors: u8,
+    pub(super) volume: VolumeId,
+    pub(super) at: BlockNo,
+}
+
+/// `None` unless `bytes` begin with a header of a version that this build reads.
+pub(super) fn claim(bytes: &[u8]) -> Option<Claim> {
+    let (header, _) = Header::ref_from_prefix(bytes).ok()?;
+    (header.magic.get() == MAGIC && header.has_known_version()).then(|| Claim {
+        version: header.version.get(),
+        kind: header.kind.get(),
+        sectors: header.reserved_12[0],
+        volume: VolumeId(header.volume),
+        at: BlockNo(header.block.get()),
+    })
+}
 
 /// A block seen as its header and whatever follows.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -120,7 +153,7 @@ pub(super) fn verify_summed<'a>(
             found: header.magic.get(),
         });
     }
-    if header.version.get() != VERSION {
+    if !header.has_known_version() {
         return Err(BlockError::Version {
             found: header.version.get(),
         });
@@ -192,7 +225,8 @@ pub(super) fn finish_padded(
 ) {
     let AnyBlock { header, .. } = transmute_mut!(&mut *block);
     header.magic = MAGIC.into();
-    header.version = VERSION.into();
+    // Only the superblock's encoder sets a version itself.
+    header.version = header.version.get().max(VERSION).into();
     header.kind = (kind as u16).into();
     header.volume = volume.0;
     header.block = at.0.into();
@@ -202,10 +236,21 @@ pub(super) fn finish_padded(
     block[..CHECKSUM_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The kind that a block of this format version claims to have. Nothing is verified.
+/// Gives a finished block the version of this format.
+pub(super) fn set_version(block: &mut [u8], format: VolumeFormat, checksum: Checksum) {
+    let Ok(AnyBlock { header, .. }) = AnyBlock::mut_from_bytes(block) else {
+        return;
+    };
+    if header.version.get() != format.version() {
+        header.version = format.version().into();
+        let crc = checksum(&block[CHECKSUM_BYTES..]);
+        block[..CHECKSUM_BYTES].copy_from_slice(&crc.to_le_bytes());
+    }
+}
+
+/// The kind that a block of a known format version claims to have. Nothing is verified.
 pub(crate) fn claimed_kind(block: &[u8; BLOCK_BYTES]) -> Option<u16> {
-    let AnyBlock { header, .. } = transmute_ref!(block);
-    (header.magic.get() == MAGIC && header.version.get() == VERSION).then(|| header.kind.get())
+    claim(block).map(|claim| claim.kind)
 }
 
 /// The volume of a verified block.
@@ -232,13 +277,6 @@ pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum
 /// Whether the first block of `bytes` names this volume. Nothing is verified.
 pub fn names_volume(bytes: &[u8], volume: &VolumeId) -> bool {
     Header::ref_from_prefix(bytes).is_ok_and(|(header, _)| header.volume == volume.0)
-}
-
-/// The number of the kind of an unverified block of this format version, and the bytes after its header.
-pub(super) fn kind_and_body(bytes: &[u8]) -> Option<(u16, &[u8])> {
-    let (header, body) = Header::ref_from_prefix(bytes).ok()?;
-    let is_known = header.magic.get() == MAGIC && header.version.get() == VERSION;
-    is_known.then_some((header.kind.get(), body))
 }
 
 /// The format version and the volume of an intact block. Every version keeps these fields in place.

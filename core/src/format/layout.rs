@@ -4,7 +4,6 @@
 use super::ids::BlockNo;
 use super::{Doorbell, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, header};
 use crate::base::checksum::Checksum;
-use crate::bounds::REGION_BLOCKS;
 
 /// The raw writes that format a volume. Prefer [`Opener`](crate::volume::Opener), which also locks the
 /// disk and checks that it is blank.
@@ -20,7 +19,6 @@ pub struct NewVolume {
 }
 
 const SUPERS: u64 = SUPER_COPIES.len() as u64;
-const REGION: u64 = REGION_BLOCKS as u64;
 
 impl NewVolume {
     /// Formats the volume: calls `write` for each block, which must be durable before `write` returns.
@@ -52,6 +50,7 @@ impl NewVolume {
     pub fn write(&self, step: u64, checksum: Checksum, block: &mut [u8]) -> Option<BlockNo> {
         let volume = self.state.volume;
         let geometry = &self.state.geometry;
+        let region = geometry.format.region_blocks() as u64;
         let table = u64::from(geometry.clients_blocks);
 
         // Each subtraction makes `step` an index into the next phase.
@@ -62,16 +61,19 @@ impl NewVolume {
         }
 
         step -= SUPERS;
-        if step < REGION {
+        if step < region {
             let at = BlockNo(geometry.region.0 + step);
             encode_empty(at, volume, checksum, block);
+            // Voters poll these blocks, so a driver should shorten them although there is no superblock yet.
+            header::set_version(block, geometry.format, checksum);
             return Some(at);
         }
 
-        step -= REGION;
+        step -= region;
         if step < geometry.doorbells() {
             let at = BlockNo(geometry.doorbell.0 + step);
             Doorbell::SILENT.encode(at, volume, checksum, block);
+            header::set_version(block, geometry.format, checksum);
             return Some(at);
         }
 
@@ -99,7 +101,7 @@ mod tests {
 
     use super::*;
     use crate::base::checksum::portable;
-    use crate::bounds::BLOCK_BYTES;
+    use crate::bounds::{BLOCK_BYTES, REGION_BLOCKS};
     use crate::format::ids::{VolumeId, VolumeKey};
     use crate::format::{BlockError, Geometry, RegionBlock, TableBlock};
 

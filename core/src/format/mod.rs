@@ -11,14 +11,16 @@ pub(crate) mod field;
 pub(crate) mod geometry;
 pub(crate) mod header;
 pub(crate) mod layout;
+mod length;
 pub(crate) mod quorum;
 pub(crate) mod superblock;
-mod tail;
 #[cfg(test)]
 mod tests;
 
 pub use error::{BlockError, Field};
-pub use header::{Kind, VERSION};
+pub use geometry::VolumeFormat;
+pub use header::{Kind, SHORT_VERSION, VERSION};
+pub use length::expand_blocks;
 #[doc(inline)]
 pub use {
     hello::Offer,
@@ -39,9 +41,10 @@ pub use {
     geometry::{Geometry, SUPER_COPIES},
     header::{identify, intact_header, is_whole, names_volume},
     layout::NewVolume,
+    length::{Shortener, stated_sectors},
     quorum::{Answer, FenceParam, LogEntry, QuorumHead, RegionBlock, VoteKind, encode_empty, encode_quorum},
     superblock::SuperBlock,
-    tail::Tail,
 };
 
+pub(crate) use length::has_short_block;
 pub(crate) use quorum::{PackedEntry, RegionEntries, encode_entries};

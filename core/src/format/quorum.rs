@@ -291,13 +291,6 @@ impl<'a> RegionBlock<'a> {
     }
 }
 
-/// The length of an unverified block up to the end of its log. `body` follows its header.
-pub(super) fn claimed_bytes(body: &[u8]) -> Option<usize> {
-    let (head, _) = HeadBytes::ref_from_prefix(body).ok()?;
-    let entries = usize::from(head.log_count.get()).min(LOG_ENTRIES_MAX);
-    Some(offset_of!(QuorumBytes, log) + entries * size_of::<PackedEntry>())
-}
-
 /// The checksum of an unverified block, if only zeros follow its log.
 fn sum_of_padded(bytes: &[u8], checksum: Checksum, padded: PaddedChecksum) -> Option<u32> {
     let block: &[u8; BLOCK_BYTES] = bytes.try_into().ok()?;

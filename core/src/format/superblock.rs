@@ -11,7 +11,7 @@ use super::field::{self, AddrBytes, BadField, BallotBytes, check, zero};
 use super::geometry::GeometryBytes;
 use super::header::{self, Header};
 use super::ids::{Ballot, BlockNo, Fingerprint, Mark, Term, VolumeId, VolumeKey};
-use super::{BlockError, Field, Geometry, Kind, PackedEntry};
+use super::{BlockError, Field, Geometry, Kind, PackedEntry, VERSION, VolumeFormat};
 use crate::base::checksum::{Checksum, all_zero};
 use crate::bounds::BLOCK_BYTES;
 use crate::bounds::COUNTER_MAX;
@@ -85,7 +85,8 @@ struct SuperBytes {
     server_addr: AddrBytes,
     quorum_count: U16,
     flags: u8,
-    reserved_139: [u8; 5],
+    voters_max: u8,
+    reserved_140: [u8; 4],
     geometry: GeometryBytes,
     key: [u8; 32],
     leader: PackedEntry,
@@ -108,7 +109,25 @@ const _: () = assert!(offset_of!(SuperBytes, leader) == 232);
 const _: () = assert!(offset_of!(SuperBytes, server_fingerprint) == 340);
 const _: () = assert!(offset_of!(SuperBytes, reserved_356) == RESERVED_FROM);
 
+/// The original format leaves the field zero.
+const fn stored_voters_max(format: VolumeFormat) -> u8 {
+    match format {
+        VolumeFormat::Original => 0,
+        VolumeFormat::Short | VolumeFormat::Pair => format.voters_max() as u8,
+    }
+}
+
 impl SuperBytes {
+    const fn format(&self) -> VolumeFormat {
+        if self.header.version.get() == VERSION {
+            VolumeFormat::Original
+        } else if self.voters_max == stored_voters_max(VolumeFormat::Pair) {
+            VolumeFormat::Pair
+        } else {
+            VolumeFormat::Short
+        }
+    }
+
     const fn silent_up_to(&self) -> Mark {
         Mark {
             term: Term(self.silent_term.get()),
@@ -120,7 +139,12 @@ impl SuperBytes {
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn validate(&self) -> Result<(), BadField> {
         field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAG_ALONE))?;
-        zero(Field::Reserved139, &self.reserved_139)?;
+        check(
+            self.voters_max == stored_voters_max(self.format()),
+            Field::VotersMax,
+            self.voters_max.into(),
+        )?;
+        zero(Field::Reserved140, &self.reserved_140)?;
         zero(Field::Reserved356, &self.reserved_356)?;
 
         let term = field::term(Field::SilentTerm, self.silent_term)?;
@@ -184,6 +208,8 @@ impl SuperBlock {
         let block = header::begin(block);
         let bytes: &mut SuperBytes = transmute_mut!(&mut *block);
 
+        bytes.header.version = self.geometry.format.version().into();
+        bytes.voters_max = stored_voters_max(self.geometry.format);
         bytes.seq = self.seq.into();
         bytes.silent_term = self.silent_up_to.term.0.into();
         bytes.silent_rid = self.silent_up_to.rid.into();
@@ -229,7 +255,7 @@ impl SuperBlock {
             server: bytes.server.get(),
             server_addr: bytes.server_addr.get(),
             unmount_barrier: bytes.unmount_barrier.get(),
-            geometry: bytes.geometry.get(),
+            geometry: bytes.geometry.get(bytes.format()),
             key: VolumeKey(bytes.key),
             server_fingerprint: Fingerprint(bytes.server_fingerprint),
         })

@@ -118,10 +118,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Sets what the hardware says about the other board. When that changes from alive to down, a
-    /// standby rings the doorbell without waiting for a ping to time out.
+    /// standby rings the doorbell without waiting for a ping to time out. After a stop, it starts an election at once.
     pub fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) {
-        if let Some(election) = &mut self.election {
-            self.has_input |= election.set_peer_signal(now, signal);
+        if let Some(election) = &mut self.election
+            && election.set_peer_signal(now, signal)
+        {
+            self.has_input = true;
+            if signal == PeerSignal::Stopped {
+                self.client.note_server_stop(now);
+            }
         }
     }
 
@@ -400,7 +405,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             let id = self.reader_ids.next_id();
             let scan = &mut self.fitness.region_scan;
-            return Some(scan.read(id, state.geometry.region, config.write_time_max));
+            return Some(scan.read(id, &state.geometry, config.write_time_max));
         }
 
         self.fitness

@@ -129,6 +129,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.resign_within(now, self.client.config().step_down_time);
     }
 
+    /// Converts a volume of format version 1 to [short blocks](crate::format::VolumeFormat::Short), which spare an SD
+    /// card most of its writes. **Release 0.10.0 cannot open it afterwards,** so update all nodes first.
+    ///
+    /// A leader converts the volume with a clean stop, as after [`resign`](Self::resign). Any other voter does so
+    /// when it next becomes leader. A power failure at any point is safe. On a volume that has seats or is converted, the call does nothing.
+    pub fn convert_volume(&mut self, now: Instant) {
+        if let Some(election) = &mut self.election
+            && election.request_conversion(&self.supers)
+        {
+            self.resign(now);
+        }
+    }
+
     /// Like [`resign`](Self::resign), but gives the platform this long to step down. A step-down that has
     /// already begun keeps its deadline.
     #[inline]

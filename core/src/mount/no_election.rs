@@ -43,6 +43,7 @@ impl Election {
         note_eviction(&mut self);
         take_eviction(&mut self, Instant) -> bool;
         only_vote(&mut self);
+        request_conversion(&mut self, &SuperStore) -> bool;
         emit(&mut self, Event);
         set_cut_off(&mut self, Instant, bool);
         set_peer_signal(&mut self, Instant, crate::PeerSignal) -> bool;

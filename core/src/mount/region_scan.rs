@@ -4,16 +4,13 @@
 //! The monitor times these reads like all others. A block that fails or hangs is repeated in each batch, so
 //! the trouble lasts until the block can be read.
 
-use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
 use crate::format::ids::BlockNo;
+use crate::format::{Geometry, VolumeFormat};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
 
 /// A healthy standby covers the region in four idle reads, or 20 s.
 const BATCH_BLOCKS: u8 = 16;
-
-/// An election works around bad blocks, as long as the others suffice for a seal.
-const BAD_BLOCKS_MAX: u8 = (REGION_BLOCKS - SEAL_BLOCKS) as u8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RegionScan {
@@ -24,6 +21,7 @@ pub(super) struct RegionScan {
     left: u8,
     /// The medium errors in this pass.
     bad_blocks: u8,
+    format: VolumeFormat,
     issued: Option<IoId>,
 }
 
@@ -33,6 +31,7 @@ impl RegionScan {
         next: 0,
         left: 0,
         bad_blocks: 0,
+        format: VolumeFormat::Original,
         issued: None,
     };
 
@@ -46,12 +45,13 @@ impl RegionScan {
         self.left > 0 && self.issued.is_none()
     }
 
-    pub(super) const fn read(&mut self, id: IoId, region: BlockNo, limit: Duration) -> DiskRequest {
+    pub(super) const fn read(&mut self, id: IoId, geometry: &Geometry, limit: Duration) -> DiskRequest {
+        self.format = geometry.format;
         self.issued = Some(id);
         self.left = self.left - 1;
         DiskRequest::Read {
             id,
-            first: BlockNo(region.0 + self.next as u64),
+            first: BlockNo(geometry.region.0 + self.next as u64),
             count: 1,
             limit,
         }
@@ -73,8 +73,10 @@ impl RegionScan {
             DiskOutcome::Read(_) | DiskOutcome::Done => {}
         }
 
-        let has_too_many = self.bad_blocks > BAD_BLOCKS_MAX;
-        self.next = (self.next + 1) % REGION_BLOCKS as u8;
+        // An election works around bad blocks, as long as the others suffice for a seal.
+        let blocks = self.format.region_blocks();
+        let has_too_many = usize::from(self.bad_blocks) > blocks - self.format.seal_blocks();
+        self.next = (self.next + 1) % blocks as u8;
         if self.next == 0 {
             self.bad_blocks = 0;
         }

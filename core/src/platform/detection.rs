@@ -29,6 +29,12 @@ pub enum PeerSignal {
     /// The peer has failed. After `Alive`, this starts a failover at once. A leader that still responds
     /// on the disk is not fenced.
     Down,
+    /// Two independent lines show that the other board of a pair is off or in reset. After `Alive`, this starts an
+    /// election without any check on the disk, so **a wrong `Stopped` gets a healthy leader fenced.**
+    Stopped,
+    /// For the kit: a handshake on the heartbeat wire has just shown that the peer runs, and that its disk works.
+    #[doc(hidden)]
+    Pulsing,
 }
 
 /// A shorter setting counts as this one.

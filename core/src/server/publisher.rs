@@ -31,6 +31,8 @@ pub(super) struct Publisher {
     volume: VolumeId,
     key: VolumeKey,
     pub(super) quorum_count: u16,
+    /// P: the most voters that the server admits (A5).
+    pub(super) voters_max: u8,
     /// The barrier that new records carry. It is ahead of the device while it is being raised.
     pub(super) barrier: u64,
     /// The update that is requested or in progress.
@@ -52,6 +54,7 @@ impl Publisher {
             volume: state.volume,
             key: state.key,
             quorum_count: state.quorum_count,
+            voters_max: state.geometry.format.voters_max() as u8,
             barrier: state.unmount_barrier,
             update: None,
             begun: false,

@@ -3,7 +3,7 @@
 
 use core::fmt;
 
-use crate::format::VERSION;
+use crate::format::{SHORT_VERSION, VERSION};
 use crate::{BlockNo, DiskError};
 
 /// Why a volume was not opened. Trying again with a new [`Opener`](super::Opener) is always safe.
@@ -65,7 +65,7 @@ impl fmt::Display for OpenError {
             ),
             Self::Version(found) => write!(
                 f,
-                "the volume has format version {found}, expected {VERSION}: use the release that wrote it"
+                "the volume has format version {found}, expected {VERSION} or {SHORT_VERSION}: use the release that wrote it"
             ),
             Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
         }

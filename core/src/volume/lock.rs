@@ -6,8 +6,8 @@
 
 use super::control_reads::LOCK_READINGS;
 use super::survey::is_blank;
-use crate::format::LogEntry;
 use crate::format::ids::{BootId, HostId};
+use crate::format::{LogEntry, VolumeFormat};
 use crate::platform::checksum::Checksum;
 use crate::{BlockNo, Duration, FenceParam, Geometry, Rid, SuperBlock, VolumeId, VolumeKey};
 
@@ -140,6 +140,8 @@ impl Lock {
         self.seq += 1;
         self.is_stale = false;
 
+        // A board of an older release must see this lock too.
+        let geometry = geometry.in_format(VolumeFormat::Original);
         let mut state = SuperBlock::of_new_volume(VolumeId([0; 16]), VolumeKey([0; 32]), 1, geometry);
         state.seq = self.seq;
         state.server = self.is_wanted.then_some(self.own.ballot);

@@ -5,6 +5,7 @@ use core::fmt;
 use core::num::NonZeroU16;
 
 use crate::bounds::CLIENTS_LIMIT;
+use crate::format::VolumeFormat;
 #[cfg(feature = "store")]
 use crate::store::{Layout, REQUEST_BYTES_LIMIT};
 use crate::{BlockNo, Geometry, SuperBlock, VolumeId, VolumeKey};
@@ -50,7 +51,7 @@ impl VolumePlan {
 
         match Geometry::plan(blocks, clients_max) {
             Ok(geometry) => Ok(Self {
-                geometry,
+                geometry: geometry.in_format(VolumeFormat::Short),
                 quorum: NonZeroU16::MIN,
                 #[cfg(feature = "store")]
                 layout: None,
@@ -92,6 +93,14 @@ impl VolumePlan {
     #[must_use]
     pub const fn with_quorum(self, quorum: NonZeroU16) -> Self {
         Self { quorum, ..self }
+    }
+
+    /// Sets the format. The default is [`VolumeFormat::Short`]. Nothing can stop a fifth elector, so choose
+    /// [`VolumeFormat::Pair`] only if the hardware serves exactly two boards.
+    #[must_use]
+    pub const fn in_format(mut self, format: VolumeFormat) -> Self {
+        self.geometry.format = format;
+        self
     }
 
     /// The volume's layout.

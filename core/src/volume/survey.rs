@@ -4,7 +4,7 @@
 use super::{OpenError, Slot, VolumePlan};
 use crate::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use crate::format::header::{HEADER_BYTES, claimed_kind};
-use crate::format::{Kind, SUPER_COPIES};
+use crate::format::{Kind, SUPER_COPIES, VolumeFormat};
 use crate::platform::checksum::all_zero;
 use crate::{BlockNo, DiskError};
 
@@ -18,8 +18,8 @@ const SPACED_SAMPLES: u64 = 48;
 const PAGE_SAMPLES: u64 = 4;
 
 /// Each interrupted format may leave one torn block. An elected leader's ballot is in more blocks than
-/// this, so torn blocks cannot hide that the volume was in use.
-const TORN_BLOCKS_MAX: u32 = 16;
+/// this in every format, so torn blocks cannot hide that the volume was in use.
+const TORN_BLOCKS_MAX: u32 = VolumeFormat::Pair.seal_blocks() as u32 - 1;
 
 /// Whether each sector is as on a new disk, or on erased flash.
 pub(super) fn is_blank(bytes: &[u8]) -> bool {

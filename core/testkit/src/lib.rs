@@ -39,7 +39,7 @@ pub use hardware::Hardware;
 pub use pair::Pair;
 pub use power_cuts::{PowerCut, for_each_power_cut};
 pub use setup::{Latency, Setup};
-pub use world::{Traffic, peer};
+pub use world::{Traffic, WireFault, peer};
 
 // For ostrakon's own simulators. It may change in any release.
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use ostrakon_kit::{Duration, Instant, checksum};
 
 use crate::boot::{Boot, wakeups};
 use crate::world::{Power, SLOTS, Seconds, World, index};
-use crate::{Hardware, Latency, Setup, Traffic};
+use crate::{Hardware, Latency, Setup, Traffic, WireFault};
 
 thread_local! {
     /// The pairs of this thread print no report, because a failed run will be repeated.
@@ -255,6 +255,21 @@ impl Pair {
         self.inject(slot, "RESET", World::reset);
     }
 
+    /// Like [`reset`](Self::reset), by a watchdog or supervisor that holds the board's reset line low for this long.
+    pub fn reset_through_line(&mut self, slot: Slot, time: Duration) {
+        self.inject(slot, "RESET THROUGH THE LINE", |world, slot| {
+            world.board(slot).reset_low_until = world.now + time;
+            world.reset(slot);
+        });
+    }
+
+    /// Stops a running board's processor for this long, wherever its firmware is waiting.
+    pub fn stall(&mut self, slot: Slot, time: Duration) {
+        self.inject(slot, "STALL", |world, slot| {
+            world.board(slot).session.stalled_until = world.now + time;
+        });
+    }
+
     /// Stops a running board's processor until a reset or a power cut. Its outputs keep their levels, so only a
     /// fence ends its work.
     pub fn hang(&mut self, slot: Slot) {
@@ -325,10 +340,32 @@ impl Pair {
         });
     }
 
-    /// Ends [`cut_reset_wire`](Self::cut_reset_wire).
+    /// Makes that wire [loose](WireFault::Loose).
+    pub fn loosen_reset_wire(&mut self, slot: Slot) {
+        self.inject(slot, "RESET WIRE LOOSE", |world, slot| {
+            world.board(slot).is_reset_wire_loose = true;
+        });
+    }
+
+    /// Ends [`cut_reset_wire`](Self::cut_reset_wire) and [`loosen_reset_wire`](Self::loosen_reset_wire).
     pub fn connect_reset_wire(&mut self, slot: Slot) {
         self.inject(slot, "RESET WIRE CONNECTED", |world, slot| {
-            world.board(slot).is_reset_wire_cut = false
+            world.board(slot).is_reset_wire_cut = false;
+            world.board(slot).is_reset_wire_loose = false;
+        });
+    }
+
+    /// Breaks the heartbeat wire that this board drives.
+    pub fn break_heartbeat_wire(&mut self, slot: Slot, fault: WireFault) {
+        self.inject(slot, &format!("HEARTBEAT WIRE: {fault:?}"), |world, slot| {
+            world.board(slot).heartbeat_fault = Some(fault);
+        });
+    }
+
+    /// Ends [`break_heartbeat_wire`](Self::break_heartbeat_wire).
+    pub fn connect_heartbeat_wire(&mut self, slot: Slot) {
+        self.inject(slot, "HEARTBEAT WIRE CONNECTED", |world, slot| {
+            world.board(slot).heartbeat_fault = None;
         });
     }
 

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
 
 use super::Exit;
@@ -67,9 +68,26 @@ pub(super) struct Args {
     /// The value_bytes that the firmware declares, for --kv-volume-bytes [default: 256]
     #[arg(long, value_name = "S", value_parser = parse_size, requires = "kv_volume_bytes")]
     kv_value_bytes: Option<u64>,
+    /// Limit a volume for firmware to 4 voters, which speeds up its elections. Nothing can stop a fifth
+    /// elector, so use this only if the hardware serves exactly two boards
+    #[arg(long)]
+    pair: bool,
 }
 
 impl Args {
+    /// Only firmware gains from short blocks, so other volumes keep the version that every release opens.
+    fn format(&self) -> Result<VolumeFormat, &'static str> {
+        let is_for_firmware = self.kv_volume_bytes.is_some() || self.clients_max == 0;
+        match (is_for_firmware, self.pair) {
+            (true, true) => Ok(VolumeFormat::Pair),
+            (true, false) => Ok(VolumeFormat::Short),
+            (false, true) => {
+                Err("--pair is for a firmware volume: add --kv-volume-bytes, or --clients-max 0")
+            }
+            (false, false) => Ok(VolumeFormat::Original),
+        }
+    }
+
     /// The store that a firmware pair would format itself, if one is declared.
     fn declared_store(&self) -> Result<Option<(StoreOptions, Leaders)>, String> {
         let Some(volume_bytes) = self.kv_volume_bytes else {
@@ -102,7 +120,18 @@ impl Args {
 }
 
 /// Each voter needs a record in the client table. Electors have no such table.
-pub(super) fn check_quorum_fits(quorum_count: u16, clients_max: u32) -> Result<(), Exit> {
+pub(super) fn check_quorum_fits(
+    quorum_count: u16,
+    clients_max: u32,
+    format: VolumeFormat,
+) -> Result<(), Exit> {
+    if usize::from(quorum_count) > format.voters_max() {
+        return Err(Exit::Usage.because(format_args!(
+            "a quorum of {quorum_count} voters exceeds this volume's limit of {}. Lower the quorum",
+            format.voters_max()
+        )));
+    }
+
     // The range starts at 1, because a volume for electors has `clients_max` 0, and is exempt.
     if (1..quorum_count.into()).contains(&clients_max) {
         return Err(Exit::Usage.because(format_args!(
@@ -193,6 +222,10 @@ pub(super) fn run(args: &Args) -> Exit {
         Ok(declared) => declared,
         Err(why) => return Exit::Usage.because(why),
     };
+    let format = match args.format() {
+        Ok(format) => format,
+        Err(why) => return Exit::Usage.because(why),
+    };
     let options = FormatOptions {
         quorum_count: args.quorum_count,
         clients_max: declared.map_or(args.clients_max, |_| declaration::CLIENTS),
@@ -210,7 +243,7 @@ pub(super) fn run(args: &Args) -> Exit {
         ));
     }
 
-    if let Err(exit) = check_quorum_fits(options.quorum_count, options.clients_max) {
+    if let Err(exit) = check_quorum_fits(options.quorum_count, options.clients_max, format) {
         return exit;
     }
     if args.store && args.clients_max == 0 {
@@ -238,7 +271,7 @@ pub(super) fn run(args: &Args) -> Exit {
     let store = args.store.then_some((args.limits.options(), leaders));
     let volume_blocks = args.kv_volume_bytes.map(|bytes| bytes / BLOCK_BYTES as u64);
 
-    match format_within(&args.device, &options, declared.or(store), volume_blocks) {
+    match format_within(&args.device, &options, declared.or(store), volume_blocks, format) {
         Ok(formatted) => {
             let state = &formatted.state;
             let device = args.device.display();

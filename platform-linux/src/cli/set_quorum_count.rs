@@ -32,9 +32,10 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Exit {
     if let Ok(volume) = Volume::open(&args.device, Access::Read) {
+        let geometry = volume.state().geometry;
         if let Err(error) = args.stopped.voters().check(&volume) {
             return store_refusal(&args.device, error);
-        } else if let Err(exit) = check_quorum_fits(args.count, volume.state().geometry.clients_max) {
+        } else if let Err(exit) = check_quorum_fits(args.count, geometry.clients_max, geometry.format) {
             return exit;
         }
 

@@ -8,7 +8,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::format::ids::{BlockNo, Term, VolumeId};
 use ostrakon_core::format::{
     Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, identify,
@@ -317,7 +318,7 @@ pub(crate) fn format_for(
     options: &FormatOptions,
     store: Option<(StoreOptions, Leaders)>,
 ) -> Result<Formatted, FormatError> {
-    format_within(path, options, store, None)
+    format_within(path, options, store, None, VolumeFormat::Original)
 }
 
 /// Like [`format_for`]. With `volume_blocks`, the volume takes only that many blocks of the device.
@@ -326,10 +327,11 @@ pub(crate) fn format_within(
     options: &FormatOptions,
     store: Option<(StoreOptions, Leaders)>,
     volume_blocks: Option<u64>,
+    format: VolumeFormat,
 ) -> Result<Formatted, FormatError> {
     assert!(options.quorum_count > 0, "the quorum count must be at least 1");
     let Some(size) = options.size else {
-        return format_existing(path, options, store, volume_blocks);
+        return format_existing(path, options, store, volume_blocks, format);
     };
 
     let failed = |error| FormatError::Create {
@@ -347,7 +349,7 @@ pub(crate) fn format_within(
         .and_then(|()| durable::sync_with_name(&file, path));
     let formatted = sized
         .map_err(failed)
-        .and_then(|()| format_existing(path, options, store, volume_blocks));
+        .and_then(|()| format_existing(path, options, store, volume_blocks, format));
 
     if formatted.is_err() {
         // Only a file that was just created is removed.
@@ -361,6 +363,7 @@ fn format_existing(
     options: &FormatOptions,
     store: Option<(StoreOptions, Leaders)>,
     volume_blocks: Option<u64>,
+    format: VolumeFormat,
 ) -> Result<Formatted, FormatError> {
     let device = open(path, options.force)?;
     let found = size_blocks(&device)?;
@@ -378,7 +381,7 @@ fn format_existing(
     })?;
     let geometry = match store {
         Some((_, Leaders::Seats)) => geometry.with_seats(),
-        _ => geometry,
+        _ => geometry.in_format(format),
     };
     let store = store
         .map(|(store, leaders)| store.plan_new(&geometry, leaders))
@@ -521,7 +524,7 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Re
     let mut buffer = AlignedBuffer::blocks(1);
     let geometry = state.geometry;
     let volume = state.volume;
-    for at in geometry.region.0..geometry.region.0 + REGION_BLOCKS as u64 {
+    for at in geometry.region.0..geometry.region.0 + geometry.format.region_blocks() as u64 {
         encode_empty(BlockNo(at), volume, checksum, buffer.bytes_mut());
         writes::write(device, BlockNo(at), buffer.bytes(), false)?;
     }

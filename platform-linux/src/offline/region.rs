@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::bounds::REGION_BLOCKS;
 use ostrakon_core::format::ids::{Ballot, BlockNo, Mark, Rid, Term, VolumeId};
 use ostrakon_core::format::{BlockError, LogEntry, QuorumHead, RegionBlock};
 
@@ -36,7 +35,11 @@ impl Region {
     pub(crate) fn read(volume: &Volume) -> Self {
         let first = volume.state().geometry.region;
         let id = volume.state().volume;
-        let decoded = volume.read_with_retries(first, REGION_BLOCKS, |at, bytes| decode(bytes, at, id));
+        let decoded = volume.read_with_retries(
+            first,
+            volume.state().geometry.format.region_blocks(),
+            |at, bytes| decode(bytes, at, id),
+        );
         let blocks = decoded
             .into_iter()
             .map(|decoded| decoded.unwrap_or_else(RegionState::Damaged));

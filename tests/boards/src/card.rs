@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
-use ostrakon_core::{DiskError, Duration, Instant};
+use ostrakon_core::{DiskError, Duration};
 use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_fakes::{RamDisk, VirtualClock};
 use ostrakon_kit::embedded_hal::delay::DelayNs;
@@ -163,11 +163,9 @@ impl Driver for Storage<'_> {
         self.board.transfer_on_card(|| {
             parts.try_for_each(write)?;
 
-            let stored = &chassis.disk.borrow()[sector as usize * SECTOR_BYTES..][..bytes.len()];
-            assert!(
-                stored == bytes || chassis.has_rotten_tail(sector, stored, bytes),
-                "sector {sector} begins a corrupt block"
-            );
+            let mut stored = chassis.disk.borrow()[sector as usize * SECTOR_BYTES..][..bytes.len()].to_vec();
+            ostrakon_core::format::expand_blocks(&mut stored);
+            assert!(stored == bytes, "sector {sector} begins a corrupt block");
             Ok(())
         })
     }
@@ -175,12 +173,6 @@ impl Driver for Storage<'_> {
     /// Neither disk has a write cache.
     fn flush(&mut self, _: Duration) -> Result<(), DiskError> {
         Ok(())
-    }
-
-    fn note_leadership(&mut self, now: Option<Instant>) {
-        if let Some(card) = &mut self.card {
-            card.0.note_leadership(now);
-        }
     }
 
     fn has_ordered_writes(&self) -> bool {

@@ -80,8 +80,10 @@ impl Search {
 
     fn draw_doorbell(&mut self) -> u64 {
         let at = SUPER_COPIES[0];
-        let block = &self.pair.chassis.disk.borrow()[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES];
-        let geometry = SuperBlock::decode(block, at, None, checksum::portable)
+        let mut block =
+            self.pair.chassis.disk.borrow()[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES].to_vec();
+        ostrakon_core::format::expand_blocks(&mut block);
+        let geometry = SuperBlock::decode(&block, at, None, checksum::portable)
             .unwrap()
             .geometry;
         geometry.doorbell.0 + self.dice.u64(..geometry.doorbells())
@@ -95,7 +97,6 @@ impl Search {
             self.pair.chassis.card().1.borrow_mut().corrupts_next_read = true;
         } else if !self.has_late_writes {
             let doorbell = self.draw_doorbell();
-            self.pair.chassis.rotten_blocks.borrow_mut().push(doorbell);
             self.pair.chassis.disk.borrow_mut()[(doorbell as usize + 1) * BLOCK_BYTES - 1] = 1;
         }
 

@@ -6,12 +6,14 @@ use ostrakon_core::platform::checksum;
 use ostrakon_core::{Config, Duration};
 use ostrakon_kit::kv::{self, Node, Options, Request};
 use ostrakon_kit::link::{Link, LinkMemory};
+use ostrakon_kit::pins::HeartbeatWire;
+use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, MemoryDisk};
 use ostrakon_kit::{BlockingDisk, Board, Disk, Kit};
 use ostrakon_testkit::Hardware;
 
 use crate::card::Storage;
 use crate::hardware::{Call, Chassis, Controller};
-use crate::{BITS_PER_SECOND, Loss, Role, Setup, Signal, Volume};
+use crate::{BITS_PER_SECOND, Loss, Medium, Role, Setup, Volume};
 
 /// Returning resets the board.
 pub(crate) fn boot(hardware: Hardware, chassis: &Chassis) {
@@ -24,10 +26,20 @@ pub(crate) fn boot(hardware: Hardware, chassis: &Chassis) {
         setup,
     };
 
+    if setup.has_wire {
+        let wire = HeartbeatWire::new(hardware.heartbeat, hardware.peer_heartbeat);
+        state.wire.replace(Some(wire));
+    }
+
     let storage = (0..3).find_map(|_| Storage::open(board)).expect("a working card");
     let mut buffer = vec![0; setup.buffer_kib * 1024];
     let disk = BlockingDisk::new(storage, &mut buffer).expect("a buffer");
     let result = match setup.role {
+        Role::Electors if setup.medium == Medium::Fram => {
+            let area = Area::new(32_768, 0..32_768).expect("a whole chip");
+            let chip = MemoryDisk::open_or_format(hardware.fram, area, hardware.memory([0; BUFFER_BYTES]));
+            format!("{:?}", run_elector(board, chip.expect("a working chip")))
+        }
         Role::Electors => format!("{:?}", run_elector(board, disk)),
         Role::Voters | Role::VotersWithDeadCable => format!("{:?}", run_voter(board, disk)),
     };
@@ -60,7 +72,6 @@ fn run_elector(
     let mut kit = Kit::new(board.hardware.clock, disk, board, ());
     let mut place = Box::new_uninit();
     let elector = kit.start_elector(&mut place, |config| configure(config, board.setup))?;
-    elector.allow_slow_heartbeat(board.setup.signal == Signal::SlowHeartbeat);
     kit.run_elector(elector)
 }
 

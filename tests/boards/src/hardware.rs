@@ -3,20 +3,17 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
-use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
-use ostrakon_core::{
-    Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal, Remains,
-};
+use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains};
 use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_kit::embedded_hal::digital::OutputPin;
 use ostrakon_kit::kv::{self, Slot};
-use ostrakon_kit::pins::ResetPeer;
-use ostrakon_kit::{Board, Clock, Order, TickRate};
+use ostrakon_kit::pins::{HeartbeatWire, LineMonitor, OptionalWire, ResetPeer};
+use ostrakon_kit::{Board, Clock, Order, TickRate, WireStatus, WireTurn};
 use ostrakon_testkit::Hardware;
-use ostrakon_testkit::hardware::sleep;
+use ostrakon_testkit::hardware::{Heartbeat, PeerHeartbeat, sleep};
 
 use crate::card::new_card;
-use crate::{Loss, Medium, Scheduler, Setup, Signal};
+use crate::{Loss, Medium, Scheduler, Setup};
 
 const TICK_HZ: u32 = 100;
 const TICK_US: u64 = 1_000_000 / TICK_HZ as u64;
@@ -45,6 +42,7 @@ pub(crate) struct BoardState {
     pub(crate) warning: Cell<Option<ostrakon_kit::Error>>,
     /// The board is reset after this many more bytes on the card's bus.
     pub(crate) card_bytes_left: Cell<Option<usize>>,
+    pub(crate) wire: RefCell<Option<HeartbeatWire<Heartbeat, PeerHeartbeat>>>,
 }
 
 impl BoardState {
@@ -60,6 +58,7 @@ impl BoardState {
             events: RefCell::default(),
             warning: Cell::default(),
             card_bytes_left: Cell::default(),
+            wire: RefCell::default(),
         }
     }
 
@@ -72,6 +71,7 @@ impl BoardState {
         self.events.take();
         self.warning.take();
         self.card_bytes_left.take();
+        self.wire.take();
     }
 }
 
@@ -96,8 +96,6 @@ pub(crate) struct Chassis {
     pub(crate) late_write: Cell<Option<(Instant, usize)>>,
     /// The next write finds the card idle, as a peer leaves it that dies while it initializes the card.
     pub(crate) is_next_write_preempted: Cell<bool>,
-    /// The blocks whose last byte has changed without a write.
-    pub(crate) rotten_blocks: RefCell<Vec<u64>>,
 }
 
 impl Chassis {
@@ -110,7 +108,6 @@ impl Chassis {
             sector_writes: Cell::default(),
             late_write: Cell::default(),
             is_next_write_preempted: Cell::default(),
-            rotten_blocks: RefCell::default(),
         }
     }
 
@@ -127,13 +124,6 @@ impl Chassis {
             self.late_write.set(None);
             self.disk.borrow_mut()[offset] = 1;
         }
-    }
-
-    /// Whether only such a byte differs from what was written at this sector.
-    pub(crate) fn has_rotten_tail(&self, sector: u64, stored: &[u8], written: &[u8]) -> bool {
-        let block = sector / (BLOCK_BYTES / SECTOR_BYTES) as u64;
-        self.rotten_blocks.borrow().contains(&block)
-            && stored[..BLOCK_BYTES - 1] == written[..BLOCK_BYTES - 1]
     }
 }
 
@@ -161,9 +151,9 @@ impl<'a> Controller<'a> {
             "a healthy board is fenced"
         );
 
-        // Only the guide's setup includes the time of the pulse.
+        // Only the guides' setups include the time of the pulse.
         let reset = &mut self.hardware.reset;
-        if let Medium::Sdmmc(_) = self.setup.medium {
+        if let Medium::Sdmmc(_) | Medium::Fram = self.setup.medium {
             reset.hold_peer_in_reset();
         } else {
             let Ok(()) = reset.set_low();
@@ -182,7 +172,7 @@ impl Board for Controller<'_> {
     }
 
     fn fence_param(&self) -> FenceParam {
-        FenceParam([self.hardware.slot as u8 + 1; _])
+        ostrakon_kit::pins::fence_param(self.hardware.slot)
     }
 
     fn fence(&mut self, _: Instant, _: &FenceRequest) -> Option<FenceOutcome> {
@@ -236,14 +226,9 @@ impl Board for Controller<'_> {
         self.own().order.take()
     }
 
-    fn peer_signal(&mut self) -> Option<PeerSignal> {
-        if self.setup.signal == Signal::None {
-            return None;
-        }
-        Some(if self.hardware.is_peer_up() {
-            PeerSignal::Alive
-        } else {
-            PeerSignal::Down
-        })
+    fn poll_heartbeat_wire(&mut self, turn: WireTurn) -> Option<WireStatus> {
+        let mut wire = self.own().wire.borrow_mut();
+        wire.as_mut()?
+            .poll(turn, &mut self.hardware.reset, &mut { LineMonitor::NEW })
     }
 }

@@ -31,17 +31,6 @@ pub enum Role {
     VotersWithDeadCable,
 }
 
-/// The use of a power-good pin.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Signal {
-    /// There is no pin.
-    None,
-    /// Each board reports it.
-    Wired,
-    /// Electors also allow a slow heartbeat.
-    SlowHeartbeat,
-}
-
 /// How a board sleeps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scheduler {
@@ -65,6 +54,8 @@ pub enum Medium {
     SpiBus,
     /// That card and bus at the level of bytes, under the kit's `Sdmmc` and embedded-sdmmc's `SdCard`.
     Sdmmc(CardUse),
+    /// The test kit's FRAM, on SPI at 20 MHz. Each transfer also takes 0.4 ms of CPU time.
+    Fram,
 }
 
 impl Medium {
@@ -75,7 +66,7 @@ impl Medium {
         }
 
         match self {
-            Self::Ideal => (of(1_000, 0), of(1_000, 0)),
+            Self::Ideal | Self::Fram => (of(1_000, 0), of(1_000, 0)),
             Self::SdCard => (of(500, 200), of(2_000, 400)),
             Self::SpiBus | Self::Sdmmc(_) => (of(500, 1_600), of(2_000, 1_600)),
         }
@@ -89,7 +80,7 @@ pub enum CardUse {
     OnlyStorage,
     /// Without it, so that a successor waits for W.
     OneOfSeveral,
-    /// The same, and it moves all sectors of each block, as release 0.9.1 does.
+    /// The same, and it moves all sectors of each block, as on a card that is not converted.
     WholeBlocks,
 }
 
@@ -124,8 +115,8 @@ pub struct Setup {
     pub buffer_kib: usize,
     /// The fence answers this at once.
     pub fence: FenceOutcome,
-    /// The use of a power-good pin.
-    pub signal: Signal,
+    /// Whether the boards use the heartbeat wire.
+    pub has_wire: bool,
     /// How the boards sleep.
     pub scheduler: Scheduler,
     /// The timing of the disk.
@@ -137,7 +128,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Boards without a signal or ticks, whose fence answers `Drained`.
+    /// Boards without the heartbeat wire or ticks, whose fence answers `Drained`.
     pub const fn new(role: Role, silence_ms: Option<u64>, buffer_kib: usize) -> Self {
         Self {
             role,
@@ -145,11 +136,20 @@ impl Setup {
             write_time_ms: None,
             buffer_kib,
             fence: FenceOutcome::Drained,
-            signal: Signal::None,
+            has_wire: false,
             scheduler: Scheduler::Tickless,
             medium: Medium::Ideal,
             volume: Volume::Small,
             has_portable_checksums: false,
+        }
+    }
+
+    /// Electors that share an FRAM as in the first guide, but without the heartbeat wire.
+    pub const fn on_fram() -> Self {
+        Self {
+            write_time_ms: Some(200),
+            medium: Medium::Fram,
+            ..Self::new(Role::Electors, None, 4)
         }
     }
 

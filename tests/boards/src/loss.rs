@@ -18,7 +18,7 @@ pub enum Loss {
     Disk,
     /// Its cable is pulled, and it reports that at once.
     Link,
-    /// Its processor stops. A power-good pin does not show that.
+    /// Its processor stops.
     Hang,
 }
 

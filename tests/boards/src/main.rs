@@ -7,7 +7,7 @@ mod calls;
 use std::ops::Range;
 use std::process::ExitCode;
 
-use ostrakon_boards::{CardUse, Failover, Loss, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
+use ostrakon_boards::{CardUse, Failover, Loss, Medium, Pair, Role, Scheduler, Setup, Volume};
 use ostrakon_core::bounds::SECTOR_BYTES;
 use ostrakon_core::{Duration, FenceOutcome};
 
@@ -20,6 +20,10 @@ every machine.
 
 --calls    Prints only the table of the time that each call takes.
 ";
+
+const GUIDE_HEAD: &str = "\
+| program | storage | power loss, ms | hang, ms | power loss without the heartbeat wire, ms |
+|---|---|--:|--:|--:|";
 
 const HEAD: &str = "\
 | boards | `silence_max` | buffer | other settings | failover, ms | blocks read | blocks written per day | power-on, ms |
@@ -52,10 +56,7 @@ const fn seeds(role: Role) -> Range<u64> {
 
 fn setups() -> Vec<Setup> {
     let mut all = Vec::new();
-    for (role, short_ms, signal) in [
-        (Role::Electors, 60, Signal::SlowHeartbeat),
-        (Role::Voters, 100, Signal::Wired),
-    ] {
+    for (role, short_ms) in [(Role::Electors, 60), (Role::Voters, 100)] {
         let usual = Setup::new(role, None, 32);
         let short = Setup::new(role, Some(short_ms), 32);
         all.extend([
@@ -69,17 +70,11 @@ fn setups() -> Vec<Setup> {
                 ..usual
             },
             usual,
-            Setup { signal, ..usual },
             Setup {
-                buffer_kib: 4,
-                ..short
+                has_wire: true,
+                ..usual
             },
             short,
-            Setup {
-                signal,
-                buffer_kib: 256,
-                ..short
-            },
             Setup {
                 scheduler: Scheduler::TickRate,
                 ..short
@@ -92,7 +87,7 @@ fn setups() -> Vec<Setup> {
             });
         }
         for medium in [Medium::SdCard, Medium::SpiBus] {
-            all.extend([Setup { medium, ..usual }, Setup { medium, ..short }]);
+            all.push(Setup { medium, ..usual });
         }
     }
     all.push(Setup::new(Role::VotersWithDeadCable, None, 32));
@@ -115,8 +110,7 @@ fn row(setup: Setup) -> String {
         (setup.medium == Medium::SpiBus, "SPI bus"),
         (setup.role == Role::VotersWithDeadCable, "dead cable"),
         (setup.fence == FenceOutcome::Done, "fence answers `Done`"),
-        (setup.signal != Signal::None, "signal"),
-        (setup.signal == Signal::SlowHeartbeat, "slow heartbeat"),
+        (setup.has_wire, "heartbeat wire"),
         (setup.scheduler == Scheduler::TickRate, "100 Hz, `TickRate`"),
         (setup.scheduler == Scheduler::ExtraTick, "100 Hz, one tick added"),
     ];
@@ -138,26 +132,44 @@ fn row(setup: Setup) -> String {
     )
 }
 
+fn guide_rows() -> Vec<String> {
+    let on_card = |role| Setup::on_card(role, None, CardUse::OnlyStorage);
+    let rows = [
+        ("failover alone", "an FRAM on SPI", Setup::on_fram()),
+        ("failover alone", "an SD card", on_card(Role::Electors)),
+        ("the key-value store", "an SD card", on_card(Role::Voters)),
+    ];
+
+    let row = |(program, storage, plain): (&str, &str, Setup)| {
+        let wired = Setup {
+            has_wire: true,
+            ..plain
+        };
+        let [power, hang] = [Loss::Power, Loss::Hang].map(|loss| reboot_cell(wired, loss));
+        let unwired = reboot_cell(plain, Loss::Power);
+        format!("| {program} | {storage} | {power} | {hang} | {unwired} |")
+    };
+    rows.map(row).into()
+}
+
 fn loss_rows() -> Vec<String> {
     let mut rows = Vec::new();
     for role in [Role::Electors, Role::Voters] {
         let name = name_of(role);
-        for (silence_ms, write_time_ms, buffer_kib, signal) in [
-            (None, None, 32, Signal::None),
-            (Some(100), None, 32, Signal::None),
-            (Some(60), Some(100), 4, Signal::None),
-            (Some(60), Some(100), 32, Signal::None),
-            (Some(60), Some(100), 32, Signal::Wired),
+        for (silence_ms, write_time_ms, has_wire) in [
+            (None, None, false),
+            (None, None, true),
+            (Some(60), Some(100), false),
         ] {
             let setup = Setup {
                 write_time_ms,
-                signal,
-                ..Setup::new(role, silence_ms, buffer_kib)
+                has_wire,
+                ..Setup::new(role, silence_ms, 32)
             };
             let times = [Loss::Power, Loss::Disk, Loss::Link, Loss::Hang].map(|loss| loss_cell(setup, loss));
             rows.push(format!(
-                "| {name}{} | {} | {} | {buffer_kib} KiB | {} |",
-                if signal == Signal::None { "" } else { ", signal" },
+                "| {name}{} | {} | {} | 32 KiB | {} |",
+                if has_wire { ", heartbeat wire" } else { "" },
                 setting(silence_ms),
                 setting(write_time_ms),
                 times.join(" | ")
@@ -198,9 +210,7 @@ fn reboot_rows() -> Vec<String> {
         (waiting, "`Sdmmc`, with other shared storage"),
         (on_bus(Role::Electors, None), "SPI bus"),
         (guide(Role::Voters, None), "`Sdmmc`"),
-        (guide(Role::Voters, Some(100)), "`Sdmmc`"),
         (on_bus(Role::Voters, None), "SPI bus"),
-        (on_bus(Role::Voters, Some(100)), "SPI bus"),
     ];
     let row = |(setup, disk): (Setup, &str)| {
         let [off, back] = [Loss::Power, Loss::Reset].map(|loss| reboot_cell(setup, loss));
@@ -241,14 +251,8 @@ fn card_wear_rows() -> Vec<String> {
         )
     };
     [
-        (
-            CardUse::OnlyStorage,
-            "all but those that it has already zeroed, as in the guide",
-        ),
-        (
-            CardUse::WholeBlocks,
-            "all, as behind a wrapper without `note_leadership`",
-        ),
+        (CardUse::OnlyStorage, "those that a block uses, as in the guide"),
+        (CardUse::WholeBlocks, "all, as on a card that is not converted"),
     ]
     .map(row)
     .into()
@@ -304,7 +308,8 @@ fn grouped(number: u64) -> String {
 fn main() -> ExitCode {
     match std::env::args().nth(1).as_deref() {
         None => {
-            println!("{HEAD}");
+            println!("{GUIDE_HEAD}\n{}", guide_rows().join("\n"));
+            println!("\n{HEAD}");
             for setup in setups() {
                 println!("{}", row(setup));
             }
@@ -338,6 +343,7 @@ mod tests {
             for row in setups()
                 .into_iter()
                 .map(row)
+                .chain(guide_rows())
                 .chain(loss_rows())
                 .chain(reboot_rows())
                 .chain(wear_rows())

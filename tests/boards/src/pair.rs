@@ -6,6 +6,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::{Duration, Instant};
 use ostrakon_fakes::{RamDisk, VirtualClock, format_volume};
 use ostrakon_kit::kv::Slot;
+use ostrakon_testkit::Latency;
 
 use crate::hardware::{Call, Chassis};
 use crate::{BITS_PER_SECOND, Failover, Medium, Role, Setup, Wear, firmware};
@@ -55,6 +56,7 @@ impl Pair {
         let mut hardware = ostrakon_testkit::Setup::default();
         hardware.card_bytes = setup.volume.bytes() as usize;
         (hardware.card_read, hardware.card_write) = setup.medium.latencies();
+        hardware.fram_transfer = Latency::new(Duration(410), Duration(1_640));
         hardware.has_shared_bus = setup.medium != Medium::Ideal;
         hardware.bits_per_second = BITS_PER_SECOND;
         hardware.boot_time = BOOT_TIME;
@@ -238,7 +240,7 @@ impl Pair {
         self.cut_power(Slot::First);
         self.boards.take_traffic();
 
-        // The pin's interrupt or the application's put wakes the standby.
+        // The application's put wakes the standby.
         self.boards.interrupt(Slot::Second);
         self.serve(Slot::Second);
 

@@ -4,7 +4,7 @@ use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::{BLOCK_BYTES, TERM_MAX};
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{
-    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, SuperBlock, TableBlock, Tail,
+    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, SuperBlock, TableBlock,
     encode_empty, encode_quorum, encode_table_block, identify, intact_header, is_whole, names_volume,
 };
 use ostrakon_core::platform::checksum::padded;
@@ -95,8 +95,13 @@ fn any_block(u: &mut Unstructured<'_>, at: BlockNo, volume: VolumeId) -> Result<
 /// give the same bytes.
 fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
     let mut accepted = 0;
-    let mut same = |again: Block| {
+    let mut same = |mut again: Block| {
         accepted += 1;
+        // A format gives its version to blocks that voters encode in version 1.
+        if again[8..10] != bytes[8..10] {
+            again[8..10].copy_from_slice(&bytes[8..10]);
+            repair(&mut again);
+        }
         assert!(bytes == again, "a block does not round-trip");
     };
     let mut again = [0xa5; BLOCK_BYTES];
@@ -144,12 +149,10 @@ fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
     assert_eq!(named == Some(volume), is_whole);
     assert!(names_volume(bytes, &volume) || !is_whole);
 
-    if let Some(unread_from) = bytes.first_chunk().and_then(|first| Tail::of(first)?.unread_from) {
-        assert!(unread_from <= BLOCK_BYTES);
-        let is_lossless = || bytes[unread_from..].iter().all(|&byte| byte == 0);
-        assert!(
-            accepted == 0 || is_lossless(),
-            "a short read changes a valid block"
-        );
-    }
+    let mut expanded = bytes.to_vec();
+    ostrakon_core::format::expand_blocks(&mut expanded);
+    assert!(
+        accepted == 0 || expanded == bytes,
+        "expansion changes a valid block"
+    );
 }

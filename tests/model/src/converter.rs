@@ -262,6 +262,7 @@ impl<'a> Converter<'a> {
             server_fingerprint: Fingerprint::default(),
             unmount_barrier: 0,
             geometry: Geometry {
+                format: ostrakon_core::format::VolumeFormat::Original,
                 region: BlockNo(0),
                 doorbell: BlockNo(0),
                 clients: BlockNo(0),

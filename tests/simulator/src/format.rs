@@ -1,6 +1,7 @@
 //! Formats a volume in memory, as `ostrakon format` does on a device.
 
-use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::format::ids::{BlockNo, Fingerprint, Mark, VolumeId, VolumeKey};
 use ostrakon_core::format::{Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block};
 use ostrakon_core::store::{Layout, NewStore};
@@ -28,10 +29,12 @@ pub fn format(
     clients_max: u32,
     store: Option<Layout>,
     own_blocks: u64,
+    format: VolumeFormat,
 ) -> Volume {
     let blocks = Geometry::plan(0, clients_max).expect_err("nothing fits on an empty device");
     let blocks = blocks + store.map_or(own_blocks, |layout| layout.blocks());
     let geometry = Geometry::plan(blocks, clients_max).expect("the size that was asked for is enough");
+    let geometry = geometry.in_format(format);
     let geometry = if store.is_some_and(|layout| layout.has_seats()) {
         geometry.with_seats()
     } else {
@@ -85,7 +88,7 @@ fn write_all(super_block: &SuperBlock, bytes: &mut [u8]) {
     for copy in SUPER_COPIES {
         block(copy, &|at, out| super_block.encode(at, checksum, out));
     }
-    for index in 0..REGION_BLOCKS as u64 {
+    for index in 0..geometry.format.region_blocks() as u64 {
         block(BlockNo(geometry.region.0 + index), &|at, out| {
             encode_empty(at, volume, checksum, out);
         });

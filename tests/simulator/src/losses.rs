@@ -1,6 +1,6 @@
 //! Permanent failures: the loss of the whole region, and unwritable blocks.
 
-use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
+use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::format::{Kind, SUPER_COPIES};
 
@@ -91,7 +91,7 @@ impl World {
             leader.forgotten = true;
         }
         let first = self.device.geometry().region.0;
-        for index in 0..REGION_BLOCKS {
+        for index in 0..self.options.format.region_blocks() {
             self.device
                 .write_sectors(first + index as u64, 0, &[0; BLOCK_BYTES]);
             self.corrupted(Area::Region(index));

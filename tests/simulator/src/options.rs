@@ -6,6 +6,7 @@ mod show;
 
 use ostrakon_core::bounds::ROUND_TRIP_MAX;
 use ostrakon_core::format::Kind;
+use ostrakon_core::format::VolumeFormat;
 
 use super::agent::AgentProfile;
 use super::clock::Time;
@@ -264,6 +265,8 @@ pub struct Options {
     pub clients: usize,
     /// Votes that elect a leader. The number may be a bad choice.
     pub quorum_count: u16,
+    /// Decides P, and the sizes of the region and the seal.
+    pub format: VolumeFormat,
     /// Largest number of clients on the volume.
     pub clients_max: u32,
     /// W, which is also the time limit of each request.
@@ -368,6 +371,7 @@ impl Options {
             voters,
             clients,
             quorum_count,
+            format: VolumeFormat::Original,
             clients_max: (voters + clients) as u32 + dice.between(40, 160) as u32,
             write_time_max_ms,
             transfer_blocks,
@@ -419,7 +423,7 @@ impl Options {
     pub(super) const BAD_BLOCK: &'static str = "a block takes no write";
 
     /// The other conditions, by name.
-    const CONDITIONS: [(&'static str, Applies); 13] = [
+    const CONDITIONS: [(&'static str, Applies); 14] = [
         ("all", |_| true),
         ("writes outlive fences", |run| run.fence.late_ppm > 0),
         ("fence agents", |run| run.agents.is_some()),
@@ -436,6 +440,7 @@ impl Options {
         ("links stay cut", |run| !run.partitioned.is_empty()),
         ("a core first", |run| run.quorum_first.is_some()),
         ("mixed settings", |run| !run.detections.is_empty()),
+        ("a volume for a pair", |run| run.format == VolumeFormat::Pair),
         ("leases", |run| run.silence.has_lease()),
     ];
 

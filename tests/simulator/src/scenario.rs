@@ -54,6 +54,7 @@ pub fn voters(voters: usize) -> Scenario {
             voters,
             clients: 0,
             quorum_count: voters as u16 / 2 + 1,
+            format: ostrakon_core::format::VolumeFormat::Original,
             clients_max: 40,
             write_time_max_ms: 1_000,
             transfer_blocks: 64,

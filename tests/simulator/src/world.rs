@@ -212,6 +212,7 @@ impl World {
             options.clients_max,
             layout,
             own_blocks,
+            options.format,
         );
         let mut hosts: Vec<Host> = (0..options.hosts())
             .map(|host| Host::new(host, host < options.voters))

@@ -4,7 +4,9 @@
 use core::ffi::c_void;
 use core::mem::offset_of;
 
-use ::ostrakon_kit::{BlockingDisk, Board, Clock, CounterClock, Driver, Error, Kit, LinkState, Order};
+use ::ostrakon_kit::{
+    BlockingDisk, Board, Clock, CounterClock, Driver, Error, Kit, LinkState, Order, WireStatus, WireTurn,
+};
 use ostrakon_core::{
     Ballot, DiskError, DiskOutcome, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant,
     Leadership, PeerSignal, Remains,
@@ -306,6 +308,13 @@ pub(super) struct BoardCalls {
     is_fence_immediate: bool,
 }
 
+impl BoardCalls {
+    fn pin_board(&self) -> Option<&'static PinBoard> {
+        // SAFETY: `ostrakon_pin_board_init` has replaced the board's context with the pin board's address.
+        is_pin_board(self.board.follow).then(|| unsafe { &*self.board.context.cast() })
+    }
+}
+
 impl Board for BoardCalls {
     fn random(&mut self, bytes: &mut [u8]) -> bool {
         // SAFETY: see `BoardCalls`.
@@ -326,11 +335,9 @@ impl Board for BoardCalls {
     }
 
     fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
-        if !is_pin_board(self.board.follow) {
+        let Some(pin_board) = self.pin_board() else {
             return Some(true);
-        }
-        // SAFETY: `ostrakon_pin_board_init` has replaced the board's context with the pin board's address.
-        let pin_board: &PinBoard = unsafe { &*self.board.context.cast() };
+        };
         Some(pin_board.check_fence(now, Some(peer_alive_at)))
     }
 
@@ -345,6 +352,14 @@ impl Board for BoardCalls {
 
     fn peer_signal(&mut self) -> Option<PeerSignal> {
         self.peer_signal
+    }
+
+    fn is_one_of_two(&self) -> bool {
+        super::pins::is_pin_board(self.board.follow)
+    }
+
+    fn poll_heartbeat_wire(&mut self, turn: WireTurn) -> Option<WireStatus> {
+        self.pin_board()?.poll_heartbeat_wire(turn)
     }
 
     fn supports_lease(&self) -> bool {

@@ -114,6 +114,12 @@ pub enum ostrakon_kit_error {
     OldLayout = 181,
     /// A warning, at most every 10 s: a store node's disk has confirmed writes that it does not return.
     WritesDropped = 182,
+    /// A warning, on the standby and at most once a minute: a heartbeat wire is faulty, or the leader's firmware
+    /// does not use it. Check both wires.
+    HeartbeatWire = 183,
+    /// An option was set on a pin board that is not initialized, or from one of its callbacks, or the progress limit
+    /// is 0.
+    PinBoardOption = 184,
     /// The other controller is absent, not ready or leaving, or did not start to work after a handover for an
     /// update. The elector runs on.
     PeerNotReady = 190,
@@ -184,6 +190,8 @@ impl ostrakon_kit_error {
             180 => c"the reset line is low while the peer runs, expected high: check its wire and pull-up",
             181 => c"the chip has the fragile layout 1, expected 2: update both boards, and call ostrakon_shared_memory_convert",
             182 => c"the disk confirms writes but does not store them: replace it",
+            183 => c"the leader runs, but its heartbeat wire does not pulse as expected: check both wires and its firmware",
+            184 => c"set a pin board's options after ostrakon_pin_board_init and outside its callbacks, with a progress limit above 0",
             190 => c"the peer is absent, not ready or leaving: try again later",
             191 => c"this board is not active: switch over on the active one",
             192 => c"the standby did not take over: check the standby",
@@ -241,6 +249,7 @@ impl From<Error> for ErrorCode {
             Error::SharedMemoryConfig => Kit::SharedMemoryConfig,
             Error::Lease => Kit::Lease,
             Error::PeerHangs => Kit::PeerHangs,
+            Error::HeartbeatWire => Kit::HeartbeatWire,
             Error::ResetLine => Kit::ResetLine,
             Error::OldLayout => Kit::OldLayout,
             Error::Entropy => Kit::Entropy,

@@ -125,3 +125,21 @@ pub unsafe extern "C" fn ostrakon_kit_poll_leave_for_update(
     // SAFETY: the caller guarantees the pointers.
     code(unsafe { poll_call(kit, Goal::LeaveForUpdate, sleep_us) })
 }
+
+/// Converts a card that release 0.10.0 or earlier has formatted to short blocks. **Those releases cannot open it
+/// afterwards,** so update both controllers first. Only the Rust kit's `Sdmmc` writes short blocks.
+///
+/// The call returns at once. A leader converts the card with one handover, and a standby when it next leads. On
+/// shared memory, or a converted card, it does nothing. A store node has `ostrakon_kv_convert_volume` instead.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kit_init_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kit_convert_volume(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointer.
+    code(unsafe {
+        enter(kit, |body| {
+            body.with_elector(|elector, body| elector.convert_volume(body.controller.now()))
+        })
+    })
+}

@@ -15,6 +15,10 @@ struct Hardware {
     now_us: u64,
     levels: [u32; 8],
     resets: u32,
+    turn_changes: u32,
+    /// The peer changes its turn line every 100 µs until this time.
+    peer_progresses_until_us: u64,
+    pin_board: Option<*mut ostrakon_pin_board>,
     is_reset_shorted: bool,
     /// The clocks for which the chip still holds SDA low.
     stuck_clocks: u32,
@@ -58,6 +62,7 @@ extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
             board.levels[ostrakon_pin::PeerRequest as usize] = 0;
         }
         (ostrakon_pin::Scl, 0) => board.stuck_clocks = board.stuck_clocks.saturating_sub(1),
+        (ostrakon_pin::Turn, _) => board.turn_changes += u32::from(board.levels[pin as usize] != level),
         _ => {}
     }
     board.levels[pin as usize] = level;
@@ -65,6 +70,9 @@ extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
 
 extern "C" fn get(context: *mut c_void, pin: ostrakon_pin) -> u32 {
     let board = hardware(context);
+    if pin == ostrakon_pin::PeerTurn && board.now_us < board.peer_progresses_until_us {
+        return u32::from(board.now_us / 100 % 2 == 1);
+    }
     if pin == ostrakon_pin::Scl && board.holds_scl {
         return 0;
     }
@@ -458,4 +466,53 @@ fn pin_board_rejects_lease() {
             assert_eq!(ostrakon_kit_start(kit, config), expected);
         }
     }
+}
+
+#[test]
+fn progress_limit_applies_only_to_a_peer_that_has_shown_progress() {
+    for (progress_us, reset_at_ms) in [(0, 50), (2_000, 12)] {
+        let port = Port::new();
+        let board = hardware(port.pins.context);
+        board.levels[ostrakon_pin::PeerRequest as usize] = 1;
+        board.peer_progresses_until_us = progress_us;
+
+        // SAFETY: the pin board lives forever.
+        unsafe {
+            let set_limit = |limit_us| ostrakon_pin_board_set_progress_limit(port.pin_board, limit_us);
+            let refused = ostrakon_kit_error::PinBoardOption as i32;
+            assert_eq!(
+                [set_limit(10_000), port.init(), set_limit(0), set_limit(10_000)],
+                [refused, 0, refused, 0]
+            );
+            assert_eq!(
+                ostrakon_pin_board_with_bus(port.pin_board, LIMIT_US, Some(flush)),
+                0
+            );
+        }
+        let pulse_ms = 25;
+        assert_eq!(hardware(port.pins.context).now_us / 1_000, reset_at_ms + pulse_ms);
+    }
+}
+
+#[test]
+fn waits_change_the_turn_line_only_while_the_bus_is_held() {
+    extern "C" fn wait(context: *mut c_void, _: u64) -> u32 {
+        for _ in 0..5 {
+            // SAFETY: the pin board lives forever.
+            unsafe { ostrakon_pin_board_note_wait(hardware(context).pin_board.unwrap(), 1_000) };
+        }
+        0
+    }
+
+    let port = Port::new();
+    let context = port.pins.context;
+    assert_eq!(port.init(), 0);
+    hardware(context).pin_board = Some(port.pin_board);
+    wait(context, 0);
+    assert_eq!(hardware(context).turn_changes, 0);
+
+    // SAFETY: the pin board lives forever.
+    unsafe { ostrakon_pin_board_with_bus(port.pin_board, LIMIT_US, Some(wait)) };
+    // The first change gives the priority away, and the last one restores that level.
+    assert_eq!(hardware(context).turn_changes, 7);
 }

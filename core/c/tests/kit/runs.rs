@@ -257,7 +257,7 @@ fn peer_down_signal_speeds_up_fencing() {
             for kit in [pair.a.kit(), pair.b.kit()] {
                 assert_eq!(ostrakon_kit_set_peer_signal(kit, Alive as u32), 0);
                 assert_eq!(
-                    ostrakon_kit_set_peer_signal(kit, 3),
+                    ostrakon_kit_set_peer_signal(kit, 4),
                     ostrakon_error::UnknownValue as i32
                 );
             }

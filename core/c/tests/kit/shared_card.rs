@@ -1,4 +1,5 @@
-//! Electors with pin boards on one card: failed writes, a swap during a wait for the bus, and a cut reset wire.
+//! Electors with pin boards on one card: failed writes, a swap during a wait for the bus, a cut reset wire,
+//! and the heartbeat wire.
 
 use std::ffi::c_void;
 use std::mem::MaybeUninit;
@@ -16,6 +17,10 @@ struct Hardware {
     leads: bool,
     is_reset_wire_cut: bool,
     drives_reset: bool,
+    is_heartbeat_high: bool,
+    is_off: bool,
+    /// The context of the board at the other end of the heartbeat wire.
+    peer: Option<*mut c_void>,
     fails_every_other_write: bool,
     writes: u32,
     /// After this many more holds of the bus, the peer takes it for 2 s, and the card is swapped.
@@ -35,6 +40,9 @@ extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
     if pin == ostrakon_pin::Reset {
         board.drives_reset = level == 0;
     }
+    if pin == ostrakon_pin::Heartbeat {
+        board.is_heartbeat_high = level == 1;
+    }
     if (pin, level) == (ostrakon_pin::BufferEnable, 1) {
         if board.swaps_after == Some(0) {
             board.card.bytes.borrow_mut().fill(0x5a);
@@ -46,8 +54,11 @@ extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
 
 extern "C" fn get(context: *mut c_void, pin: ostrakon_pin) -> u32 {
     let board = hardware(context);
+    let peer = board.peer.map(hardware);
+    let is_peer_off = peer.as_ref().is_some_and(|peer| peer.is_off);
     u32::from(match pin {
-        ostrakon_pin::Reset => !board.is_reset_wire_cut && !board.drives_reset,
+        ostrakon_pin::Reset => !board.is_reset_wire_cut && !board.drives_reset && !is_peer_off,
+        ostrakon_pin::PeerHeartbeat => peer.is_some_and(|peer| peer.is_heartbeat_high) && !is_peer_off,
         ostrakon_pin::PeerRequest => board.card.time.now().0 < board.peer_holds_until_us,
         _ => false,
     })
@@ -126,6 +137,7 @@ fn zeroed_static<T>() -> *mut T {
 
 struct Controller {
     context: *mut c_void,
+    pin_board: *mut ostrakon_pin_board,
     kit: *mut ostrakon_kit,
 }
 
@@ -138,6 +150,9 @@ impl Controller {
             leads: false,
             is_reset_wire_cut: false,
             drives_reset: false,
+            is_heartbeat_high: false,
+            is_off: false,
+            peer: None,
             fails_every_other_write: false,
             writes: 0,
             swaps_after: None,
@@ -161,6 +176,7 @@ impl Controller {
         let board: *mut ostrakon_board = zeroed_static();
         let config: *mut ostrakon_config = zeroed_static();
         let memory: *mut [u64; OSTRAKON_KIT_ELECTOR_BYTES / 8] = zeroed_static();
+        let pin_board = zeroed_static();
         let mut kit = null_mut();
         // SAFETY: all pointers are valid forever, except that of the pins, which are copied.
         unsafe {
@@ -175,7 +191,7 @@ impl Controller {
             (*board).disk_flush = flush;
             (*board).warn = Some(warn);
             (*board).tell = Some(tell);
-            assert_eq!(ostrakon_pin_board_init(zeroed_static(), &pins, board), 0);
+            assert_eq!(ostrakon_pin_board_init(pin_board, &pins, board), 0);
             assert_eq!(
                 ostrakon_kit_init_elector(memory.cast(), OSTRAKON_KIT_ELECTOR_BYTES, board, &mut kit),
                 0
@@ -183,7 +199,20 @@ impl Controller {
             assert_eq!(ostrakon_elector_config_default(config), ostrakon_error::None);
             assert_eq!(ostrakon_kit_start(kit, config), 0);
         }
-        Self { context, kit }
+        Self {
+            context,
+            pin_board,
+            kit,
+        }
+    }
+
+    fn use_heartbeat_wire(&self, peer: &Self) {
+        self.hardware().peer = Some(peer.context);
+        // SAFETY: the pin board lives forever.
+        assert_eq!(
+            unsafe { ostrakon_pin_board_use_heartbeat_wire(self.pin_board) },
+            0
+        );
     }
 
     fn hardware(&self) -> &'static mut Hardware {
@@ -196,12 +225,16 @@ fn run(boards: &[&Controller], seconds: u64) {
     let time = boards[0].hardware().card.time.clone();
     let end = time.now() + Duration::from_secs(seconds);
     while time.now() < end {
-        for board in boards {
-            // SAFETY: the kit lives forever.
-            unsafe { ostrakon_kit_turn(board.kit, &mut 0, null_mut()) };
-        }
-        time.advance(Duration::from_millis(2));
+        turn(boards);
     }
+}
+
+fn turn(boards: &[&Controller]) {
+    for board in boards {
+        // SAFETY: the kit lives forever.
+        unsafe { ostrakon_kit_turn(board.kit, &mut 0, null_mut()) };
+    }
+    boards[0].hardware().card.time.advance(Duration::from_millis(2));
 }
 
 fn leader() -> (RamDisk, Controller) {
@@ -246,4 +279,45 @@ fn cut_reset_wire_confirms_no_fence_until_it_is_repaired() {
     standby.hardware().is_reset_wire_cut = false;
     run(&[&standby], 5);
     assert!(standby.hardware().leads);
+}
+
+#[test]
+fn heartbeat_wire_replaces_most_writes_and_shows_a_power_loss_at_once() {
+    let (card, leader) = leader();
+    let standby = Controller::boot(&card, 2);
+    leader.use_heartbeat_wire(&standby);
+    standby.use_heartbeat_wire(&leader);
+    run(&[&leader, &standby], 3);
+
+    let writes = || leader.hardware().writes + standby.hardware().writes;
+    let before = writes();
+    run(&[&leader, &standby], 10);
+    assert!(writes() - before < 10, "{before}, {}", writes());
+
+    // The power fails between two pulses.
+    while !(leader.hardware().is_heartbeat_high && standby.hardware().is_heartbeat_high) {
+        turn(&[&leader, &standby]);
+    }
+    turn(&[&leader, &standby]);
+    leader.hardware().is_off = true;
+    let deadline = card.time.now() + Duration::from_millis(450);
+    while !standby.hardware().leads {
+        assert!(card.time.now() < deadline);
+        turn(&[&standby]);
+    }
+    assert!(standby.hardware().warnings.is_empty());
+}
+
+#[test]
+fn leader_without_the_heartbeat_wire_is_reported_and_not_fenced() {
+    let (card, leader) = leader();
+    let standby = Controller::boot(&card, 2);
+    standby.use_heartbeat_wire(&leader);
+    run(&[&leader, &standby], 5);
+
+    assert_eq!(
+        standby.hardware().warnings,
+        [ostrakon_kit_error::HeartbeatWire as i32]
+    );
+    assert!(leader.hardware().leads && !standby.hardware().leads);
 }

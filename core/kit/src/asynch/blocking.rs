@@ -1,6 +1,6 @@
 //! Runs a blocking disk driver, such as `Sdmmc`, in the async run loops.
 
-use ostrakon_core::{DiskError, Duration, Instant};
+use ostrakon_core::{DiskError, Duration};
 
 use super::{AsyncDisk, AsyncDriver};
 use crate::{Driver, Error};
@@ -58,10 +58,6 @@ impl<D: Driver> AsyncDriver for Blocking<D> {
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
         self.0.write_before(sector, bytes, time_left)
-    }
-
-    fn note_leadership(&mut self, now: Option<Instant>) {
-        self.0.note_leadership(now);
     }
 
     fn is_drained_by_fence(&self) -> bool {

@@ -92,9 +92,6 @@ pub trait AsyncDriver {
         self.write(sector, bytes, time_left()?).await
     }
 
-    /// As [`Driver::note_leadership`](crate::Driver::note_leadership).
-    fn note_leadership(&mut self, _now: Option<Instant>) {}
-
     /// As [`Driver::is_drained_by_fence`](crate::Driver::is_drained_by_fence).
     fn is_drained_by_fence(&self) -> bool {
         false
@@ -151,10 +148,6 @@ pub struct AsyncDisk<'a, D> {
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     needs_flush: bool,
     is_drained_by_fence: bool,
-    /// The last note of leadership. The driver gets it before its next request.
-    leads: bool,
-    /// The leadership was interrupted since the driver's last request, or that request has failed.
-    has_lapsed: bool,
     pub(super) transfer_blocks: u32,
     capacity_blocks: u64,
     /// `None` while the driver owns it.
@@ -179,8 +172,6 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
             guard: SwapGuard::new(Duration(u64::MAX)),
             needs_flush: false,
             is_drained_by_fence: driver.is_drained_by_fence(),
-            leads: false,
-            has_lapsed: false,
             transfer_blocks: sectors::transfer_blocks(buffer),
             capacity_blocks: driver.sectors() >> sector_shift(driver.sector_bytes()),
             buffer: Some(buffer),
@@ -217,16 +208,6 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         Some((request.attempt(), self.buffer.take()?, self.needs_flush))
     }
 
-    /// Passes on the notes that have arrived while `serve` owned the driver.
-    fn forward_leadership(&mut self, driver: &mut D, clock: &impl Clock) {
-        if core::mem::take(&mut self.has_lapsed) {
-            driver.note_leadership(None);
-        }
-        if self.leads {
-            driver.note_leadership(Some(clock.now()));
-        }
-    }
-
     fn end(
         &mut self,
         transferred: Result<(), DiskError>,
@@ -236,7 +217,6 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
     ) {
         if transferred.is_err() {
             self.guard.record_failure();
-            self.has_lapsed = true;
         }
         self.buffer = Some(buffer);
         self.needs_flush = needs_flush;
@@ -265,7 +245,6 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
-        self.note_leadership(None);
         self.guard = SwapGuard::new(write_time_max);
         self.failures = FailureTracker::new(write_time_max);
         self.state = match self.state {
@@ -283,11 +262,6 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
 
     fn set_read_retry_time(&mut self, time_max: Duration) {
         self.guard.set_retry_time(time_max, &mut self.failures);
-    }
-
-    fn note_leadership(&mut self, now: Option<Instant>) {
-        self.leads = now.is_some();
-        self.has_lapsed |= !self.leads;
     }
 
     fn is_drained_by_fence(&self) -> bool {
@@ -377,7 +351,6 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
 ) -> Infallible {
     loop {
         let (mut request, buffer, needs_flush) = poll_until(|| shared.with(|kit| kit.disk.begin())).await;
-        shared.with(|kit| kit.disk.forward_leadership(driver, &kit.clock));
 
         let mut attempt = Attempt {
             shared,
@@ -518,7 +491,7 @@ async fn read<C: Clock, D: AsyncDriver, B, N>(
     let result = driver
         .read_before(sector, bytes, &time_left)
         .await
-        .and_then(|()| request.check_filled(bytes))
+        .and_then(|()| request.finish_read(bytes))
         .and_then(|()| time_left());
 
     let found = result.map(|_| &*bytes);

@@ -315,6 +315,11 @@ impl Handle {
             .map(drop)
     }
 
+    /// See [`Node::convert_volume`].
+    pub async fn convert_volume(self) {
+        self.0.with_and_wake(Engine::convert_volume);
+    }
+
     /// See [`Node::resign`].
     pub async fn resign(self) {
         self.0.with_and_wake(Engine::resign);

@@ -338,6 +338,15 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.write(&Call::Service(Procedure::LEAVE_FOR_UPDATE)).map(drop)
     }
 
+    /// Converts a card that release 0.10.0 or earlier has formatted, so that `Sdmmc` writes only the sectors that a block
+    /// uses. **Those releases cannot open it afterwards,** so update both controllers first.
+    ///
+    /// Call this while the node runs. It returns at once. The active controller converts the card with one handover, as
+    /// after [`resign`](Self::resign), and a standby when it next leads. On a converted card, the call does nothing.
+    pub fn convert_volume(&mut self) {
+        self.engine.convert_volume();
+    }
+
     /// Stops leading, even if no standby can take over, and returns at once. For a planned switchover, use
     /// [`switch_over`](Self::switch_over).
     pub fn resign(&mut self) {

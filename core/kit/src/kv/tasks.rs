@@ -324,6 +324,11 @@ impl<R: Rtos> Client<'_, R> {
         self.write(&Call::Service(Procedure::LEAVE_FOR_UPDATE)).map(drop)
     }
 
+    /// See [`Node::convert_volume`].
+    pub fn convert_volume(self) {
+        self.with_and_wake(Engine::convert_volume);
+    }
+
     /// See [`Node::resign`].
     pub fn resign(self) {
         self.with_and_wake(Engine::resign);

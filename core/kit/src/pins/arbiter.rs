@@ -7,6 +7,9 @@
 //! Kessels' algorithm needs the same wires, but its exclusion depends on the turn lines, which a
 //! reset changes.
 //!
+//! A holder that *shows progress* keeps changing its turn line, and so takes the priority from a waiting board. No
+//! other peer does that, except by a reset.
+//!
 //! A peer that hangs again after each reset would cost `hold_max` per transfer, so it is *suspended*: held in
 //! reset for a while. The lines mean the same meanwhile, so the peer need not know about suspensions.
 
@@ -21,6 +24,8 @@ use crate::Clock;
 /// The time within which a raised request must reach the peer's input.
 const SETTLE_US: u32 = 5;
 const POLL_INTERVAL_US: u32 = 50;
+/// A peer that holds the bus for this long without a change of its turn line no longer counts as showing progress.
+const SILENT_HOLD: Duration = Duration::from_millis(50);
 /// Replaces a shorter `hold_max` while the peer's request is stuck.
 const STUCK_HOLD_MAX: Duration = Duration::from_secs(60);
 /// The peer is suspended at this many hangs in a row.
@@ -34,8 +39,8 @@ const SUSPENSION_TRANSFERS: u16 = 1_024;
 /// One board's pair of arbitration lines. Each needs a pull-down, so that it is low while its board is in
 /// reset or has no power.
 pub struct Lines<P> {
-    request: P,
-    turn: P,
+    pub(super) request: P,
+    pub(super) turn: P,
 }
 
 impl<P> Lines<P> {
@@ -109,7 +114,10 @@ pub struct Arbiter<O, I, R, D> {
     peer_turn: bool,
     /// The bus stays with this board across `acquire` and `release`.
     is_kept: bool,
+    peer_shows_progress: bool,
     peer_state: PeerState,
+    /// Replaces `hold_max` for a peer that shows progress.
+    progress_limit: Duration,
     /// How long this board has waited without a change of `peer_turn`. It adds up across calls, so that a
     /// hung peer is reset even if each call's limit is below `hold_max`.
     blocked_for: Duration,
@@ -127,6 +135,8 @@ struct Wait {
     deadline: Instant,
     /// The time up to which `blocked_for` includes this wait.
     counted_until: Option<Instant>,
+    /// The peer has taken the priority from this board.
+    has_lost_priority: bool,
 }
 
 impl Wait {
@@ -136,6 +146,7 @@ impl Wait {
             start,
             deadline: start + limit,
             counted_until: None,
+            has_lost_priority: false,
         }
     }
 }
@@ -157,7 +168,9 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             own_turn: false,
             peer_turn: false,
             is_kept: false,
+            peer_shows_progress: false,
             peer_state: PeerState::Trusted,
+            progress_limit: hold_max,
             blocked_for: Duration::ZERO,
             hold_max,
             own,
@@ -184,7 +197,9 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             own_turn: self.own_turn,
             peer_turn: self.peer_turn,
             is_kept: self.is_kept,
+            peer_shows_progress: self.peer_shows_progress,
             peer_state: self.peer_state,
+            progress_limit: self.progress_limit,
             blocked_for: self.blocked_for,
             hold_max: self.hold_max,
             own: Lines::new(
@@ -196,6 +211,23 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             reset: self.reset,
             delay: self.delay,
         }
+    }
+
+    /// Resets a peer that holds the bus for `limit` without [`Progress`](super::Progress), if this board has seen it
+    /// show progress. Any other peer still gets `hold_max`.
+    ///
+    /// `limit` must exceed the longest stall of a board, and the longest step of its driver between two delays: for
+    /// example 1 s for electors, and 2 s for voters.
+    #[must_use]
+    pub fn with_progress_limit(mut self, limit: Duration) -> Self {
+        self.set_progress_limit(limit);
+        self
+    }
+
+    /// For the C API, whose arbiter cannot move.
+    #[doc(hidden)]
+    pub fn set_progress_limit(&mut self, limit: Duration) {
+        self.progress_limit = limit.min(self.hold_max);
     }
 
     /// Whether the peer keeps hanging on the bus, and is held in reset for now.
@@ -256,7 +288,13 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         if let Some(enable) = &mut self.buffer_enable {
             enable.set_high().map_err(transfer_failed)?;
         }
-        self.own.request.set_low().map_err(transfer_failed)
+        self.own.request.set_low().map_err(transfer_failed)?;
+
+        // This board's progress may have made the peer withdraw its request. Let it poll once more.
+        if self.progress_limit < self.hold_max {
+            self.delay.delay_us(POLL_INTERVAL_US + SETTLE_US);
+        }
+        Ok(())
     }
 
     /// Keeps the bus that was just acquired until [`end_hold`](Self::end_hold).
@@ -299,8 +337,15 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             self.blocked_for = self.blocked_for + now.since(core::mem::replace(counted_until, now));
         }
 
+        let had_priority = self.has_priority();
+        let silence = self.blocked_for;
+        self.read_peer_turn()?;
+        self.watch_progress(wait, had_priority);
+
         let is_held = self.try_take()?;
         if is_held {
+            // The peer may have been replaced by an older one, or its turn line may be cut.
+            self.peer_shows_progress &= silence < SILENT_HOLD;
             self.blocked_for = Duration::ZERO;
             self.count_transfer();
             if let Some(enable) = &mut self.buffer_enable {
@@ -333,9 +378,22 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         Ok(is_held.then(|| wait.deadline.since(now)))
     }
 
+    /// Notices a peer that takes the priority during a wait, and gives it back.
+    const fn watch_progress(&mut self, wait: &mut Wait, had_priority: bool) {
+        // At the first poll, a change may be old.
+        if wait.counted_until.is_some() {
+            let has_priority = self.has_priority();
+            self.peer_shows_progress |= wait.has_lost_priority && has_priority && !had_priority;
+            wait.has_lost_priority |= had_priority && !has_priority;
+        }
+    }
+
     /// How long the peer may block this board before it is reset.
     fn time_to_reset(&self) -> Duration {
         match self.peer_state {
+            PeerState::Trusted | PeerState::OnProbation { .. } if self.peer_shows_progress => {
+                self.progress_limit
+            }
             PeerState::Trusted | PeerState::OnProbation { .. } => self.hold_max,
             // A suspended peer should be in reset. If it holds the bus, a fence has released the line or the
             // reset was only a pulse, so reset it again at once.
@@ -348,6 +406,8 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     fn reset_hung_peer(&mut self) -> Result<(), DiskError> {
         #[cfg(feature = "defmt")]
         defmt::warn!("resetting the peer, which holds the bus");
+        // It may boot other firmware.
+        self.peer_shows_progress = false;
         let is_reset = self.reset.hold_peer_in_reset();
         // The peer is still in reset, so that a fast boot cannot look like a stuck line.
         let is_requested = self.peer.request.is_high().map_err(transfer_failed);
@@ -389,9 +449,8 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         }
     }
 
-    /// One round of Dekker's algorithm. Returns whether this board now holds the bus.
+    /// One round of Dekker's algorithm, after a read of the peer's turn line. Returns whether this board now holds the bus.
     fn try_take(&mut self) -> Result<bool, DiskError> {
-        self.read_peer_turn()?;
         let must_yield = self.is_stuck() || !self.has_priority();
         if must_yield && self.peer.request.is_high().map_err(transfer_failed)? {
             self.own.request.set_low().map_err(transfer_failed)?;

@@ -107,10 +107,6 @@ where
             .with_bus(&self.clock, limit, |limit| self.driver.flush(limit))?
     }
 
-    fn note_leadership(&mut self, now: Option<ostrakon_core::Instant>) {
-        self.driver.note_leadership(now);
-    }
-
     fn is_drained_by_fence(&self) -> bool {
         self.driver.is_drained_by_fence()
     }
@@ -209,10 +205,6 @@ where
         let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
         let result = self.driver.flush(limit).await;
         self.arbiter.release().and(result)
-    }
-
-    fn note_leadership(&mut self, now: Option<ostrakon_core::Instant>) {
-        self.driver.note_leadership(now);
     }
 
     fn is_drained_by_fence(&self) -> bool {

@@ -1,10 +1,11 @@
 //! A `Board` that fences by resetting its peer.
 
+use embedded_hal::digital::{InputPin, OutputPin};
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains};
 
-use super::{LineMonitor, ResetPeer};
-use crate::{Board, Error};
+use super::{HeartbeatWire, LineMonitor, OptionalWire, ResetPeer};
+use crate::{Board, Error, WireStatus, WireTurn};
 
 /// A suspended peer is reported at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -18,7 +19,7 @@ pub const fn fence_param(slot: Slot) -> FenceParam {
 
 /// A [`Board`] for one of two controllers that can reset each other. It has no lease watchdog, so the
 /// kit refuses a lease.
-pub struct PinBoard<R, E, L> {
+pub struct PinBoard<R, E, L, W = ()> {
     slot: Slot,
     is_leader: bool,
     reports_peer_from: Instant,
@@ -30,6 +31,7 @@ pub struct PinBoard<R, E, L> {
     reset: R,
     entropy: E,
     on_leadership: L,
+    wire: W,
 }
 
 impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L> {
@@ -48,9 +50,39 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
             reset,
             entropy,
             on_leadership,
+            wire: (),
         }
     }
 
+    /// Adds the heartbeat wire. A standby then takes over at once when its leader loses power, and idle electors
+    /// rarely write to the disk. The kit sleeps for at most 5 ms at a time.
+    ///
+    /// `own` is an output to the other board's `peer`, which is an input with a pull-down. A stop is noticed only if
+    /// the reset line can be read, as a [`ResetLine`](super::ResetLine) can. The guide is
+    /// `docs/firmware/failover.md#the-heartbeat-wire`.
+    pub fn with_heartbeat_wire<O: OutputPin, I: InputPin>(
+        self,
+        own: O,
+        peer: I,
+    ) -> PinBoard<R, E, L, HeartbeatWire<O, I>> {
+        PinBoard {
+            slot: self.slot,
+            is_leader: self.is_leader,
+            reports_peer_from: self.reports_peer_from,
+            line: self.line,
+            outcome_after_reset: self.outcome_after_reset,
+            sleep: self.sleep,
+            on_event: self.on_event,
+            on_warning: self.on_warning,
+            reset: self.reset,
+            entropy: self.entropy,
+            on_leadership: self.on_leadership,
+            wire: HeartbeatWire::new(own, peer),
+        }
+    }
+}
+
+impl<R, E, L, W> PinBoard<R, E, L, W> {
     /// Declares that no write outlives the peer's reset, so that a failover need not wait for W. This holds
     /// for an FRAM, but not for an SD card. Use it on both boards or on neither.
     #[must_use]
@@ -80,7 +112,9 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
     }
 }
 
-impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoard<R, E, L> {
+impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool), W: OptionalWire> Board
+    for PinBoard<R, E, L, W>
+{
     fn random(&mut self, bytes: &mut [u8]) -> bool {
         (self.entropy)(bytes)
     }
@@ -111,6 +145,10 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
         true
     }
 
+    fn is_one_of_two(&self) -> bool {
+        true
+    }
+
     fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
         self.line.note_peer_alive(peer_alive_at);
         Some(self.line.sample(now, &mut self.reset))
@@ -129,6 +167,10 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
             (self.on_leadership)(is_leader);
         }
         (!is_leader).then_some(Remains::Nothing)
+    }
+
+    fn poll_heartbeat_wire(&mut self, turn: WireTurn) -> Option<WireStatus> {
+        self.wire.poll(turn, &mut self.reset, &mut self.line)
     }
 
     fn supports_lease(&self) -> bool {

@@ -10,6 +10,8 @@ mod arbiter;
 mod arbitrated;
 mod board;
 mod either;
+mod heartbeat;
+mod progress;
 mod reset;
 
 pub use arbiter::{Arbiter, Lines};
@@ -21,6 +23,10 @@ pub use arbiter::{Arbiter, Lines};
 pub use arbitrated::Arbitrated;
 pub use board::{PinBoard, fence_param};
 pub use either::EitherPin;
+pub use heartbeat::HeartbeatWire;
+#[doc(hidden)]
+pub use heartbeat::OptionalWire;
+pub use progress::{Progress, ProgressDelay, ProgressPin};
 #[doc(hidden)]
 pub use reset::LineMonitor;
 pub use reset::{ResetLine, ResetPeer};

@@ -15,7 +15,7 @@ const PULSE_US_MIN: u32 = 1_000;
 const PULSE_US_DEFAULT: u32 = 25_000;
 
 /// The line follows the peer's supply, so it may fall this long before the peer stops.
-const POWER_DOWN_TIME: Duration = Duration::from_millis(250);
+pub(super) const POWER_DOWN_TIME: Duration = Duration::from_millis(250);
 
 /// A way to reset the other board. Implemented for `&ResetLine` and for any `FnMut() -> bool`.
 pub trait ResetPeer {
@@ -153,8 +153,8 @@ impl LineMonitor {
     };
 
     /// Records that the peer was running at this time.
-    pub const fn note_peer_alive(&mut self, at: Instant) {
-        self.peer_alive_at = at;
+    pub fn note_peer_alive(&mut self, at: Instant) {
+        self.peer_alive_at = self.peer_alive_at.max(at);
     }
 
     /// Reads the line, and returns whether a reset pulse would prove a fence.

@@ -3,22 +3,21 @@
 //!
 //! By default each command moves one sector. Only then does that crate's `SdCard` wait for a write and
 //! check its status. Most blocks end in zero sectors, which it then leaves out as far as
-//! `docs/internals/design.md#short-transfers` allows.
+//! `docs/internals/design.md#short-blocks` allows.
 
 mod checked_spi;
 mod spi_card;
-mod zeros;
 
 /// The version of `embedded-sdmmc` whose `BlockDevice` a card must implement.
 pub use embedded_sdmmc;
 use embedded_sdmmc::{Block, BlockDevice, BlockIdx};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::Tail;
-use ostrakon_core::{DiskError, Duration, Instant};
+use ostrakon_core::format::{Shortener, expand_blocks, stated_sectors};
+use ostrakon_core::platform::checksum;
+use ostrakon_core::{DiskError, Duration};
 
 use crate::{Driver, Error};
 pub use spi_card::{SpiCard, SpiSpeed};
-use zeros::KnownZeros;
 
 /// Sectors per multi-block command: one 4 KiB volume block.
 const BLOCK_SECTORS: usize = BLOCK_BYTES / Block::LEN;
@@ -44,15 +43,13 @@ type TimeLeft<'a> = &'a dyn Fn() -> Result<Duration, DiskError>;
 ///
 /// A wrapper must override `read_before` and `write_before`, and forward `blocks_max`. The kit calls these
 /// overrides instead of `read` and `write`, so they must also arbitrate the bus and add any offset. Also forward
-/// `note_leadership`, `is_drained_by_fence` and `has_ordered_writes`. Without them, each write has eight sectors, a new
-/// leader waits for `write_time_max`, and a failed write stops the leader. Forward `begin_hold` and `end_hold` too,
-/// or implement them if the wrapper arbitrates.
+/// `is_drained_by_fence` and `has_ordered_writes`. Without them, a new leader waits for `write_time_max`, and a failed
+/// write stops the leader. Forward `begin_hold` and `end_hold` too, or implement them if the wrapper arbitrates.
 ///
-/// # Zero sectors
+/// # Short blocks
 ///
-/// Most of a 4 KiB block is often zeros. The driver does not read the empty end of a block that it polls. As the
-/// leader, it does not write zeros over a sector that it has already zeroed. For that it remembers 128 blocks, in
-/// 0.7 KiB of RAM. The log of a volume above 32 MiB has more blocks, so such a volume gains less.
+/// Most of a 4 KiB block is often zeros. The driver moves only the sectors that a block uses, unless an older
+/// release has formatted the card: see [`Order::ConvertVolume`](crate::Order::ConvertVolume).
 pub struct Sdmmc<D> {
     sectors: u32,
     has_multi_block_reads: bool,
@@ -62,7 +59,7 @@ pub struct Sdmmc<D> {
     /// Whether the device was initialized again since the last call.
     take_restart: fn(&D) -> bool,
     device: D,
-    zeros: KnownZeros,
+    shortener: Shortener,
 }
 
 impl<D: BlockDevice> Sdmmc<D> {
@@ -80,7 +77,7 @@ impl<D: BlockDevice> Sdmmc<D> {
             has_ordered_writes: false,
             take_restart: |_| false,
             device,
-            zeros: KnownZeros::NONE,
+            shortener: Shortener::NEW,
         })
     }
 
@@ -104,11 +101,16 @@ impl<D: BlockDevice> Sdmmc<D> {
 
     /// Fails a request during which the card was initialized again, even if a retry has succeeded. It may be
     /// another card, and only an error makes the kit check that.
-    fn finish(&mut self, mut result: Result<(), DiskError>) -> Result<(), DiskError> {
+    fn finish(&mut self, bytes: &[u8], result: Result<(), DiskError>) -> Result<(), DiskError> {
         if (self.take_restart)(&self.device) {
-            result = Err(DiskError::Failed);
+            return Err(DiskError::Failed);
         }
-        result.inspect_err(|_| self.zeros.forget_all())
+        result?;
+
+        if bytes.len() == BLOCK_BYTES {
+            self.shortener.observe(bytes, checksum::compact);
+        }
+        Ok(())
     }
 
     /// Checks that a request covers whole sectors within the device, and returns its first sector.
@@ -126,8 +128,6 @@ impl<D: BlockDevice> Sdmmc<D> {
     ) -> Result<(), DiskError> {
         time_left()?;
         if self.device.read(blocks, BlockIdx(first)).is_err() {
-            // A retry may hide this error from the caller.
-            self.zeros.forget_all();
             return Err(DiskError::Failed);
         }
         Ok(())
@@ -211,7 +211,7 @@ impl<D: BlockDevice> Sdmmc<D> {
         Ok(())
     }
 
-    /// Reads one sector per command, and leaves out the tail of a polled block.
+    /// Reads one sector per command, and leaves out those that a short block does not use.
     fn read_short(
         &mut self,
         first: u32,
@@ -219,60 +219,27 @@ impl<D: BlockDevice> Sdmmc<D> {
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
         if sectors.len() != BLOCK_SECTORS {
-            self.zeros.forget(first, sectors.len());
             return self.read_sectors::<1>(first, sectors, time_left);
         }
 
         self.read_sectors::<1>(first, &mut sectors[..1], time_left)?;
-        // The first sector says whether readers may skip the rest of the block, and from which byte.
-        let end = match Tail::of(&sectors[0]).and_then(|tail| tail.unread_from) {
-            Some(bytes) => bytes.div_ceil(Block::LEN),
-            None => {
-                // The next write may be the repair of what this read finds.
-                self.zeros.forget(first, BLOCK_SECTORS);
-                BLOCK_SECTORS
-            }
-        };
-
-        sectors[end..].as_flattened_mut().fill(0);
-        self.read_sectors::<1>(first + 1, &mut sectors[1..end], time_left)
+        let used = stated_sectors(&sectors[0]);
+        self.read_sectors::<1>(first + 1, &mut sectors[1..used], time_left)
     }
 
-    /// Writes one sector per command, and leaves out the zeros that this leader has written before.
+    /// Writes one sector per command, and leaves out the zeros at the end of a block if the volume allows that.
     fn write_short(
         &mut self,
         first: u32,
         sectors: &[Sector],
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
-        let known_used = self.zeros.used_sectors(first);
-        self.zeros.forget(first, sectors.len());
-        let tail = match sectors {
-            [head, ..] if sectors.len() == BLOCK_SECTORS => Tail::of(head),
-            _ => None,
-        };
-        let Some(tail) = tail else {
+        let Some((head, used)) = &self.shortener.shorten(sectors.as_flattened()) else {
             return self.write_sectors::<1>(first, sectors, time_left);
         };
 
-        // Sectors from `used` on are zero. Those from `end` on are known to be zero on the card too.
-        let last_used = sectors.iter().rposition(|sector| *sector != [0; Block::LEN]);
-        let used = last_used.map_or(0, |index| index + 1);
-        let is_refresh_due = tail.is_reusable && tail.unread_from.is_some() && self.zeros.count_heartbeat();
-        let end = if tail.is_reusable && !is_refresh_due {
-            known_used.max(used)
-        } else {
-            BLOCK_SECTORS
-        };
-
-        // The zeros go first. If the write is then torn, a reader that skips the tail never accepts a block
-        // that a full read would reject.
-        self.write_sectors::<1>(first + used as u32, &sectors[used..end], time_left)?;
-        self.write_sectors::<1>(first, &sectors[..used], time_left)?;
-        if tail.is_reusable {
-            self.zeros.note_write(first, used);
-        }
-        Ok(())
+        self.write_sectors::<1>(first, core::slice::from_ref(head), time_left)?;
+        self.write_sectors::<1>(first + 1, &sectors[1..*used], time_left)
     }
 
     /// Waits until the card has programmed these sectors, and checks their contents.
@@ -338,12 +305,14 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
     ) -> Result<(), DiskError> {
         let first = self.check_range(sector, bytes)?;
         let result = if self.has_multi_block_reads {
-            self.zeros.forget(first, bytes.len() / Block::LEN);
             self.read_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks_mut().0, &time_left)
         } else {
             self.read_short(first, bytes.as_chunks_mut().0, &time_left)
         };
-        self.finish(result)
+        if result.is_ok() {
+            expand_blocks(bytes);
+        }
+        self.finish(bytes, result)
     }
 
     fn write_before(
@@ -358,11 +327,7 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         } else {
             self.write_short(first, bytes.as_chunks().0, &time_left)
         };
-        self.finish(result)
-    }
-
-    fn note_leadership(&mut self, now: Option<Instant>) {
-        self.zeros.note_leadership(now);
+        self.finish(bytes, result)
     }
 
     fn is_drained_by_fence(&self) -> bool {

@@ -14,7 +14,7 @@ use super::bus::{Bus, Chip};
 use super::frame::{self, PAYLOAD_AT};
 use super::hash::hash;
 use super::layout::{
-    DOORBELL_FRAME, DOORBELL_FRAME_BYTES, REGION_FRAME_BYTES, SECOND_SUPER_FRAME, SMALL_FRAME_BYTES,
+    DOORBELL_FRAME, DOORBELL_FRAME_BYTES, Layout, REGION_FRAME_BYTES, SECOND_SUPER_FRAME, SMALL_FRAME_BYTES,
     SUPER_FRAME,
 };
 use super::packing::{pack, unpack};
@@ -27,8 +27,8 @@ use crate::sectors::{DiskOp, PendingRequest};
 
 /// The ID and key are constant, so that both boards format the same volume. Electors do not use the key.
 const VOLUME: VolumeId = VolumeId([0; _]);
-const NEW_SUPERBLOCK: SuperBlock = match Geometry::plan(ELECTOR_VOLUME_BLOCKS, 0) {
-    Ok(geometry) => SuperBlock::of_new_volume(VOLUME, VolumeKey([0; _]), 1, geometry),
+const GEOMETRY: Geometry = match Geometry::plan(ELECTOR_VOLUME_BLOCKS, 0) {
+    Ok(geometry) => geometry,
     Err(_) => panic!("the smallest volume has a geometry"),
 };
 
@@ -87,13 +87,26 @@ fn longer_read(kind: BlockKind, first: u8, bytes: &[u8]) -> Option<usize> {
 }
 
 /// A frame that was never written stands for the block of a new volume.
-fn decode(kind: BlockKind, at: BlockNo, payload: &[u8], block: &mut [u8]) -> Result<(), DiskError> {
+fn decode(
+    kind: BlockKind,
+    layout: Layout,
+    at: BlockNo,
+    payload: &[u8],
+    block: &mut [u8],
+) -> Result<(), DiskError> {
     if !payload.is_empty() {
         unpack(payload, block).ok_or(DiskError::Medium)?
     } else {
         match kind {
             BlockKind::Region => encode_empty(at, VOLUME, checksum::compact, block),
-            BlockKind::Super => NEW_SUPERBLOCK.encode(at, checksum::compact, block),
+            BlockKind::Super => {
+                let geometry = GEOMETRY.in_format(layout.volume_format());
+                SuperBlock::of_new_volume(VOLUME, VolumeKey([0; _]), 1, geometry).encode(
+                    at,
+                    checksum::compact,
+                    block,
+                );
+            }
             BlockKind::Doorbell => Doorbell::SILENT.encode(at, VOLUME, checksum::compact, block),
         }
     }
@@ -215,6 +228,7 @@ impl<M: Bus> Chip<'_, M> {
             if action == DiskOp::Read {
                 decode(
                     kind,
+                    self.area.layout,
                     at,
                     current
                         .and_then(|payload| self.buffer.get(payload))

@@ -117,7 +117,7 @@ async fn open(chip: &mut Chip<'_, impl Bus>) -> Result<bool, Error> {
     chip.is_formatted = false;
     chip.open_or_format().await?;
 
-    let area = chip.area.in_layout(Layout::Two);
+    let area = chip.area.in_layout(chip.area.layout.converted());
     for offset in area.label_offsets() {
         if chip
             .differs(&stopped_clock, &mut new_operation(), offset, &area.label())
@@ -182,7 +182,7 @@ impl<M: Bus, R: ResetPeer> Conversion<'_, M, R> {
         // From here on, all data comes from RAM, and a stray write may hit the only label. So reads need no label
         // to prove that the bus works.
         self.chip.is_formatted = false;
-        self.chip.area.layout = Layout::Two;
+        self.chip.area.layout = self.chip.area.layout.converted();
         self.repeat(Step::Complete, &header, record).await
     }
 

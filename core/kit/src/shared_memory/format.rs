@@ -223,8 +223,8 @@ impl<M: Bus> Chip<'_, M> {
     /// label, the layout is the newest.
     pub(super) fn detect_layout(&mut self) -> impl Future<Output = Result<u8, DiskError>> {
         async move {
-            let (mut best_weight, mut best_count, mut best_layout) = (0, 0, Layout::Two);
-            for layout in [Layout::Two, Layout::One] {
+            let (mut best_weight, mut best_count, mut best_layout) = (0, 0, Layout::Three);
+            for layout in [Layout::Three, Layout::Two, Layout::One] {
                 let area = self.area.in_layout(layout);
                 let mut count: u8 = 0;
                 let mut weight = 0;

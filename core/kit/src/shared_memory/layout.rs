@@ -17,6 +17,7 @@
 
 use core::ops::Range;
 
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::platform::checksum;
 
 use super::Error;
@@ -26,10 +27,30 @@ use super::Error;
 pub(super) enum Layout {
     /// Releases up to 0.9.1 format this one.
     One = 1,
+    /// Release 0.10.0 formats this one, and a conversion leads to it.
     Two = 2,
+    /// Has the places of layout 2, and a volume for a pair, which uses only the first region frames.
+    Three = 3,
 }
 
-pub(super) const VERSION: u32 = Layout::Two as u32;
+impl Layout {
+    /// The layout after a conversion, which keeps the volume's limit on voters.
+    pub(super) const fn converted(self) -> Self {
+        match self {
+            Self::One | Self::Two => Self::Two,
+            Self::Three => Self::Three,
+        }
+    }
+
+    pub(super) const fn volume_format(self) -> VolumeFormat {
+        match self {
+            Self::One | Self::Two => VolumeFormat::Original,
+            Self::Three => VolumeFormat::Pair,
+        }
+    }
+}
+
+pub(super) const VERSION: u32 = Layout::Three as u32;
 const MAGIC: [u8; 8] = *b"OSTRFRAM";
 pub(super) const LABEL_BYTES: usize = 24;
 const LABEL_CHECKSUM_AT: usize = 20;
@@ -114,7 +135,7 @@ impl Area {
             chip_bytes,
             start,
             end,
-            layout: Layout::Two,
+            layout: Layout::Three,
         })
     }
 
@@ -141,7 +162,7 @@ impl Area {
     #[inline(never)]
     pub(super) const fn settings_offset(&self, copy: usize) -> u32 {
         let at = match (self.layout, copy) {
-            (Layout::Two, 0) => FIRST_COPY_AT,
+            (Layout::Two | Layout::Three, 0) => FIRST_COPY_AT,
             _ => SETTINGS_AT + copy * self.settings_bytes(),
         };
         self.start + at as u32
@@ -150,15 +171,17 @@ impl Area {
     pub(super) const fn frame_offset(&self, frame: u8) -> u32 {
         // The arms overlap, so their order matters: layout 2's exceptions precede the places that both share.
         let at = match (self.layout, frame) {
-            (Layout::Two, MOVED_FRAME) => SETTINGS_AT + self.settings_bytes() - REGION_FRAME_BYTES,
+            (Layout::Two | Layout::Three, MOVED_FRAME) => {
+                SETTINGS_AT + self.settings_bytes() - REGION_FRAME_BYTES
+            }
             (_, ..SUPER_FRAME) => LABEL_BYTES + frame as usize * REGION_FRAME_BYTES,
-            (Layout::Two, SECOND_SUPER_FRAME..DOORBELL_FRAME) => {
+            (Layout::Two | Layout::Three, SECOND_SUPER_FRAME..DOORBELL_FRAME) => {
                 SECOND_SUPER_AT + (frame - SECOND_SUPER_FRAME) as usize * SMALL_FRAME_BYTES
             }
-            (Layout::Two, DOORBELL_FRAME..HEADER_FRAME) => {
+            (Layout::Two | Layout::Three, DOORBELL_FRAME..HEADER_FRAME) => {
                 DOORBELLS_AT + (frame - DOORBELL_FRAME) as usize * DOORBELL_FRAME_BYTES
             }
-            (Layout::Two, HEADER_FRAME) => FIRST_HEADER_AT,
+            (Layout::Two | Layout::Three, HEADER_FRAME) => FIRST_HEADER_AT,
             (_, SUPER_FRAME..HEADER_FRAME) => {
                 SMALL_FRAMES_AT + (frame - SUPER_FRAME) as usize * SMALL_FRAME_BYTES
             }
@@ -176,10 +199,10 @@ impl Area {
         // The frames after them therefore come three positions later.
         Some(match (self.layout, position) {
             (_, FRAMES..) => return None,
-            (Layout::Two, MOVED_FRAME..20) => SECOND_SUPER_FRAME + position - MOVED_FRAME,
-            (Layout::Two, 20..69) => position - 3,
-            (Layout::Two, 69) => HEADER_FRAME,
-            (Layout::Two, 70) => MOVED_FRAME,
+            (Layout::Two | Layout::Three, MOVED_FRAME..20) => SECOND_SUPER_FRAME + position - MOVED_FRAME,
+            (Layout::Two | Layout::Three, 20..69) => position - 3,
+            (Layout::Two | Layout::Three, 69) => HEADER_FRAME,
+            (Layout::Two | Layout::Three, 70) => MOVED_FRAME,
             _ => position,
         })
     }
@@ -196,8 +219,8 @@ impl Area {
     /// I²C a read with a flipped direction bit overwrites those bytes.
     pub(super) const fn label_offsets(&self) -> [u32; 2] {
         let first = match self.layout {
-            Layout::Two if self.start < TRANSFER_BYTES_MAX as u32 => INNER_LABEL_AT,
-            Layout::One | Layout::Two => 0,
+            Layout::Two | Layout::Three if self.start < TRANSFER_BYTES_MAX as u32 => INNER_LABEL_AT,
+            Layout::One | Layout::Two | Layout::Three => 0,
         };
         [self.start + first as u32, self.end - LABEL_BYTES as u32]
     }

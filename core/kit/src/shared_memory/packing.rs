@@ -110,7 +110,7 @@ mod tests {
         let vote: &Fields = &[(64, 8), (96, 67)];
         assert!(longest_frame(vote, 208, LOG_ENTRIES_MAX) <= REGION_FRAME_BYTES);
         assert!(longest_frame(vote, 208, LOG_ENTRIES_MAX + 1) > REGION_FRAME_BYTES);
-        let superblock: &Fields = &[(64, 49), (136, 3), (144, 1), (152, 1), (160, 1), (184, 1)];
+        let superblock: &Fields = &[(64, 49), (136, 4), (144, 1), (152, 1), (160, 1), (184, 1)];
         assert!(longest_frame(superblock, 232, 1) <= SMALL_FRAME_BYTES);
         assert!(longest_frame(&[(64, 24)], 0, 0) <= DOORBELL_FRAME_BYTES);
     }

@@ -9,6 +9,7 @@ use ostrakon_core::{DiskError, Duration, Elector, Instant, Leadership};
 use super::MemoryDisk;
 use super::blocks::BlockKind;
 use super::bus::Bus;
+use super::frame::{MARKER_AT, marker};
 use super::layout::{DOORBELL_FRAME, SUPER_FRAME};
 use super::repair::{Finding, SettingsCheck};
 use super::verify::Operation;
@@ -204,6 +205,21 @@ impl<M: Bus> MemoryDisk<'_, M> {
                 .chip
                 .read_frames(clock, operation, BlockKind::Region, frame)
                 .await?;
+
+            // No vote repairs a frame beyond a pair's region, but an open may need its marker.
+            if usize::from(frame) >= self.chip.area.layout.volume_format().region_blocks() {
+                if payload.is_none() {
+                    let mut unused = [0; MARKER_AT + 1];
+                    unused[MARKER_AT] = marker(frame);
+                    let offset = self.chip.area.frame_offset(frame);
+                    self.chip
+                        .write(clock, operation, offset, &unused, Effect::Harmless)
+                        .await?;
+                    found.is_repaired = true;
+                }
+                return Ok(());
+            }
+
             found.is_repaired = self.scrub.note_vote_block(frame, payload.is_none());
 
             let now = clock.now();

@@ -182,7 +182,9 @@ impl<D: Device> Requests<D> {
         match (succeeded, transfer.is_read) {
             (true, true) => {
                 self.last_good_read = Some(now);
-                DiskOutcome::Read(&self.device.buffer(slot)[..transfer.bytes])
+                let bytes = &mut self.device.buffer(slot)[..transfer.bytes];
+                ostrakon_core::format::expand_blocks(bytes);
+                DiskOutcome::Read(bytes)
             }
             (true, false) => DiskOutcome::Done,
             (false, true) if is_present => DiskOutcome::Failed(DiskError::Medium),

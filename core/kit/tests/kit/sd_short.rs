@@ -5,33 +5,26 @@ use std::mem::MaybeUninit;
 use std::pin::pin;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::{Kind, SUPER_COPIES, intact_header};
+use ostrakon_core::format::{Kind, SUPER_COPIES, VolumeFormat, expand_blocks, intact_header, stated_sectors};
 use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::*;
 use ostrakon_fakes::sd_card::SpiCard;
 use ostrakon_fakes::{MockBoard, poll_once};
 use ostrakon_kit::asynch::AsyncDisk;
-use ostrakon_kit::{BlockingDisk, Board, Clock, Driver, Kit};
+use ostrakon_kit::{BlockingDisk, Board, Clock, Disk, Driver, Kit, Order};
 
 use crate::sd_card::{CardDriver, LIMIT, boot, card, count, die_after, write};
 
 const AT: u64 = 200;
 const SECTOR: u64 = AT * 8;
 
-/// A valid block with `used` bytes. For a vote, that is rounded down to whole log entries.
-fn block(kind: Kind, mut used: usize, fill: u8) -> Vec<u8> {
-    let entries = used.saturating_sub(208) / 108;
-    if kind == Kind::Quorum {
-        used = 208 + entries * 108;
-    }
-
+/// A valid log block of the volume that `card` formats, with `used` bytes.
+fn block(used: usize, fill: u8) -> Vec<u8> {
     let mut block = vec![0; BLOCK_BYTES];
     block[64..used].fill(fill);
-    block[4..12].copy_from_slice(&[b'O', b'S', b'T', b'R', 1, 0, kind as u8, 0]);
+    block[4..12].copy_from_slice(&[b'O', b'S', b'T', b'R', 1, 0, Kind::StoreLog as u8, 0]);
+    block[16..32].fill(1);
     block[32] = AT as u8;
-    if kind == Kind::Quorum {
-        block[160..162].copy_from_slice(&(entries as u16).to_le_bytes());
-    }
     let sum = portable(&block[4..]);
     block[..4].copy_from_slice(&sum.to_le_bytes());
     block
@@ -41,162 +34,132 @@ fn stored(card: &SpiCard, at: u64) -> Vec<u8> {
     card.0.bytes.borrow()[at as usize * BLOCK_BYTES..][..BLOCK_BYTES].to_vec()
 }
 
-fn spoil_tail(card: &SpiCard, at: u64) {
-    card.0.bytes.borrow_mut()[(at as usize + 1) * BLOCK_BYTES - 1] = 1;
-}
-
-fn read(driver: &mut CardDriver) -> Result<Vec<u8>, DiskError> {
+fn read(driver: &mut CardDriver, at: u64) -> Vec<u8> {
     let mut bytes = vec![0xa5; BLOCK_BYTES];
-    driver.read(SECTOR, &mut bytes, LIMIT).map(|()| bytes)
+    driver.read(at * 8, &mut bytes, LIMIT).unwrap();
+    bytes
 }
 
-/// Writes a block, checks the card, and returns the number of commands.
-fn commands_of(card: &SpiCard, driver: &mut CardDriver, block: &[u8]) -> usize {
-    let before = count(card, 24);
+/// Writes a block, reads it back, and returns the commands of each.
+fn commands_of(card: &SpiCard, driver: &mut CardDriver, block: &[u8]) -> (usize, usize) {
+    card.1.borrow_mut().commands.clear();
     write(driver, SECTOR, block).unwrap();
-    assert!(stored(card, AT) == block);
-    count(card, 24) - before
+    assert!(read(driver, AT) == block);
+    (count(card, 24), count(card, 17))
 }
 
-fn leading_driver() -> (SpiCard, CardDriver) {
+fn superblock(card: &SpiCard, copy: usize) -> SuperBlock {
+    let at = SUPER_COPIES[copy];
+    let mut block = stored(card, at.0);
+    expand_blocks(&mut block);
+    SuperBlock::decode(&block, at, None, portable).unwrap()
+}
+
+fn formats(card: &SpiCard) -> [VolumeFormat; 2] {
+    [0, 1].map(|copy| superblock(card, copy).geometry.format)
+}
+
+fn convert_copy(card: &SpiCard, driver: &mut CardDriver, copy: usize) {
+    let mut state = superblock(card, copy);
+    state.geometry.format = VolumeFormat::Short;
+    let mut block = [0; BLOCK_BYTES];
+    state.encode(SUPER_COPIES[copy], portable, &mut block);
+    write(driver, SUPER_COPIES[copy].0 * 8, &block).unwrap();
+}
+
+fn converted_card() -> (SpiCard, CardDriver) {
     let (card, mut driver) = card(0, false);
-    driver.note_leadership(Some(Instant(0)));
+    for copy in 0..2 {
+        convert_copy(&card, &mut driver, copy);
+    }
     (card, driver)
 }
 
-#[test]
-fn leader_skips_only_the_zeros_that_it_has_written() {
-    let (card, mut driver) = leading_driver();
-    card.1.borrow_mut().commands.clear();
-
-    let commands = [300, 300, 2_000, 300, 300, 4_096, 300]
-        .map(|used| commands_of(&card, &mut driver, &block(Kind::StoreLog, used, 1)));
-    assert_eq!(commands, [8, 1, 4, 4, 1, 8, 8]);
-    assert_eq!(count(&card, 17), 0, "no write depends on a read");
+fn has_short_block(card: &SpiCard) -> bool {
+    let bytes = card.0.bytes.borrow();
+    bytes.chunks(BLOCK_BYTES).any(|block| stated_sectors(block) < 8)
 }
 
 #[test]
-fn votes_superblocks_labels_and_erasures_are_written_in_full() {
-    let (card, mut driver) = leading_driver();
-    let blocks = [Kind::Quorum, Kind::Super, Kind::StoreLabel].map(|kind| block(kind, 300, 1));
+fn blocks_are_whole_until_both_copies_have_the_new_version() {
+    let (card, mut driver) = card(0, false);
+    for copy in 0..2 {
+        assert_eq!(commands_of(&card, &mut driver, &block(300, 1)), (8, 8));
+        convert_copy(&card, &mut driver, copy);
+    }
 
-    for full in blocks.into_iter().chain([vec![0; BLOCK_BYTES]]) {
-        commands_of(&card, &mut driver, &block(Kind::StoreLog, 300, 1));
-        for _ in 0..2 {
-            assert_eq!(commands_of(&card, &mut driver, &full), 8);
+    let commands = [300, 2_000, 4_096, 512, 513].map(|used| commands_of(&card, &mut driver, &block(used, 1)));
+    assert_eq!(commands, [(1, 1), (4, 4), (8, 8), (1, 1), (2, 2)]);
+
+    let mut of_other_volume = block(300, 1);
+    of_other_volume[16] = 2;
+    for whole in [of_other_volume, vec![0; BLOCK_BYTES]] {
+        assert_eq!(commands_of(&card, &mut driver, &whole), (8, 8));
+    }
+}
+
+#[test]
+fn every_reader_ignores_a_stale_tail() {
+    let (card, mut driver) = converted_card();
+    let short = block(600, 2);
+    write(&mut driver, SECTOR, &block(BLOCK_BYTES, 1)).unwrap();
+    write(&mut driver, SECTOR, &short).unwrap();
+    assert_eq!(
+        (stored(&card, AT)[12], stored(&card, AT)[BLOCK_BYTES - 1]),
+        (2, 1)
+    );
+
+    assert!(read(&mut boot(&card).unwrap().with_multi_block_reads(), AT) == short);
+
+    let mut disk = card.0.disk(2);
+    let request = DiskRequest::Read {
+        id: IoId(1),
+        first: BlockNo(AT - 1),
+        count: 2,
+        limit: LIMIT,
+    };
+    let mut found = Vec::new();
+    disk.submit(card.0.time.now(), request);
+    disk.complete(&card.0.time, |_, outcome| {
+        if let DiskOutcome::Read(bytes) = outcome {
+            found = bytes[BLOCK_BYTES..].to_vec();
         }
-    }
+    });
+    assert!(found == short);
 }
 
 #[test]
-fn zeros_are_forgotten_whenever_they_are_in_doubt() {
-    let doubts: [fn(&SpiCard, &mut CardDriver); 6] = [
-        |_, driver| {
-            driver.note_leadership(None);
-            driver.note_leadership(Some(Instant(0)));
-        },
-        |_, driver| driver.note_leadership(Some(Instant(3_600_000_000))),
-        // A repair follows a read.
-        |_, driver| assert!(read(driver).is_ok()),
-        |_, driver| write(driver, SECTOR + 7, &[1; 512]).unwrap(),
-        // A retry hides this error.
-        |card, driver| {
-            card.1.borrow_mut().corrupts_next_read = true;
-            driver.read(0, &mut [0; 512], LIMIT).unwrap();
-        },
-        |card, driver| {
-            card.1.borrow_mut().corrupts_next_command = true;
-            write(driver, 0, &[0; 512]).unwrap_err();
-        },
-    ];
-
-    for (number, raise_doubt) in doubts.into_iter().enumerate() {
-        let (card, mut driver) = leading_driver();
-        let short = block(Kind::StoreRoot, 300, 1);
-        commands_of(&card, &mut driver, &short);
-
-        spoil_tail(&card, AT);
-        raise_doubt(&card, &mut driver);
-        assert_eq!(commands_of(&card, &mut driver, &short), 8, "{number}");
-    }
-}
-
-#[test]
-fn heartbeats_soon_repair_a_corrupt_tail() {
-    let (card, mut driver) = leading_driver();
-    let heartbeat = block(Kind::Doorbell, 88, 1);
-    commands_of(&card, &mut driver, &heartbeat);
-
-    spoil_tail(&card, AT);
-    for _ in 0..63 {
-        write(&mut driver, SECTOR, &heartbeat).unwrap();
-    }
-    assert!(stored(&card, AT) == heartbeat);
-}
-
-#[test]
-fn write_before_the_leadership_proves_nothing() {
-    let (card, mut driver) = card(0, false);
-    let short = block(Kind::StoreLog, 300, 1);
-    assert_eq!([(); 2].map(|()| commands_of(&card, &mut driver, &short)), [8, 8]);
-
-    // The predecessor's write lands late.
-    spoil_tail(&card, AT);
-    driver.note_leadership(Some(Instant(0)));
-    assert_eq!(commands_of(&card, &mut driver, &short), 8);
-}
-
-#[test]
-fn only_polled_blocks_are_read_short() {
-    let (card, mut driver) = card(0, false);
-
-    for (kind, used, sectors) in [
-        (Kind::Doorbell, 88, 1),
-        (Kind::Quorum, 424, 1),
-        (Kind::Quorum, 532, 2),
-        (Kind::Quorum, 4_096, 8),
-        (Kind::Super, 356, 8),
-        (Kind::StoreMarker, 72, 8),
-        (Kind::StoreLog, 300, 8),
-    ] {
-        let written = block(kind, used, 1);
-        commands_of(&card, &mut driver, &written);
-
-        let before = count(&card, 17);
-        assert!(read(&mut driver) == Ok(written));
-        assert_eq!(count(&card, 17) - before, sectors, "{kind:?}");
-    }
-}
-
-#[test]
-fn short_and_full_reads_agree_on_each_torn_vote() {
-    let (card, mut driver) = card(0, false);
-    let if_valid = |block: Vec<u8>| intact_header(&block, BlockNo(AT), portable).map(|_| block);
+fn torn_write_or_wrong_length_gives_no_third_block() {
     let mut invalid = 0;
+    for (old, new) in [(4_096, 1_500), (300, 1_500), (1_500, 300), (1_500, 4_096)] {
+        let (old, new) = (block(old, 1), block(new, 2));
+        let mut check = |card: &SpiCard| {
+            let found = read(&mut boot(card).unwrap(), AT);
+            let is_valid = intact_header(&found, BlockNo(AT), portable).is_some();
+            assert_eq!(is_valid, found == old || found == new);
+            invalid += usize::from(!is_valid);
+        };
 
-    for (old, new) in [(300, 1_500), (1_500, 300), (1_500, 700), (4_096, 300)] {
         for sectors in 0..=8 {
-            commands_of(&card, &mut driver, &block(Kind::Quorum, old, 1));
+            let (card, mut driver) = converted_card();
+            write(&mut driver, SECTOR, &old).unwrap();
             let left = Cell::new(sectors);
-            let time_left = || match left.replace(left.get() - 1) {
-                0 => Err(DiskError::TimedOut),
-                _ => Ok(LIMIT),
+            let time_left = || {
+                left.set(usize::checked_sub(left.get(), 1).ok_or(DiskError::TimedOut)?);
+                Ok(LIMIT)
             };
-            _ = driver.write_before(SECTOR, &block(Kind::Quorum, new, 2), time_left);
+            _ = driver.write_before(SECTOR, &new, time_left);
+            check(&card);
 
-            let verdict = if_valid(stored(&card, AT));
-            assert!(
-                if_valid(read(&mut driver).unwrap()) == verdict,
-                "{old} {new} {sectors}"
-            );
-            invalid += usize::from(verdict.is_none());
+            card.0.bytes.borrow_mut()[AT as usize * BLOCK_BYTES + 12] = sectors as u8;
+            check(&card);
         }
     }
     assert!(invalid > 20, "{invalid}");
 }
 
 /// Its fence only resets the peer. It lets the test see the leadership during an async run.
-struct ResetBoard<'a>(MockBoard, &'a Cell<bool>);
+struct ResetBoard<'a>(MockBoard, &'a Cell<bool>, &'a Cell<Option<Order>>);
 
 impl Board for ResetBoard<'_> {
     fn random(&mut self, bytes: &mut [u8]) -> bool {
@@ -212,18 +175,26 @@ impl Board for ResetBoard<'_> {
         self.1.set(matches!(leadership, Leadership::Lead { .. }));
         self.0.follow(now, leadership)
     }
+    fn next_order(&mut self, _: Instant) -> Option<Order> {
+        self.2.take()
+    }
 }
 
 /// Runs an elector with a W of 12 s. `goes_on` learns after each turn whether it leads.
-fn run_elector(
+fn run_elector(disk: (&SpiCard, impl Driver), board: (u8, bool), goes_on: impl FnMut(bool) -> bool) {
+    run_with_orders(disk, board, &Cell::new(None), goes_on);
+}
+
+fn run_with_orders(
     (card, driver): (&SpiCard, impl Driver),
     (number, is_async): (u8, bool),
+    order: &Cell<Option<Order>>,
     mut goes_on: impl FnMut(bool) -> bool,
 ) {
     let time = &card.0.time;
     let end = time.now() + Duration::from_secs(120);
     let leads = Cell::new(false);
-    let board = ResetBoard(MockBoard::new(number, time.now().0), &leads);
+    let board = ResetBoard(MockBoard::new(number, time.now().0), &leads, order);
     let adjust = |config: &mut Config| config.write_time_max = Duration::from_secs(12);
     let mut buffer = [0; BLOCK_BYTES];
     let mut place = MaybeUninit::uninit();
@@ -294,10 +265,10 @@ fn successor_skips_w_only_if_the_card_is_the_only_shared_storage() {
     }
 }
 
-/// A wrapper that was written for release 0.9.1.
-struct OldWrapper(CardDriver);
+/// A wrapper that forwards only what it must. Its board loses power after a number of writes.
+struct Mortal<'a>(CardDriver, &'a Cell<usize>);
 
-impl Driver for OldWrapper {
+impl Driver for Mortal<'_> {
     fn sector_bytes(&self) -> u32 {
         self.0.sector_bytes()
     }
@@ -308,6 +279,7 @@ impl Driver for OldWrapper {
         self.0.read(sector, bytes, limit)
     }
     fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
+        self.1.set(self.1.get().checked_sub(1).ok_or(DiskError::Failed)?);
         write(&mut self.0, sector, bytes)
     }
     fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
@@ -315,42 +287,79 @@ impl Driver for OldWrapper {
     }
 }
 
-/// Lets a late write spoil both doorbells until the successor leads. Returns its write commands in the tenth second.
-fn commands_per_second(card: &SpiCard, driver: impl Driver, is_async: bool) -> usize {
-    let at = SUPER_COPIES[0];
-    let state = SuperBlock::decode(&stored(card, at.0), at, None, portable).unwrap();
-    let doorbells = [0, 1].map(|index| state.geometry.doorbell.0 + index);
+/// A card whose leader has lost power this many writes after the order to convert it.
+fn interrupted_conversion(writes: usize, is_async: bool) -> SpiCard {
+    let (card, driver) = card(0, false);
+    let writes_left = Cell::new(usize::MAX);
+    let order = Cell::new(None);
+    let mut is_ordered = false;
 
-    let mut waited_until = Instant(0);
-    run_elector((card, driver), (2, is_async), |leads| {
-        let now = card.0.time.now();
-        if !leads {
-            waited_until = now;
-            for at in doorbells {
-                spoil_tail(card, at);
+    run_with_orders(
+        (&card, Mortal(driver, &writes_left)),
+        (1, is_async),
+        &order,
+        |leads| {
+            if leads && !std::mem::replace(&mut is_ordered, true) {
+                assert_eq!(
+                    formats(&card),
+                    [VolumeFormat::Original; 2],
+                    "nothing converts unasked"
+                );
+                order.set(Some(Order::ConvertVolume));
+                writes_left.set(writes);
             }
-        }
-        if now.since(waited_until) < Duration::from_secs(9) {
-            card.1.borrow_mut().commands.clear();
-        }
-        now.since(waited_until) < Duration::from_secs(10)
-    });
-
-    for at in doorbells {
-        assert!(intact_header(&stored(card, at), BlockNo(at), portable).is_some());
-    }
-    count(card, 24)
+            writes_left.get() > 0
+        },
+    );
+    card
 }
 
 #[test]
-fn heartbeats_are_short_after_w_unless_an_old_wrapper_hides_the_leadership() {
+fn conversion_survives_a_power_cut_at_each_write() {
     for is_async in [false, true] {
-        let (card, driver) = card_of_dead_leader();
-        let commands = commands_per_second(&card, driver, is_async);
-        assert!((8..=18).contains(&commands), "{commands}");
+        let mut seen = [false; 3];
+        for writes in 0..6 {
+            let card = interrupted_conversion(writes, is_async);
+            let converted = formats(&card)
+                .iter()
+                .filter(|&&format| format == VolumeFormat::Short)
+                .count();
+            seen[converted] = true;
+            assert!(converted == 2 || !has_short_block(&card));
 
-        let (card, driver) = card_of_dead_leader();
-        let commands = commands_per_second(&card, OldWrapper(driver), is_async);
-        assert!(commands >= 64, "{commands}");
+            // The next leader has no order. It completes a conversion that has reached one copy.
+            let successor = boot(&card).unwrap().as_only_shared_storage();
+            let mut leads_since = Instant::NEVER;
+            run_elector((&card, successor), (2, false), |leads| {
+                if leads {
+                    leads_since = leads_since.min(card.0.time.now());
+                }
+                card.0.time.now().since(leads_since) < Duration::from_millis(300)
+            });
+
+            let expected = if converted > 0 {
+                VolumeFormat::Short
+            } else {
+                VolumeFormat::Original
+            };
+            assert_eq!(
+                (formats(&card), has_short_block(&card)),
+                ([expected; 2], converted > 0)
+            );
+        }
+        assert_eq!(seen, [true; 3]);
     }
+}
+
+#[test]
+fn heartbeat_is_one_sector_behind_a_wrapper() {
+    let (card, _) = converted_card();
+    let writes_left = Cell::new(usize::MAX);
+    card.1.borrow_mut().commands.clear();
+    run_elector(
+        (&card, Mortal(boot(&card).unwrap(), &writes_left)),
+        (1, false),
+        |_| writes_left.get() > usize::MAX - 50,
+    );
+    assert_eq!(count(&card, 24), 50);
 }

@@ -188,12 +188,12 @@ fn newer_layout_is_not_mistaken_for_corruption() {
     for at in LABELS {
         let chip = formatted(0);
         Node::leader(&chip, 1);
-        chip.0.borrow_mut().bytes[at + LABEL_VERSION_AT] = 3;
+        chip.0.borrow_mut().bytes[at + LABEL_VERSION_AT] = 4;
         assert_eq!(chip.open(RANGE), Ok(()), "one corrupt byte is tolerated");
         let sum = checksum::compact(&chip.bytes()[at..at + LABEL_CHECKSUM_AT]);
         chip.0.borrow_mut().bytes[at + LABEL_CHECKSUM_AT..at + LABEL_BYTES]
             .copy_from_slice(&sum.to_le_bytes());
-        assert_refused(&chip, RANGE, Error::Version { found: 3 });
+        assert_refused(&chip, RANGE, Error::Version { found: 4 });
     }
 }
 
@@ -238,7 +238,7 @@ fn foreign_data_far_beyond_one_label_is_rejected_until_label_is_restored() {
     for (damage, intact) in [(LABELS[0] - 4_096..HEADERS[0], 1), (20_000..AREA_END, 0)] {
         let chip = formatted(0);
         Node::leader(&chip, 1).save(b"kept").unwrap();
-        let label = label(2, &RANGE);
+        let label = label(3, &RANGE);
         chip.0.borrow_mut().bytes[damage].fill(0x33);
         chip.0.borrow_mut().bytes[LABELS[intact]..][..LABEL_BYTES].copy_from_slice(&label);
         assert_refused(&chip, RANGE, Error::LabelCorrupt);
@@ -415,6 +415,7 @@ fn dead_bus_does_not_look_like_a_new_volume() {
 // Each layout on a chip of zeros: a line has an offset and bytes. Never change these files.
 pub(crate) const LAYOUT_1: &str = include_str!("layout-1.txt");
 const LAYOUT_2: &str = include_str!("layout-2.txt");
+const LAYOUT_3: &str = include_str!("layout-3.txt");
 
 pub(crate) fn golden(image: &str) -> Vec<u8> {
     let mut chip: Vec<u8> = vec![0; CHIP_BYTES as usize];
@@ -428,7 +429,7 @@ pub(crate) fn golden(image: &str) -> Vec<u8> {
 
 #[test]
 fn chip_of_each_layout_keeps_its_leader_and_its_settings() {
-    for image in [LAYOUT_1, LAYOUT_2] {
+    for image in [LAYOUT_1, LAYOUT_2, LAYOUT_3] {
         let mut node = Node::leader(&Chip::with(golden(image)), 2);
         assert_eq!(node.kit.board().fenced, [fence_param(1)]);
         assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
@@ -447,7 +448,7 @@ fn chip_of_layout_1_stays_in_it() {
 }
 
 #[test]
-fn blank_chip_gets_layout_2() {
+fn blank_chip_gets_layout_3() {
     let chip = Chip::blank(0);
     Node::leader(&chip, 1).save(b"fan=70").unwrap();
     for range in [
@@ -455,7 +456,7 @@ fn blank_chip_gets_layout_2() {
         LABELS[0]..COPIES[0] + 4_048,
         COPIES[1]..AREA_END,
     ] {
-        assert!(chip.bytes()[range.clone()] == golden(LAYOUT_2)[range]);
+        assert!(chip.bytes()[range.clone()] == golden(LAYOUT_3)[range]);
     }
 }
 
@@ -466,7 +467,7 @@ fn format_writes_only_the_documented_labels_and_markers() {
         let mut expected = vec![0; range.len()];
         let end = expected.len();
         for at in [first_label, end - LABEL_BYTES] {
-            expected[at..][..LABEL_BYTES].copy_from_slice(&label(2, &range));
+            expected[at..][..LABEL_BYTES].copy_from_slice(&label(3, &range));
         }
         let region = (0..64).map(|frame| {
             if frame == 16 {
@@ -487,11 +488,19 @@ fn format_writes_only_the_documented_labels_and_markers() {
     }
 }
 
-/// Core computes these blocks, but they are part of both layouts. Never change them.
+/// Core computes these blocks, but they are part of each layout. Never change them.
 #[test]
 fn unused_frames_decode_to_golden_blocks() {
-    let disk: &mut _ = &mut Chip::blank(0).disk();
+    assert_unused_frames(&Chip::of_layout_1(&RANGE), 1, 0);
+    assert_unused_frames(&Chip::blank(0), 5, 4);
+}
+
+fn assert_unused_frames(chip: &Chip, version: u8, voters_max: u8) {
+    const VOTERS_MAX_AT: usize = 139;
+    let disk: &mut _ = &mut chip.disk();
     let superblock: &[(usize, u8)] = &[
+        (header::VERSION, version),
+        (VOTERS_MAX_AT, voters_max),
         (header::KIND, 1),
         (superblock::SEQ, 1),
         (superblock::QUORUM_COUNT, 1),

@@ -6,7 +6,8 @@
 
 use core::ops::Range;
 
-use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS, TORN_MAX};
+use crate::bounds::{REGION_BLOCKS, TORN_MAX};
+use crate::format::VolumeFormat;
 use crate::format::ids::{Ballot, Rid, WriteNr};
 use crate::platform::time::{Duration, Instant};
 
@@ -17,8 +18,13 @@ pub struct Blocks(u64);
 impl Blocks {
     /// The empty set.
     pub const NONE: Self = Self(0);
-    /// The whole region.
+    /// The largest region.
     pub const ALL: Self = Self(u64::MAX >> (64 - REGION_BLOCKS));
+
+    /// The region of a volume in this format.
+    pub(crate) const fn region_of(format: VolumeFormat) -> Self {
+        Self(u64::MAX >> (64 - format.region_blocks()))
+    }
 
     /// Whether block `index` is in the set.
     // Not inlined on small targets, where a 64-bit shift takes a dozen instructions.
@@ -142,6 +148,8 @@ pub struct SealCheck {
     is_consecutive: bool,
     /// This collect has completed, and no read or write has failed since.
     completed: bool,
+    /// Decides the sizes of the region and of the seal.
+    pub(crate) format: VolumeFormat,
     /// The newest write of this node: block, writer and write number.
     own: Option<(usize, Rid, WriteNr)>,
     seen: LastReadings,
@@ -161,6 +169,7 @@ impl SealCheck {
             spread: Blocks::NONE,
             is_consecutive: false,
             completed: false,
+            format: VolumeFormat::Original,
             own: None,
         }
     }
@@ -327,7 +336,7 @@ impl SealCheck {
 
     /// Whether the target is sealed (rule R4), at the end of the collect that has just completed.
     pub(crate) fn is_sealed(&self) -> bool {
-        self.is_sealed_by(SEAL_BLOCKS)
+        self.is_sealed_by(self.format.seal_blocks())
     }
 
     /// Like [`is_sealed`](Self::is_sealed) with N = `blocks`, for the small regions of the model.
@@ -346,9 +355,14 @@ impl SealCheck {
         own.filter(|&index| self.carries.has(index))
     }
 
-    /// Blocks to which a write of this node failed.
+    /// The blocks of this volume's region.
+    pub(crate) const fn region(&self) -> Blocks {
+        Blocks::region_of(self.format)
+    }
+
+    /// Blocks to which a write of this node failed, and those beyond the region.
     pub(crate) const fn refused(&self) -> Blocks {
-        self.refused
+        self.refused.or(self.region().complement())
     }
 
     /// Blocks that have stayed invalid for longer than W, according to the current or last collect.

@@ -42,6 +42,7 @@ use crate::bounds::{
 use crate::election::Eagerness;
 use crate::election::rules::votes::Peer;
 use crate::election::voter::Voter;
+use crate::format::VolumeFormat;
 use crate::format::ids::{Ballot, Rid, Term};
 use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault};
@@ -117,7 +118,13 @@ impl VoterStage {
             _ if beaten => voter.become_follower(now),
             Self::BackOff(back_off) => return back_off.advance(now, voter),
             Self::Follow(timer) if voter.may_prevote(now, *timer) => {
-                Self::PreVote(PreVote::begin(now, BACKOFF_MIN, voter))
+                let mut pre_vote = PreVote::begin(now, BACKOFF_MIN, voter);
+                if voter.is_last_of_pair() {
+                    // Nobody could answer a request, so the pre-vote decides on this collect.
+                    let (stage, next) = pre_vote.advance(now, voter);
+                    return (stage.or(Some(Self::PreVote(pre_vote))), next);
+                }
+                Self::PreVote(pre_vote)
             }
             _ => return (None, voter.vote_as_follower(now)),
         };
@@ -158,7 +165,7 @@ impl Entry {
 
         // `Instant(0)` counts every voter that was seen to write since the peer table was cleared.
         let active = voter.seen.peers.count_active(Instant(0));
-        if active >= VOTERS_MAX - 1 {
+        if active >= voter.seen.voters_max() - 1 {
             voter.emit(Event::Fault(Fault::TooManyVoters {
                 active: active as u16,
             }));
@@ -257,12 +264,22 @@ impl Voter {
             .is_some_and(|lost| lost.died && lost.server == leader)
     }
 
-    /// Votes, unless `VOTERS_MAX` voters with lower rids are active, or as many as this voter can count. A
+    /// Whether this voter can elect itself on a pair's volume, whose leader is known to be dead.
+    fn is_last_of_pair(&self) -> bool {
+        self.seen.seal.format == VolumeFormat::Pair
+            && self.seen.quorum_count() == 1
+            && self
+                .seen
+                .live_server()
+                .is_some_and(|leader| self.has_died(leader))
+    }
+
+    /// Votes, unless P voters with lower rids are active, or as many as this voter can count. A
     /// seal is safe only against a limited number of writers (A5).
     pub(super) fn vote_as_follower(&mut self, now: Instant) -> Next {
         let active = self.seen.peers.active(self.recently(now));
         let lower_voters = active.filter(|peer| peer.rid < self.config.rid).count();
-        if lower_voters >= self.seen.peers.countable().min(VOTERS_MAX) {
+        if lower_voters >= self.seen.peers.countable().min(self.seen.voters_max()) {
             self.emit(Event::Fault(Fault::TooManyVoters {
                 active: lower_voters as u16,
             }));

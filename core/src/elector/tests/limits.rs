@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::bounds::{LOG_ENTRIES_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};
+use crate::format::VolumeFormat;
 use crate::format::{PackedEntry, RegionBlock, SUPER_COPIES};
 
 const ENTRIES: usize = Limits::ELECTOR.log_entries;
@@ -185,11 +186,18 @@ fn log_without_room_for_all_electors_is_purged() {
 /// A5. The superblock names a leader, but its heartbeat was never heard.
 #[test]
 fn joining_elector_does_not_vote_while_voter_limit_is_reached() {
+    assert_waits_beside(VolumeFormat::Original, 15);
+    assert_waits_beside(VolumeFormat::Pair, 3);
+}
+
+fn assert_waits_beside(format: VolumeFormat, others: usize) {
     let mut world = World::electors(1, 1, |_| {});
     let leader = leftovers(1).pop();
-    world.disk.change_super(|state| state.server = leader);
+    world
+        .disk
+        .change_super(|state| (state.server, state.geometry.format) = (leader, format));
     for write_nr in 1..400 {
-        for index in 0..VOTERS_MAX - 1 {
+        for index in 0..others {
             world.write_region(index, write_nr, &[]);
         }
         world.pass(Duration::from_millis(10));
@@ -201,6 +209,27 @@ fn joining_elector_does_not_vote_while_voter_limit_is_reached() {
     let doorbell = Disk::geometry(0).doorbell;
     let votes = |request| matches!(request, DiskRequest::Write { first, .. } if first < doorbell);
     assert!(!world.hosts[0].asked.iter().any(|&(_, request)| votes(request)));
+}
+
+/// A port that forgets `expand_blocks` cannot read the votes of its peer.
+#[test]
+fn elector_never_votes_on_blocks_that_are_not_expanded() {
+    let geometry = Disk::geometry(0);
+    for (sectors, expects_vote) in [(1, false), (0, true)] {
+        let mut world = World::electors(1, 1, |_| {});
+        world
+            .disk
+            .change_super(|state| state.geometry.format = VolumeFormat::Pair);
+        world.disk.block(geometry.region)[12] = sectors;
+        world.pass(Duration::from_secs(10));
+
+        let votes =
+            |request| matches!(request, DiskRequest::Write { first, .. } if first < geometry.doorbell);
+        assert_eq!(
+            world.hosts[0].asked.iter().any(|&(_, request)| votes(request)),
+            expects_vote
+        );
+    }
 }
 
 /// A5. The writer table overflows, so the elector never counts P active writers.

@@ -198,7 +198,8 @@ fn rejects_invalid_superblock_fields() {
             (124, &[1], "addr.ip", 1),
             (136, &[0, 0], "quorum_count", 0),
             (138, &[2], "flags", 2),
-            (143, &[1], "reserved_139", 1),
+            (139, &[4], "voters_max", 4),
+            (143, &[1], "reserved_140", 1),
             (232, &ZERO, "log.term", 0),
             (232, &[6], "leader", 6),
             (240, &ZERO, "log.rid", 0),
@@ -459,7 +460,7 @@ fn block_errors_show_found_and_expected_values() {
         ),
         (
             BlockError::Version { found: 2 },
-            "format version 2, this build reads 1",
+            "format version 2, this build reads 1 and 5",
         ),
         (
             BlockError::Kind {

@@ -9,6 +9,7 @@ fn volume_layout_matches_specification() {
     assert_eq!(SUPER_COPIES, [BlockNo(16), BlockNo(32)]);
     let plan = Geometry::plan(1000, CLIENTS_DEFAULT).expect("1000 blocks hold 4096 clients");
     let drawn = Geometry {
+        format: crate::format::VolumeFormat::Original,
         region: BlockNo(64),
         doorbell: BlockNo(128),
         clients: BlockNo(129),

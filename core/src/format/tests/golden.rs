@@ -4,8 +4,8 @@
 use super::golden_fields::{ANSWER, CLIENTS, DOORBELL, EMPTY, GREETING, QUORUM, SUPER, WELCOME};
 use super::wire::{sample_answer, sample_greeting, sample_welcome};
 use super::*;
-use crate::format::SUPER_COPIES;
 use crate::format::wire::{Greeting, Message, Welcome};
+use crate::format::{SUPER_COPIES, Shortener, VolumeFormat, expand_blocks};
 
 /// Offset, name and bytes of each field; `00*24` stands for 24 zeros.
 type Fields = &'static [(usize, &'static str, &'static str)];
@@ -50,6 +50,51 @@ fn superblock_matches_golden_bytes() {
     let read = SuperBlock::decode(&golden, SUPER_COPIES[1], None, hardware);
     assert_eq!(read, Ok(sample_super()));
     assert_eq!(SuperBlock::leader(&golden), Some(&sample_leader()));
+}
+
+#[test]
+fn superblock_of_version_5_matches_golden_bytes() {
+    for (format, voters_max, crc) in [
+        (VolumeFormat::Short, 16, 0x6ab04030_u32),
+        (VolumeFormat::Pair, 4, 0x699519e5_u32),
+    ] {
+        let mut golden = block_of(SUPER);
+        golden[..4].copy_from_slice(&crc.to_le_bytes());
+        golden[8] = 5;
+        golden[139] = voters_max;
+
+        let mut state = sample_super();
+        state.geometry.format = format;
+        let mut written = [0; BLOCK_BYTES];
+        state.encode_led(Some(&sample_leader()), SUPER_COPIES[1], hardware, &mut written);
+        same_bytes(SUPER, &golden, &written);
+        assert_eq!(
+            SuperBlock::decode(&golden, SUPER_COPIES[1], None, hardware),
+            Ok(state)
+        );
+    }
+}
+
+#[test]
+fn short_doorbell_matches_golden_bytes() {
+    let golden = block_of(DOORBELL);
+    let mut short = golden.clone();
+    short[12] = 1;
+    short[512..].fill(0xee);
+
+    let mut state = sample_super();
+    state.geometry.format = VolumeFormat::Pair;
+    let mut superblock = [0; BLOCK_BYTES];
+    state.encode(SUPER_COPIES[0], hardware, &mut superblock);
+    let mut shortener = Shortener::NEW;
+    shortener.observe(&superblock, hardware);
+    let (first, sectors) = shortener
+        .shorten(&golden)
+        .expect("a pair's volume allows short blocks");
+    assert_eq!((&first[..], sectors), (&short[..512], 1));
+
+    expand_blocks(&mut short);
+    same_bytes(DOORBELL, &golden, &short);
 }
 
 #[test]

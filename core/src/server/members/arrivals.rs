@@ -6,7 +6,6 @@
 
 use super::greeting::{self, Admission};
 use super::index;
-use crate::bounds::VOTERS_MAX;
 use crate::format::ids::{Fingerprint, Rid};
 use crate::format::wire::{Command, Greeting, Message, Readiness, RequestId, Status};
 use crate::format::{ClientRecord, VERSION};
@@ -232,10 +231,10 @@ impl<S: Service> Parts<'_, S> {
         found
     }
 
-    /// Allocates one of the [`VOTERS_MAX`] voter slots. The leader's own client is exempt from that
+    /// Allocates one of the volume's P voter slots. The leader's own client is exempt from that
     /// limit, because it already takes part in the election.
     pub(crate) fn take_voter_slot(&mut self, client: u32, own: bool) -> bool {
-        let free = own || self.run.voter_slots.len() < VOTERS_MAX;
+        let free = own || self.run.voter_slots.len() < self.run.publisher.voters_max.into();
         free && self.run.voter_slots.push(client).is_ok()
     }
 

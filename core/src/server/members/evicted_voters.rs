@@ -19,7 +19,7 @@
 
 use core::net::SocketAddr;
 
-use crate::bounds::{EVICTED_SILENT_TIME, VOTERS_MAX};
+use crate::bounds::EVICTED_SILENT_TIME;
 use crate::format::ClientRecord;
 use crate::format::ids::{BootId, HostId, Rid};
 use crate::platform::event::Event;
@@ -33,7 +33,7 @@ impl<S: Service> Parts<'_, S> {
     /// survives a reboot. The server cannot verify the boot id, so only that voter gets the slot. `addr`
     /// is set if the table is full, and then the same host and address are enough.
     ///
-    /// A full table that is smaller than [`VOTERS_MAX`] drops any evicted voter. Only its size, and not
+    /// A full table that is smaller than P drops any evicted voter. Only its size, and not
     /// the limit on voters (A5), would refuse the newcomer, which writes to the quorum region whether or not
     /// it is admitted.
     pub(crate) fn replace_evicted_voter(
@@ -43,7 +43,7 @@ impl<S: Service> Parts<'_, S> {
         boot: &BootId,
         addr: &Option<SocketAddr>,
     ) {
-        let is_small_and_full = addr.is_some() && self.clients.len() < VOTERS_MAX;
+        let is_small_and_full = addr.is_some() && self.clients.len() < self.run.publisher.voters_max.into();
         // A host id of 0 identifies no host, so the boot ids then prove nothing.
         let is_gone = |evicted: &ClientRecord| {
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);

@@ -120,7 +120,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             return u16::MAX;
         }
 
-        let full = parts.run.voter_slots.len() >= VOTERS_MAX;
+        let full = parts.run.voter_slots.len() >= parts.run.publisher.voters_max.into();
         let connected = parts.voters().filter(|client| client.conn != NONE);
         let turned_down = parts
             .clients

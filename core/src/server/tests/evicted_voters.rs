@@ -256,3 +256,22 @@ fn rebooted_host_replaces_own_record_in_full_table() {
     world.pass(Duration::from_secs(3));
     assert!(world.is_connected(reborn) && !world.is_connected(other));
 }
+
+/// A5.
+#[test]
+fn volume_for_a_pair_admits_four_voters() {
+    let mut world = World::new(1);
+    world
+        .disk
+        .change_super(|state| state.geometry.format = crate::format::VolumeFormat::Pair);
+    world.voter();
+    world.serve(0, 1);
+    world.settle();
+
+    let others = [1, 2, 3, 4].map(|host| voter_on(&mut world, host, 1));
+    assert_eq!(
+        others.map(|node| has_voter_slot(&world, node)),
+        [true, true, true, false]
+    );
+    assert!(world.is_connected(others[3]));
+}

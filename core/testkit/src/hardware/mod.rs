@@ -17,7 +17,7 @@ use ostrakon_kit::{BlockingDisk, Board, Duration, Kit};
 
 use crate::boot::{self, with_world};
 use crate::world::{Power, peer};
-pub use pins::{Output, Reset};
+pub use pins::{Heartbeat, Output, PeerHeartbeat, Reset};
 pub use random::Random;
 pub use storage::{Card, Fram};
 pub use time::{Clock, Delay};
@@ -49,6 +49,10 @@ pub struct Hardware {
     pub random: Random,
     /// The line that resets the other board.
     pub reset: Reset,
+    /// The first pin of `PinBoard::with_heartbeat_wire`.
+    pub heartbeat: Heartbeat,
+    /// Its second pin.
+    pub peer_heartbeat: PeerHeartbeat,
     /// Set this while the board does the leader's work.
     pub output: Output,
 }
@@ -64,6 +68,8 @@ impl Hardware {
             uart: Uart,
             random: Random,
             reset: Reset,
+            heartbeat: Heartbeat,
+            peer_heartbeat: PeerHeartbeat,
             output: Output,
         }
     }

@@ -1,4 +1,4 @@
-//! The reset line, and the output that shows the leader's work.
+//! The reset line, the heartbeat wire, and the output that shows the leader's work.
 
 use std::convert::Infallible;
 
@@ -7,7 +7,7 @@ use ostrakon_kit::embedded_hal::digital::{ErrorType, InputPin, OutputPin, Statef
 use ostrakon_kit::pins::ResetPeer;
 
 use crate::boot::{self, with_world};
-use crate::world::{Power, peer};
+use crate::world::peer;
 
 /// The default of the kit's `ResetLine`.
 const PULSE: Duration = Duration::from_millis(25);
@@ -48,11 +48,7 @@ impl ResetPeer for Reset {
     }
 
     fn is_line_high(&mut self) -> bool {
-        with_world(|world, slot| {
-            let has_pull_up = world.board(peer(slot)).power != Power::Off;
-            let board = world.board(slot);
-            has_pull_up && !board.is_reset_wire_cut && !board.session.holds_peer
-        })
+        with_world(|world, slot| world.is_reset_line_high(slot))
     }
 }
 
@@ -79,6 +75,47 @@ impl InputPin for Reset {
 
     fn is_low(&mut self) -> Result<bool, Infallible> {
         Ok(!self.is_line_high())
+    }
+}
+
+/// The output to the heartbeat wire. A reset or a power cut makes it low.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Heartbeat;
+
+impl ErrorType for Heartbeat {
+    type Error = Infallible;
+}
+
+impl OutputPin for Heartbeat {
+    fn set_low(&mut self) -> Result<(), Infallible> {
+        with_world(|world, slot| world.board(slot).session.is_heartbeat_high = false);
+        Ok(())
+    }
+
+    fn set_high(&mut self) -> Result<(), Infallible> {
+        with_world(|world, slot| world.board(slot).session.is_heartbeat_high = true);
+        Ok(())
+    }
+}
+
+/// The input from the other board's [`Heartbeat`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct PeerHeartbeat;
+
+impl ErrorType for PeerHeartbeat {
+    type Error = Infallible;
+}
+
+impl InputPin for PeerHeartbeat {
+    fn is_high(&mut self) -> Result<bool, Infallible> {
+        boot::count_poll();
+        Ok(with_world(|world, slot| world.is_heartbeat_high(peer(slot))))
+    }
+
+    fn is_low(&mut self) -> Result<bool, Infallible> {
+        self.is_high().map(|is_high| !is_high)
     }
 }
 

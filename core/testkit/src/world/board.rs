@@ -5,7 +5,7 @@ use std::task::Waker;
 use ostrakon_kit::Instant;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::Wire;
+use super::{Wire, WireFault};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Power {
@@ -36,7 +36,10 @@ pub(crate) struct Session {
     pub(crate) wakeups_seen: Option<u64>,
     /// The device polls since the firmware last let time pass.
     pub(crate) polls: u32,
+    /// The processor executes nothing until this time.
+    pub(crate) stalled_until: Instant,
     pub(crate) holds_peer: bool,
+    pub(crate) is_heartbeat_high: bool,
     pub(crate) is_working: bool,
     /// Whether the kit allows the leader's work. `None` until the kit has reported anything.
     pub(crate) may_work: Option<bool>,
@@ -48,6 +51,11 @@ pub(crate) struct BoardState {
     pub(crate) has_disk_fault: bool,
     /// The wire from this board to its peer's reset input is cut.
     pub(crate) is_reset_wire_cut: bool,
+    pub(crate) is_reset_wire_loose: bool,
+    /// This board's supervisor holds its reset input low until this time.
+    pub(crate) reset_low_until: Instant,
+    /// Of the heartbeat wire that this board drives.
+    pub(crate) heartbeat_fault: Option<WireFault>,
     pub(crate) random: Xoshiro256PlusPlus,
     pub(crate) session: Session,
 }
@@ -59,6 +67,9 @@ impl BoardState {
             boots: 0,
             has_disk_fault: false,
             is_reset_wire_cut: false,
+            is_reset_wire_loose: false,
+            reset_low_until: Instant(0),
+            heartbeat_fault: None,
             random,
             session: Session::default(),
         }
@@ -69,7 +80,7 @@ impl BoardState {
         let session = &self.session;
         let is_woken = session.has_interrupt || session.wakeups_seen.is_some_and(|seen| seen != wakeups);
 
-        match self.power {
+        let due_at = match self.power {
             Power::Off | Power::InReset | Power::Hung => Instant::NEVER,
             Power::BootsAt(time) => time,
             Power::Running if !session.is_sleeping => session.wakes_at,
@@ -78,6 +89,7 @@ impl BoardState {
                 let arrival = session.incoming.first_arrival_after(session.input_noticed_at);
                 session.wakes_at.min(arrival)
             }
-        }
+        };
+        due_at.max(session.stalled_until)
     }
 }

@@ -1,6 +1,7 @@
 //! The state of the simulated hardware. It runs no firmware: `boot` does, and `pair` decides when.
 
 mod board;
+mod lines;
 mod storage;
 mod timeline;
 mod wire;
@@ -15,6 +16,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::Setup;
 pub(crate) use board::{BoardState, Power};
+pub use lines::WireFault;
 pub use storage::Traffic;
 pub(crate) use storage::{Device, Request, Storage};
 pub(crate) use timeline::{Seconds, Timeline};
@@ -137,7 +139,7 @@ impl World {
 
     /// Drives or releases the line from this board to its peer's reset input.
     pub(crate) fn hold_peer_in_reset(&mut self, slot: Slot, holds: bool) {
-        let holds = holds && !self.board(slot).is_reset_wire_cut;
+        let holds = holds && self.has_reset_contact(slot);
         if std::mem::replace(&mut self.board(slot).session.holds_peer, holds) == holds {
             return;
         }
@@ -152,11 +154,12 @@ impl World {
 
     fn begin_boot(&mut self, slot: Slot) {
         let jitter = Duration(self.random.next_u64() % self.setup.boot_jitter.0.saturating_add(1));
+        let released_at = self.now.max(self.board(slot).reset_low_until);
         self.board(slot).power = if self.board(peer(slot)).session.holds_peer {
             Power::InReset
         } else {
             // Time must pass, or a firmware that returns at once would stop the clock.
-            Power::BootsAt(self.now + (self.setup.boot_time + jitter).max(Duration(1)))
+            Power::BootsAt(released_at + (self.setup.boot_time + jitter).max(Duration(1)))
         };
     }
 

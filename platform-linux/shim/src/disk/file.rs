@@ -459,12 +459,14 @@ impl DeviceFile {
         waited.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO).into())
     }
 
-    /// Reads whole blocks, starting at `first`. Blocks until the device responds.
+    /// Reads whole blocks, starting at `first`, and expands short ones. Blocks until the device responds.
     pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.read_physical(self.physical_block(first), bytes)?;
-        self.saved
-            .as_ref()
-            .map_or(Ok(()), |saved| saved.overlay(self.physical_block(first), bytes))
+        if let Some(saved) = &self.saved {
+            saved.overlay(self.physical_block(first), bytes)?;
+        }
+        ostrakon_core::format::expand_blocks(bytes);
+        Ok(())
     }
 
     /// Like [`read_at`](Self::read_at) without remapping or undo data, so it can read the mirror labels.

@@ -38,7 +38,13 @@ impl Job {
     }
 
     /// Ends the job, and releases its write guard. `result` is `None` if the job was never issued.
-    pub(super) fn finish(self, result: Option<Result<(), IoError>>) -> Finished {
+    pub(super) fn finish(mut self, result: Option<Result<(), IoError>>) -> Finished {
+        // A read through io_uring has not passed through `DeviceFile::read_at`.
+        if let (DiskRequest::Read { .. }, Some(Ok(()))) = (self.request, &result) {
+            let length = self.bytes();
+            ostrakon_core::format::expand_blocks(&mut self.buffer.bytes_mut()[..length]);
+        }
+
         drop(self.writing);
         Finished {
             serial: self.serial,

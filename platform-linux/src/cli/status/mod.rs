@@ -9,7 +9,6 @@ mod replicas;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
 use ostrakon_core::store::SeatNumber;
 use serde_json::{Value, json};
 
@@ -193,7 +192,10 @@ fn gather(volume: &Volume, disk: &DiskState, begun: Instant) -> Value {
     json!({
         "device": volume.device().path().display().to_string(),
         "volume": state.volume.to_string(),
-        "format_version": ostrakon_core::format::VERSION,
+        "format_version": state.geometry.format.version(),
+        "voters_max": state.geometry.format.voters_max(),
+        "region_blocks": state.geometry.format.region_blocks(),
+        "seal_blocks": state.geometry.format.seal_blocks(),
         "super_seq": state.seq,
         "super_copies": show::copies(volume.view().copies),
         "quorum_count": state.quorum_count,
@@ -281,13 +283,14 @@ fn text(status: &Value) -> String {
     }));
 
     let needed = match status["seats"] {
-        Value::Null => format!(", and {SEAL_BLOCKS} are needed to seal it"),
+        Value::Null => format!(", and {} are needed to seal it", status["seal_blocks"]),
         _ => String::new(),
     };
     lines.push(format!(
-        "election log  leaders: {}; the latest is recorded in {} of {REGION_BLOCKS} blocks{needed}",
+        "election log  leaders: {}; the latest is recorded in {} of {} blocks{needed}",
         items(&status["log"]).len(),
-        status["carried_by"]
+        status["carried_by"],
+        status["region_blocks"]
     ));
     lines.extend(
         items(&status["log"])

@@ -29,6 +29,10 @@ pub(crate) enum Wiring {
     Unchecked,
     /// Both boards believe that they are in the first slot.
     EqualSlots,
+    /// Both boards use the heartbeat wire.
+    Heartbeat,
+    /// The second board has no heartbeat wire, as in release 0.10.0.
+    HeartbeatOnFirst,
 }
 
 #[derive(Default)]
@@ -71,6 +75,9 @@ impl<B: Board> Board for Recorder<'_, B> {
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         self.0.follow(now, leadership)
     }
+    fn poll_heartbeat_wire(&mut self, turn: WireTurn) -> Option<WireStatus> {
+        self.0.poll_heartbeat_wire(turn)
+    }
     fn sleep(&mut self, time_max: Duration) {
         sleep(time_max);
     }
@@ -103,7 +110,21 @@ fn boot(
         |bytes| hw.random.fill(bytes),
         |leads| hw.output.set(leads),
     );
-    let board = Recorder(pins.drained(), side, wiring);
+    let pins = pins.drained();
+    if wiring == Wiring::Heartbeat || (wiring, slot) == (Wiring::HeartbeatOnFirst, Slot::First) {
+        let pins = pins.with_heartbeat_wire(hw.heartbeat, hw.peer_heartbeat);
+        run(hw, kind, slot, Recorder(pins, side, wiring))
+    } else {
+        run(hw, kind, slot, Recorder(pins, side, wiring))
+    }
+}
+
+fn run(
+    hw: Hardware,
+    kind: Kind,
+    slot: Slot,
+    board: impl Board,
+) -> Result<Unmounted, Box<dyn std::error::Error>> {
     let mut place = MaybeUninit::uninit();
     let mut buffer = vec![0; 32 << 10];
 

@@ -1,8 +1,11 @@
-//! Pairs with a wiring fault: a cut reset wire, or equal slots. The test kit fails a run in which both boards work.
+//! Pairs with a wiring fault: a cut reset wire, equal slots, or a faulty heartbeat wire.
+//! The test kit fails a run in which both boards work.
 
 #![forbid(unsafe_code)]
 
 mod firmware;
+mod heartbeat;
+mod progress;
 
 use firmware::{KINDS, Kind, Rig, Wiring};
 use ostrakon_kit::volume::Slot;

@@ -72,3 +72,40 @@ fn only_explicit_upgrade_drops_firmware_compatibility() {
         assert_eq!(store_format(&trial), Some(4), "{name}");
     }
 }
+
+#[test]
+fn only_volumes_for_firmware_get_version_5() {
+    for (options, version, voters_max) in [
+        ("--clients-max 8 --store", 1, 16),
+        ("--clients-max 0", 5, 16),
+        ("--clients-max 0 --pair", 5, 4),
+        ("--kv-volume-bytes 4M", 5, 16),
+        ("--kv-volume-bytes 4M --pair", 5, 4),
+    ] {
+        let trial = after(&[&format!("format IMAGE --size 8M --quorum-count 1 {options}")]);
+        let status = trial.status().unwrap();
+        assert_eq!(
+            [&status["format_version"], &status["voters_max"]],
+            [version, voters_max]
+        );
+    }
+
+    for options in [
+        "--quorum-count 1 --pair",
+        "--quorum-count 5 --clients-max 0 --pair",
+    ] {
+        let trial = after(&[]);
+        let output = trial
+            .command(&format!("format IMAGE --size 8M {options}"))
+            .output();
+        assert_eq!(output.unwrap().status.code(), Some(2), "{options}");
+    }
+}
+
+/// The kit's `Sdmmc` has written this card. Its short blocks have stale tails, and its leader has lost power.
+#[test]
+fn card_with_short_blocks_opens_on_linux() {
+    let trial = Trial::of_stored(binary_under_test(), "0.11.0/pair-card.img").unwrap();
+    assert_eq!(trial.status().unwrap()["voters_max"], 4);
+    assert_eq!(trial.run("kv get IMAGE fan --offline").unwrap().trim(), "70");
+}

@@ -1,6 +1,6 @@
 //! The faults that `search` draws.
 
-use ostrakon_core::bounds::REGION_BLOCKS;
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::{DiskError, Duration, FenceOutcome};
 
 use super::noise::{Noise, ReadError};
@@ -86,7 +86,7 @@ impl Fault {
             }
             Self::BadBlock if chassis.volume.is_none() => {}
             Self::BadBlock => {
-                let block = chassis.geometry.region.0 + dice.below(REGION_BLOCKS as u64);
+                let block = chassis.geometry.region.0 + dice.below(VolumeFormat::Pair.region_blocks() as u64);
                 chassis.disk.unreadable.insert(block);
             }
             Self::BusNoise => {

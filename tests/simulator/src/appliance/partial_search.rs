@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ostrakon_core::bounds::REGION_BLOCKS;
 use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::{DiskError, Duration};
 
 use super::noise::{Noise, ReadError};
@@ -232,7 +233,7 @@ impl Run {
             chassis
                 .disk
                 .unreadable
-                .insert(region + self.dice.below(REGION_BLOCKS as u64));
+                .insert(region + self.dice.below(VolumeFormat::Pair.region_blocks() as u64));
         }
         if self.dice.one_in(3) {
             chassis
@@ -256,7 +257,7 @@ impl Run {
     fn break_standbys_region(&mut self) -> &'static str {
         let leader = self.leader();
         let region = self.rig.chassis().geometry.region.0;
-        let block = region + self.dice.below(REGION_BLOCKS as u64);
+        let block = region + self.dice.below(VolumeFormat::Pair.region_blocks() as u64);
         let (fault, name) = if self.dice.one_in(2) {
             ((block..block + 1, DiskError::TimedOut), "region block hangs")
         } else {

@@ -1,6 +1,6 @@
 //! Checks of the election: the region, seals and fences.
 
-use ostrakon_core::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, Limits, SEAL_BLOCKS, VOTERS_MAX};
+use ostrakon_core::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, Limits, VOTERS_MAX};
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::{QuorumHead, RegionBlock};
 
@@ -167,7 +167,7 @@ impl World {
             .any(|pending| pending.late && pending.may_land());
         let carried = self.check.carriers.iter().all(|(&ballot, &carriers)| {
             carriers == 0
-                || carriers >= SEAL_BLOCKS
+                || carriers >= self.options.format.seal_blocks()
                 || self.check.silent_up_to.covers(ballot)
                 || self.check.fence_confirmed.contains(&ballot)
                 || self.is_void(ballot)

@@ -12,7 +12,7 @@ mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ostrakon_core::bounds::{LEFT_OUT_MAX, REGION_BLOCKS};
+use ostrakon_core::bounds::LEFT_OUT_MAX;
 use ostrakon_core::format::ids::{Ballot, Mark, Rid};
 use ostrakon_core::format::wire::{RequestId, Status};
 use ostrakon_core::format::{ClientRecord, SuperBlock};
@@ -234,7 +234,7 @@ impl Check {
             silent_up_to: fresh.silent_up_to,
             server: fresh.server,
             barrier: fresh.unmount_barrier,
-            region: vec![empty; REGION_BLOCKS],
+            region: vec![empty; fresh.geometry.format.region_blocks()],
             carriers: BTreeMap::new(),
             fence_confirmed: BTreeSet::new(),
             voter_states: BTreeMap::new(),
@@ -357,7 +357,7 @@ impl World {
             let read = blocks.count_ones() as usize;
             let is_candidate = |leader: &Leader| leader.proc == proc && !leader.gave_up && !leader.issued;
             let has_probed = blocks == 1 << index && self.check.leaders.values().any(is_candidate);
-            if read < REGION_BLOCKS - LEFT_OUT_MAX && !has_probed {
+            if read < self.options.format.region_blocks() - LEFT_OUT_MAX && !has_probed {
                 let name = &self.procs[proc].name;
                 violate!(
                     self,

@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
-use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS, SECTOR_BYTES};
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
+use ostrakon_core::format::stated_sectors;
 use ostrakon_core::format::{Geometry, SUPER_COPIES};
 use ostrakon_core::server::stream::Transfer;
 
@@ -111,7 +112,7 @@ impl Device {
         }
         let layout = &self.geometry;
         let within = |first: u64, blocks: u64| block >= first && block < first + blocks;
-        if within(layout.region.0, REGION_BLOCKS as u64) {
+        if within(layout.region.0, layout.format.region_blocks() as u64) {
             return Area::Region((block - layout.region.0) as usize);
         }
         if (layout.doorbell.0..layout.doorbell.0 + layout.doorbells()).contains(&block) {
@@ -137,7 +138,7 @@ impl Device {
 
     /// A random block of the region.
     pub fn random_region_block(&self, dice: &mut Dice) -> u64 {
-        self.geometry.region.0 + dice.below(REGION_BLOCKS as u64)
+        self.geometry.region.0 + dice.below(self.geometry.format.region_blocks() as u64)
     }
 
     /// Content of these blocks.
@@ -270,7 +271,13 @@ impl Device {
             dice.fill(&mut self.bytes[sector..sector + SECTOR_BYTES]);
         } else {
             let byte = start + dice.below(BLOCK_BYTES as u64) as usize;
-            self.bytes[byte] ^= dice.between(1, 255) as u8;
+            let change = dice.between(1, 255) as u8;
+            self.bytes[byte] ^= change;
+
+            // The block must not become a short one, because these hosts do not expand what they read.
+            if stated_sectors(&self.bytes[start..]) < SECTORS {
+                self.bytes[byte] ^= 0x80;
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Options that only some runs have.
 
-use ostrakon_core::bounds::{ROUND_TRIP_MAX, VOTERS_MAX};
+use ostrakon_core::bounds::{PAIR_VOTERS_MAX, ROUND_TRIP_MAX, VOTERS_MAX};
 use ostrakon_core::format::Kind;
+use ostrakon_core::format::VolumeFormat;
 
 use super::{FaultKind, Options, Span};
 use crate::clock::Time;
@@ -103,6 +104,10 @@ impl Options {
         // `FaultKind::RefuseWrites` hits the doorbells of electors.
         if dice.one_in(RARE_ONE_IN) && self.rules == Rules::Ours {
             self.draw_wear(&[Kind::Doorbell], &mut dice);
+        }
+        // An evicted voter keeps its slot for a while, so a pair's volume needs one to spare.
+        if dice.below(5) < 3 && self.voters < PAIR_VOTERS_MAX && self.rules == Rules::Ours {
+            self.format = VolumeFormat::Pair;
         }
     }
 

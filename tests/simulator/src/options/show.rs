@@ -243,6 +243,9 @@ impl Display for Options {
         if self.chaos_events < u64::MAX {
             write!(f, ", or {} events", self.chaos_events)?;
         }
+        if self.format == ostrakon_core::format::VolumeFormat::Pair {
+            write!(f, "; a volume for a pair")?;
+        }
         if let Some(quorum_first) = self.quorum_first {
             write!(f, "; {quorum_first}")?;
         }

@@ -538,6 +538,19 @@ pub unsafe extern "C" fn ostrakon_kv_set_timeout(kit: *mut ostrakon_kit, timeout
     })
 }
 
+/// Converts a card that release 0.10.0 or earlier has formatted to short blocks. **Those releases cannot open it
+/// afterwards,** so update both controllers first. Only the Rust kit's `Sdmmc` writes short blocks.
+///
+/// The call returns at once. The active controller converts the card with one handover, and a standby when it next leads.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_convert_volume(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { enter(kit, |body| engine(body).map(Engine::convert_volume)) })
+}
+
 /// Stops leading, even if no standby can take over, and returns at once. For a planned switchover, use
 /// `ostrakon_kv_switch_over`.
 ///

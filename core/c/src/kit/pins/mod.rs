@@ -4,13 +4,16 @@
 mod callbacks;
 mod fram;
 mod hal;
+mod options;
 
 use core::cell::{Cell, RefCell, RefMut};
 use core::ffi::c_void;
 use core::mem::{MaybeUninit, offset_of};
 
-use ::ostrakon_kit::Clock;
-use ::ostrakon_kit::pins::{Arbiter, LineMonitor, Lines, ResetPeer, fence_param};
+use ::ostrakon_kit::pins::{
+    Arbiter, EitherPin, HeartbeatWire, LineMonitor, Lines, Progress, ProgressPin, ResetPeer, fence_param,
+};
+use ::ostrakon_kit::{Clock, WireStatus, WireTurn};
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{DiskError, Duration, Instant};
 
@@ -22,6 +25,7 @@ pub(super) use callbacks::is_pin_board;
 pub use fram::*;
 use hal::{Gpio, Pin};
 pub use hal::{OSTRAKON_TRANSFER_NACK, ostrakon_transfer, ostrakon_transfer_fn};
+pub use options::*;
 
 /// A pin of `ostrakon_pins`. docs/firmware/adapters.md has the wiring.
 #[repr(u32)]
@@ -44,6 +48,10 @@ pub enum ostrakon_pin {
     Scl = 6,
     /// The same for the I2C data line.
     Sda = 7,
+    /// Output to the peer's PEER_HEARTBEAT. Used only after `ostrakon_pin_board_use_heartbeat_wire`.
+    Heartbeat = 8,
+    /// Input with a pull-down. Used only after that call too.
+    PeerHeartbeat = 9,
 }
 
 /// The GPIO callbacks of one of two controllers. The library copies this structure.
@@ -76,17 +84,19 @@ pub struct ostrakon_pins {
 /// The memory of a pin board. Keep it in a static, because the kit uses it until the machine is reset.
 #[repr(C)]
 pub struct ostrakon_pin_board {
-    opaque: [u64; 58],
+    opaque: [u64; 88],
 }
 
 pub(super) struct State {
     /// Distinguishes an initialized pin board from a zeroed or copied one.
     own_address: *const State,
     pins: ostrakon_pins,
+    progress: Progress<Pin>,
     body: Body,
 }
 
-type PinArbiter = Arbiter<Pin, Pin, Gpio, Gpio>;
+type PinArbiter = Arbiter<EitherPin<ProgressPin<'static, Pin>, Pin>, Pin, Gpio, Gpio>;
+type PollWire = fn(&'static State, WireTurn) -> Option<WireStatus>;
 
 struct Body {
     peer: Slot,
@@ -97,6 +107,9 @@ struct Body {
     reports_peer_from_s: Cell<u32>,
     line: Cell<LineMonitor>,
     chip: Cell<Option<fram::Chip>>,
+    /// A pointer, so that the linker drops the wire's code from a firmware that does not use it.
+    poll_wire: Cell<Option<PollWire>>,
+    wire: RefCell<Option<HeartbeatWire<Pin, Pin>>>,
     arbiter: RefCell<PinArbiter>,
     /// The caller's callbacks.
     board: ostrakon_board,
@@ -131,6 +144,11 @@ impl State {
         let can_fence = line.sample(now, &mut Gpio(&self.pins));
         self.body.line.set(line);
         can_fence
+    }
+
+    /// See `Board::poll_heartbeat_wire`.
+    pub(super) fn poll_heartbeat_wire(&'static self, turn: WireTurn) -> Option<WireStatus> {
+        self.body.poll_wire.get()?(self, turn)
     }
 
     pub(super) const fn is_drained(&self) -> bool {
@@ -270,6 +288,9 @@ unsafe fn init_pin_board(
 
         let state: *mut State = pin_board.cast();
         (&raw mut (*state).pins).write(pins);
+        let gpio = Gpio(&(*state).pins);
+        let own = Lines::new(gpio.pin(ostrakon_pin::Request), gpio.pin(ostrakon_pin::Turn));
+        (&raw mut (*state).progress).write(Progress::new(own, Duration(pins.hold_max_us.into())));
         (&raw mut (*state).body).write(Body {
             peer,
             is_leader: Cell::new(false),
@@ -278,7 +299,9 @@ unsafe fn init_pin_board(
             reports_peer_from_s: Cell::new(0),
             line: Cell::new(LineMonitor::NEW),
             chip: Cell::new(None),
-            arbiter: RefCell::new(arbiter(slot, Gpio(&(*state).pins))),
+            poll_wire: Cell::new(None),
+            wire: RefCell::new(None),
+            arbiter: RefCell::new(arbiter(slot, gpio, &(*state).progress)),
             board: inner,
         });
         (*state).own_address = state;
@@ -297,14 +320,20 @@ pub(super) unsafe fn reset_line(pins: *const ostrakon_pins) -> KitOutcome<impl R
     unsafe { read_pins(pins).map(|_| Gpio(&*pins)) }
 }
 
-fn arbiter(slot: Slot, gpio: Gpio) -> PinArbiter {
-    let own = Lines::new(gpio.pin(ostrakon_pin::Request), gpio.pin(ostrakon_pin::Turn));
+fn arbiter(slot: Slot, gpio: Gpio, progress: &'static Progress<Pin>) -> PinArbiter {
     let peer = Lines::new(
         gpio.pin(ostrakon_pin::PeerRequest),
         gpio.pin(ostrakon_pin::PeerTurn),
     );
-    Arbiter::new(slot, own, peer, gpio, gpio, Duration(gpio.0.hold_max_us.into()))
-        .with_buffer(gpio.pin(ostrakon_pin::BufferEnable))
+    Arbiter::new(
+        slot,
+        progress.lines(),
+        peer,
+        gpio,
+        gpio,
+        Duration(gpio.0.hold_max_us.into()),
+    )
+    .with_mixed_buffer(gpio.pin(ostrakon_pin::BufferEnable))
 }
 
 /// Holds the bus during `work`, for example to initialize a shared SD card. `work` receives the context of

@@ -46,7 +46,8 @@ async fn run(p: embassy_rp::Peripherals) -> Result<Unmounted, Error> {
     let disk = MemoryDisk::open_or_format(fram, Area::new(CHIP_BYTES, 0..CHIP_BYTES)?, BUFFER.take())?;
 
     let mut led = Output::new(p.PIN_25, Level::Low);
-    let board = PinBoard::new(slot, &reset, entropy, |is_leader| led.set_level(is_leader.into()));
+    let board = PinBoard::new(slot, &reset, entropy, |is_leader| led.set_level(is_leader.into()))
+        .with_heartbeat_wire(Output::new(p.PIN_8, Level::High), Input::new(p.PIN_9, Pull::Down));
     let mut kit = Kit::new(now, disk, board.drained(), ());
     let elector = kit.start_elector(ELECTOR.uninit(), |config| config.write_time_max = WRITE_TIME_MAX)?;
     let mut counter = Counter::new(Input::new(p.PIN_16, Pull::Up));

@@ -442,6 +442,11 @@ impl Engine {
         }
     }
 
+    /// See [`Node::convert_volume`](super::Node::convert_volume).
+    pub fn convert_volume(&mut self) {
+        expect_mount(self.mount).convert_volume(self.polled_at);
+    }
+
     /// Gives up leadership, if this node leads.
     pub fn resign(&mut self) {
         expect_mount(self.mount).resign(self.polled_at);

@@ -10,7 +10,7 @@ use core::mem::take;
 use activity::idle_tag;
 use examiner::{Conclusion, Examiner, Reformat};
 use ostrakon_core::Eagerness;
-use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::{LogEntry, VolumeFormat};
 use ostrakon_core::volume::{Opener, Step};
 use ostrakon_core::{
     Ballot, Duration, FenceOutcome, FenceParam, Instant, SEED_BYTES, Unmounted, VolumeId, VolumeKey,
@@ -206,7 +206,12 @@ impl Engine {
             return Err(crate::Error::Entropy);
         }
 
-        let mut opener = Opener::new(self.sizes.plan, self.options.slot, &self.config, id, key);
+        let mut plan = self.sizes.plan;
+        if kit.board.is_one_of_two() || kit.network.is_point_to_point() {
+            plan = plan.in_format(VolumeFormat::Pair);
+        }
+
+        let mut opener = Opener::new(plan, self.options.slot, &self.config, id, key);
         if !self.options.formats_blank {
             opener.forbid_formatting();
         }
@@ -405,6 +410,7 @@ impl Engine {
                 Order::Fenced(victim, outcome) => self.handle_fence(kit.now(), victim, outcome),
                 Order::Unmount | Order::Force => self.unmount(),
                 Order::Reachable(is_reachable) => kit.is_reachable = is_reachable,
+                Order::ConvertVolume => {}
             }
         }
     }

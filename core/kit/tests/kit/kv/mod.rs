@@ -5,6 +5,7 @@ mod handle;
 mod listings;
 mod priorities;
 mod servicing;
+mod short_blocks;
 mod tasks;
 mod updates;
 mod volume;

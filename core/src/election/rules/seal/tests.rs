@@ -1,4 +1,5 @@
 use super::*;
+use crate::bounds::SEAL_BLOCKS;
 use crate::format::ids::Term;
 
 fn rid(n: u64) -> Rid {
@@ -252,4 +253,38 @@ fn block_invalid_beyond_write_timeout_is_corrupt() {
         "the memory outlives the collect"
     );
     assert!(seal.damage().has(3));
+}
+
+/// Covers safety rule R4. The numbers are those of docs/internals/design.md.
+#[test]
+fn seal_of_each_format_outlasts_all_other_voters_and_the_fault_budget() {
+    let owner = Rid::new(1).unwrap();
+    let ballot = Ballot {
+        term: crate::format::ids::Term(1),
+        rid: owner,
+    };
+
+    for (format, voters) in [
+        (VolumeFormat::Original, 16),
+        (VolumeFormat::Short, 16),
+        (VolumeFormat::Pair, 4),
+    ] {
+        let mut check = SealCheck::new();
+        check.format = format;
+        let seals_with = |carriers: &usize| {
+            for _ in 0..2 {
+                check.begin(Some(ballot));
+                for index in 0..*carriers {
+                    check.valid(index, owner, WriteNr(1), true);
+                }
+                check.complete();
+            }
+            check.is_sealed()
+        };
+        let carriers = (0..=format.region_blocks()).find(seals_with).unwrap();
+
+        // Each other voter erases one carrier, torn writes 6 and late ones 4. A collect may skip 2.
+        assert_eq!(format.voters_max(), voters);
+        assert!(carriers > (voters - 1) + 6 + 4 + 2, "{format:?}: {carriers}");
+    }
 }

@@ -125,7 +125,7 @@ impl Activity {
 
         let runs = [
             run(geometry.reserved, head_blocks),
-            run(geometry.region, REGION_BLOCKS as u64),
+            run(geometry.region, geometry.format.region_blocks() as u64),
             run(geometry.doorbell, heartbeats),
             run(geometry.clients, table_blocks),
             run(SUPER_COPIES[0], SUPER_BLOCKS),

@@ -334,7 +334,9 @@ impl Examiner {
             // A good control read leaves the stage where it was.
             (stage, Some((place, state)), _) if is_control => {
                 let copy = SUPER_COPIES[place % SUPER_COPIES.len()];
-                if intact_header(bytes, copy, config.checksum) == Some((VERSION, state.volume)) {
+                if intact_header(bytes, copy, config.checksum)
+                    == Some((state.geometry.format.version(), state.volume))
+                {
                     stage
                 } else {
                     fail(OpenError::Unreadable(at, error.unwrap_or(DiskError::Failed)))
