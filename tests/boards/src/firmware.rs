@@ -68,11 +68,16 @@ fn configure(config: &mut Config, setup: Setup) {
 fn run_elector(
     board: Controller<'_>,
     disk: impl Disk,
-) -> Result<ostrakon_kit::Unmounted, ostrakon_kit::Error> {
+) -> Result<ostrakon_kit::Unmounted, ostrakon_kit::StartError> {
     let mut kit = Kit::new(board.hardware.clock, disk, board, ());
+    let adjust = |config: &mut Config| configure(config, board.setup);
+    if let Medium::Sdmmc(_) = board.setup.medium {
+        kit.open_or_format(board.hardware.slot, adjust)?;
+    }
+
     let mut place = Box::new_uninit();
-    let elector = kit.start_elector(&mut place, |config| configure(config, board.setup))?;
-    kit.run_elector(elector)
+    let elector = kit.start_elector(&mut place, adjust)?;
+    Ok(kit.run_elector(elector)?)
 }
 
 fn memory(hardware: Hardware, volume: Volume) -> kv::raw::Parts {

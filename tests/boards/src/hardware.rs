@@ -186,6 +186,10 @@ impl Board for Controller<'_> {
         }
     }
 
+    fn is_one_of_two(&self) -> bool {
+        true
+    }
+
     fn is_fence_immediate(&self) -> bool {
         true
     }

@@ -68,14 +68,15 @@ impl Pair {
         let mut boards =
             ostrakon_testkit::Pair::with_setup(seed, hardware, move |hw| firmware::boot(hw, &shared));
 
-        let mut disk = RamDisk::new(&VirtualClock::default(), BLOCK_BYTES as u32);
-        disk.bytes.replace(vec![0; hardware.card_bytes]);
-        if setup.role == Role::Electors {
-            format_volume(&mut disk, 0);
-        }
         match setup.medium {
-            Medium::Sdmmc(_) => drop(chassis.disk.replace(disk.bytes.take())),
-            _ if setup.role == Role::Electors => boards.load_card(&disk.bytes.borrow()),
+            // The boards format this card, as in the guide.
+            Medium::Sdmmc(_) => drop(chassis.disk.replace(vec![0; hardware.card_bytes])),
+            _ if setup.role == Role::Electors => {
+                let mut disk = RamDisk::new(&VirtualClock::default(), BLOCK_BYTES as u32);
+                disk.bytes.replace(vec![0; hardware.card_bytes]);
+                format_volume(&mut disk, 0);
+                boards.load_card(&disk.bytes.borrow());
+            }
             _ => {}
         }
 

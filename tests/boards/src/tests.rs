@@ -172,6 +172,11 @@ fn idle_voters_write_nothing_to_slow_disk_until_it_becomes_faster() {
             },
             1,
         );
+        // A pair's region is small, so only a slow bus makes its cycle long.
+        let slow = ostrakon_testkit::Latency::new(Duration(500), Duration(4_000));
+        pair.boards.set_card_latency(slow, slow);
+        pair.power_cycle([Duration::ZERO; 2]);
+
         pair.quiesce();
         assert_eq!(pair.blocks_written_in(SECOND.times(500)), 0);
         let (read, write) = Medium::Ideal.latencies();

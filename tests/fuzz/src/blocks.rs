@@ -4,8 +4,9 @@ use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::{BLOCK_BYTES, TERM_MAX};
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{
-    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, SuperBlock, TableBlock,
-    encode_empty, encode_quorum, encode_table_block, identify, intact_header, is_whole, names_volume,
+    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, Shortener, SuperBlock,
+    TableBlock, encode_empty, encode_quorum, encode_table_block, expand_blocks, identify, intact_header,
+    is_whole, names_volume, stated_sectors,
 };
 use ostrakon_core::platform::checksum::padded;
 
@@ -150,9 +151,31 @@ fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
     assert!(names_volume(bytes, &volume) || !is_whole);
 
     let mut expanded = bytes.to_vec();
-    ostrakon_core::format::expand_blocks(&mut expanded);
+    expand_blocks(&mut expanded);
     assert!(
         accepted == 0 || expanded == bytes,
         "expansion changes a valid block"
     );
+    check_short_form(&expanded);
+}
+
+/// Whatever follows a short block on the disk, its expansion is the whole block again.
+fn check_short_form(whole: &[u8]) {
+    let mut shortener = Shortener::NEW;
+    shortener.observe(whole, checksum);
+    let Some((first, sectors)) = shortener.shorten(whole) else {
+        return;
+    };
+    // A corrupt length is lost, which does no harm.
+    if whole[12] != 0 {
+        return;
+    }
+
+    let mut stored = whole.to_vec();
+    stored[..first.len()].copy_from_slice(&first);
+    stored[sectors * first.len()..].fill(0xa5);
+    assert_eq!(stated_sectors(&stored), sectors);
+
+    expand_blocks(&mut stored);
+    assert!(stored == whole, "a short block does not round-trip");
 }

@@ -125,7 +125,8 @@ fn one_foreign_byte_anywhere_in_the_area_is_rejected() {
         .collect();
     for offset in offsets {
         let chip = Chip::blank(if offset % 2 == 0 { 0 } else { 0xff });
-        chip.0.borrow_mut().bytes[offset as usize] = 0x33;
+        // No byte of a label or a marker has this value.
+        chip.0.borrow_mut().bytes[offset as usize] = 0x35;
         assert_refused(&chip, RANGE, Error::Foreign { offset });
     }
     let chip = Chip::blank(0xff);

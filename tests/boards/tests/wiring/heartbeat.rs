@@ -210,8 +210,11 @@ fn episode(rig: &mut Rig, kind: Kind, dice: &mut fastrand::Rng) {
         rig.assert_undisturbed(leader, stall.times(2) + Duration::from_millis(300));
     }
 
-    // A fence needs its reset wire.
-    rig.pair.connect_reset_wire(slot);
+    // A fence needs its reset wire, which counts again after the next pulse.
+    if matches!(fault, Fault::CutReset | Fault::LooseReset) {
+        rig.pair.connect_reset_wire(slot);
+        rig.assert_undisturbed(leader, SECOND.times(2));
+    }
     if dice.bool() {
         rig.pair.connect_heartbeat_wire(slot);
     }
@@ -220,7 +223,7 @@ fn episode(rig: &mut Rig, kind: Kind, dice: &mut fastrand::Rng) {
     losses[dice.usize(..losses.len())](&mut rig.pair, leader);
     let has_leader = rig
         .pair
-        .run_for(SECOND.times(30), |pair| pair.working().is_some());
+        .run_for(SECOND.times(15), |pair| pair.working().is_some());
     assert!(has_leader, "{fault:?}\n{}", rig.pair.timeline());
 
     rig.pair.connect_heartbeat_wire(slot);

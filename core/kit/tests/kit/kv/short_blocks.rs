@@ -132,5 +132,8 @@ fn older_card_is_converted_only_on_request() {
 fn stored_card_of_version_5_opens() {
     let card = card_with(stored("0.11.0/pair-card.img").unwrap());
     assert!(has_secret_in_a_tail(&card));
+
+    // The time seeds the board, which must not repeat the ID of the card's writer.
+    card.0.time.advance(Duration::from_secs(1));
     assert_eq!(get(&mut node_on(&card), b"fan"), Some(b"70".to_vec()));
 }
