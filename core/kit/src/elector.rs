@@ -69,7 +69,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// | leader | 10 | 12, of which 5 check for a swapped card. A lease adds 68 blocks, three times per lease period |
     /// | standby | 0.5, to announce itself | about 10 |
     ///
-    /// A takeover reads the *quorum region*, the 64 blocks that hold the votes, three times. It also makes
+    /// A takeover reads the *quorum region*, the 64 blocks (22 for a pair) that hold the votes, three times. It also makes
     /// about 70 single-block requests. A larger disk buffer reads the region in fewer requests.
     ///
     /// After about 20 resets of a pair during takeovers, or 6 with 16 electors, the next takeover first clears

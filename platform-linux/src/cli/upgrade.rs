@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use ostrakon_core::format::Geometry;
+use ostrakon_core::format::{Geometry, VolumeFormat};
 use ostrakon_core::store::Layout;
 
 use super::Exit;
@@ -123,8 +123,16 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
         _ => "",
     };
     if !is_converted {
+        let is_older_card = result.is_some_and(|(layout, geometry)| {
+            layout.is_for_firmware() && geometry.format == VolumeFormat::Original
+        });
+        let hint = if is_older_card {
+            ". Its firmware can still convert it: see docs/firmware/cards.md#convert-an-older-card"
+        } else {
+            ""
+        };
         return Ok(print_text(&format!(
-            "{name} is in the newest format{scope} already"
+            "{name} is in the newest format{scope} already{hint}"
         )));
     }
 

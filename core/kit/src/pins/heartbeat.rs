@@ -40,6 +40,9 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 const LEADER_PULSE_LIFE: Duration = Duration::from_millis(130);
 const STANDBY_PULSE_LIFE: Duration = Duration::from_millis(150);
 
+/// After a line has been low without a stop, its contact may be loose. A second fault could then fake a stop.
+const DISTRUST_TIME: Duration = Duration::from_secs(600);
+
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,6 +61,8 @@ pub struct HeartbeatWire<O, I> {
     role: WireRole,
     step: Step,
     unanswered: u8,
+    /// A stop of this leader was reported.
+    is_stopped: bool,
     step_began: Instant,
     asked_at: Instant,
     pulsing_until: Instant,
@@ -67,6 +72,8 @@ pub struct HeartbeatWire<O, I> {
     reset_low_since: Instant,
     /// When the leader's line first did what a running leader's would not. `NEVER` if it has not.
     suspect_since: Instant,
+    /// No stop counts before this time.
+    trusts_from: Instant,
     warns_from: Instant,
     own: O,
     peer: I,
@@ -81,12 +88,14 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
             role: WireRole::Idle,
             step: Step::Settling,
             unanswered: 0,
+            is_stopped: false,
             step_began: Instant(0),
             asked_at: Instant(0),
             pulsing_until: Instant(0),
             peer_alive_at: Instant(0),
             reset_low_since: Instant::NEVER,
             suspect_since: Instant::NEVER,
+            trusts_from: Instant(0),
             warns_from: Instant(0),
             own,
             peer,
@@ -103,6 +112,7 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
     fn change_role(&mut self, now: Instant, role: WireRole) {
         self.role = role;
         self.unanswered = 0;
+        self.is_stopped = false;
         self.pulsing_until = Instant(0);
         self.suspect_since = Instant::NEVER;
         self.enter(now, Step::Settling);
@@ -142,6 +152,7 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
             }
             Step::Asking if !is_high => {
                 self.unanswered = 0;
+                self.is_stopped = false;
                 self.pulsing_until = now + STANDBY_PULSE_LIFE;
                 self.peer_alive_at = self.asked_at;
                 self.enter(now, Step::Settling);
@@ -154,7 +165,10 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
             Step::Settling if is_high && (self.unanswered == 0 || waited >= SETTLE_TIME) => {
                 self.enter(now, Step::Resting);
             }
-            Step::Fallen if is_high => self.enter(now, Step::Resting),
+            Step::Fallen if is_high => {
+                self.distrust(now);
+                self.enter(now, Step::Resting);
+            }
             _ => {}
         }
     }
@@ -170,11 +184,33 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
         turn.is_disk_working && may_answer && turn.now >= self.asked_at + interval
     }
 
+    /// Whether the current leader is the board at the other end of the wire.
+    fn has_leader_answered(&self) -> bool {
+        matches!(self.role, WireRole::AsksOften | WireRole::AsksRarely) && self.pulsing_until > Instant(0)
+    }
+
+    /// Notes that a line of a running leader has been low. The lines of a board that is still booting prove nothing.
+    fn distrust(&mut self, now: Instant) {
+        if self.has_leader_answered() && !self.is_stopped {
+            self.trusts_from = now + DISTRUST_TIME;
+        }
+    }
+
     /// Whether both lines have fallen together, and have stayed low.
     fn has_peer_stopped(&self, now: Instant) -> bool {
+        if self.step != Step::Fallen || !self.has_leader_answered() || now < self.trusts_from {
+            return false;
+        }
+
+        // After a withdrawn ask, the fall may be a late answer. A watchdog's reset lowers both lines at once.
+        let gap_max = if self.unanswered == 0 {
+            POWER_DOWN_TIME
+        } else {
+            SETTLE_TIME
+        };
         let first = self.step_began.min(self.reset_low_since);
         let last = self.step_began.max(self.reset_low_since);
-        self.step == Step::Fallen && last.since(first) <= POWER_DOWN_TIME && now.since(last) >= SETTLE_TIME
+        last.since(first) <= gap_max && now.since(last) >= SETTLE_TIME
     }
 
     /// Whether a leader that is known to run has a line that does not answer, stays low, or has fallen by itself.
@@ -221,11 +257,11 @@ impl<O: OutputPin, I: InputPin> OptionalWire for HeartbeatWire<O, I> {
 
         // A failed read counts as high, or one broken port expander would show both lines as low.
         let is_high = self.peer.is_high().unwrap_or(true);
-        self.reset_low_since = if reset.is_line_high() {
-            Instant::NEVER
-        } else {
-            self.reset_low_since.min(now)
-        };
+        if !reset.is_line_high() {
+            self.reset_low_since = self.reset_low_since.min(now);
+        } else if core::mem::replace(&mut self.reset_low_since, Instant::NEVER) != Instant::NEVER {
+            self.distrust(now);
+        }
 
         let mut must_warn = false;
         match self.role {
@@ -244,6 +280,7 @@ impl<O: OutputPin, I: InputPin> OptionalWire for HeartbeatWire<O, I> {
         monitor.note_peer_alive(self.peer_alive_at);
 
         let signal = if self.has_peer_stopped(now) {
+            self.is_stopped = true;
             PeerSignal::Stopped
         } else if now < self.pulsing_until {
             PeerSignal::Pulsing

@@ -35,6 +35,7 @@ pub(super) enum Layout {
 
 impl Layout {
     /// The layout after a conversion, which keeps the volume's limit on voters.
+    #[cfg(feature = "embedded-hal")]
     pub(super) const fn converted(self) -> Self {
         match self {
             Self::One | Self::Two => Self::Two,

@@ -153,6 +153,23 @@ fn reset_wire_that_breaks_during_a_stalled_pulse_is_no_stop() {
     }
 }
 
+#[test]
+fn second_wire_fault_beside_a_loose_contact_is_no_stop() {
+    for seed in 0..4 {
+        let (mut rig, leader) = Rig::settled(Kind::Electors, Wiring::Heartbeat, seed);
+        rig.pair.break_heartbeat_wire(leader, WireFault::Loose);
+        rig.assert_undisturbed(leader, SECOND.times(10));
+        rig.pair.cut_reset_wire(peer(leader));
+        rig.assert_undisturbed(leader, SECOND.times(3));
+
+        let (mut rig, leader) = Rig::settled(Kind::Electors, Wiring::Heartbeat, seed);
+        rig.pair.loosen_reset_wire(peer(leader));
+        rig.assert_undisturbed(leader, SECOND.times(10));
+        rig.pair.break_heartbeat_wire(leader, WireFault::Cut);
+        rig.assert_undisturbed(leader, SECOND.times(3));
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Heartbeat(WireFault),

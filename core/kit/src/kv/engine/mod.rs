@@ -165,6 +165,8 @@ pub struct Engine {
     pub(super) callers: CallerQueue,
     /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
     reformat_peer: Option<FenceParam>,
+    /// Outlives a mount, because the first one is replaced when the volume opens.
+    wants_conversion: bool,
     servicing: Servicing,
     handover_backoff: HandoverBackoff,
     volume: VolumeState,
@@ -202,6 +204,7 @@ impl Engine {
             listens_at: Instant(0),
             callers: CallerQueue::default(),
             reformat_peer: None,
+            wants_conversion: false,
             servicing: Servicing::default(),
             handover_backoff: HandoverBackoff::NEW,
             volume: VolumeState::default(),
@@ -444,6 +447,7 @@ impl Engine {
 
     /// See [`Node::convert_volume`](super::Node::convert_volume).
     pub fn convert_volume(&mut self) {
+        self.wants_conversion = true;
         expect_mount(self.mount).convert_volume(self.polled_at);
     }
 

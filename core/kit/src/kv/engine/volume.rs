@@ -123,6 +123,9 @@ impl Engine {
         }
         self.build_mount(&seed, areas, jobs);
         self.config.boot = boot;
+        if self.wants_conversion {
+            self.convert_volume();
+        }
 
         if let Some(deadline) = &mut self.volume.follows_by {
             *deadline = self.polled_at + JOIN_TIME;
@@ -410,7 +413,7 @@ impl Engine {
                 Order::Fenced(victim, outcome) => self.handle_fence(kit.now(), victim, outcome),
                 Order::Unmount | Order::Force => self.unmount(),
                 Order::Reachable(is_reachable) => kit.is_reachable = is_reachable,
-                Order::ConvertVolume => {}
+                Order::ConvertVolume => self.convert_volume(),
             }
         }
     }

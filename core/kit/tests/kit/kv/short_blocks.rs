@@ -129,6 +129,16 @@ fn older_card_is_converted_only_on_request() {
 }
 
 #[test]
+fn conversion_may_be_requested_before_the_volume_is_open() {
+    let card = card_with(stored("0.10.0/import-card.img").unwrap());
+    let mut node = node_on(&card);
+    node.convert_volume();
+
+    node.factory_reset().unwrap();
+    assert_eq!(format_of(&card), VolumeFormat::Short);
+}
+
+#[test]
 fn stored_card_of_version_5_opens() {
     let card = card_with(stored("0.11.0/pair-card.img").unwrap());
     assert!(has_secret_in_a_tail(&card));
