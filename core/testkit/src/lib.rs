@@ -29,6 +29,7 @@ compile_error!("ostrakon-testkit needs a Unix host. On Windows, run the tests in
 
 mod boot;
 pub mod hardware;
+mod medium;
 mod pair;
 mod power_cuts;
 mod setup;
@@ -39,7 +40,7 @@ pub use hardware::Hardware;
 pub use pair::Pair;
 pub use power_cuts::{PowerCut, for_each_power_cut};
 pub use setup::{Latency, Setup};
-pub use world::{Traffic, WireFault, peer};
+pub use world::{MediumFault, Traffic, WireFault, peer};
 
 // For ostrakon's own simulators. It may change in any release.
 #[doc(hidden)]

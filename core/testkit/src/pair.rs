@@ -285,24 +285,10 @@ impl Pair {
     pub fn replace<R: Debug>(&mut self, slot: Slot, firmware: impl Fn(Hardware) -> R + 'static) {
         self.inject(slot, "REPLACED", |world, slot| {
             world.power_off(slot);
-            world.board(slot).has_disk_fault = false;
+            world.board(slot).disk_fault = None;
             world.power_on(slot);
         });
         self.firmware[index(slot)] = erase_type(firmware);
-    }
-
-    /// Fails this board's further requests to the card and the FRAM, also after a reset.
-    pub fn fail_disk(&mut self, slot: Slot) {
-        self.inject(slot, "DISK FAILS", |world, slot| {
-            world.board(slot).has_disk_fault = true
-        });
-    }
-
-    /// Ends [`fail_disk`](Self::fail_disk).
-    pub fn restore_disk(&mut self, slot: Slot) {
-        self.inject(slot, "DISK RESTORED", |world, slot| {
-            world.board(slot).has_disk_fault = false
-        });
     }
 
     /// Changes the time that the card's further requests take.
@@ -374,7 +360,7 @@ impl Pair {
         self.world.borrow_mut().board(slot).session.has_interrupt = true;
     }
 
-    fn inject(&mut self, slot: Slot, text: &str, change: impl FnOnce(&mut World, Slot)) {
+    pub(crate) fn inject(&mut self, slot: Slot, text: &str, change: impl FnOnce(&mut World, Slot)) {
         self.world.borrow_mut().note(slot, text);
         change(&mut self.world.borrow_mut(), slot);
         self.drop_ended_boots();
@@ -405,6 +391,11 @@ impl Pair {
     /// How often firmware has started in this slot.
     pub fn boots(&self, slot: Slot) -> u64 {
         self.world.borrow().boards[index(slot)].boots
+    }
+
+    /// How often this board's output has fallen, also by a reset or a power cut.
+    pub fn output_drops(&self, slot: Slot) -> u64 {
+        self.world.borrow().boards[index(slot)].output_drops
     }
 
     /// The last 100 events of both boards, one per line.

@@ -5,7 +5,7 @@ use std::task::Waker;
 use ostrakon_kit::Instant;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::{Wire, WireFault};
+use super::{MediumFault, Wire, WireFault};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Power {
@@ -48,7 +48,9 @@ pub(crate) struct Session {
 pub(crate) struct BoardState {
     pub(crate) power: Power,
     pub(crate) boots: u64,
-    pub(crate) has_disk_fault: bool,
+    pub(crate) output_drops: u64,
+    /// Of this board's path to the card and the FRAM.
+    pub(crate) disk_fault: Option<MediumFault>,
     /// The wire from this board to its peer's reset input is cut.
     pub(crate) is_reset_wire_cut: bool,
     pub(crate) is_reset_wire_loose: bool,
@@ -65,7 +67,8 @@ impl BoardState {
         Self {
             power: Power::Off,
             boots: 0,
-            has_disk_fault: false,
+            output_drops: 0,
+            disk_fault: None,
             is_reset_wire_cut: false,
             is_reset_wire_loose: false,
             reset_low_until: Instant(0),

@@ -17,8 +17,8 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use crate::Setup;
 pub(crate) use board::{BoardState, Power};
 pub use lines::WireFault;
-pub use storage::Traffic;
 pub(crate) use storage::{Device, Request, Storage};
+pub use storage::{MediumFault, Traffic};
 pub(crate) use timeline::{Seconds, Timeline};
 pub use wire::Wire;
 
@@ -54,6 +54,10 @@ pub(crate) struct World {
     pub(crate) boards: [BoardState; 2],
     pub(crate) card: Storage,
     pub(crate) fram: Storage,
+    /// Of the card and the FRAM.
+    pub(crate) medium_fault: Option<MediumFault>,
+    /// Another medium is being fitted until this time.
+    medium_absent_until: Instant,
     pub(crate) is_cable_pulled: bool,
     /// See `Pair::free_memory_after_each_boot`.
     pub(crate) frees_memory: bool,
@@ -75,6 +79,8 @@ impl World {
             boards: SLOTS.map(|_| BoardState::new(Xoshiro256PlusPlus::from_rng(&mut random))),
             card: Storage::new(setup.card_bytes),
             fram: Storage::new(setup.fram_bytes),
+            medium_fault: None,
+            medium_absent_until: Instant(0),
             is_cable_pulled: false,
             frees_memory: false,
             timeline: Timeline::default(),
@@ -172,7 +178,9 @@ impl World {
         let now = self.now;
         self.board(peer(slot)).session.incoming.cut(now);
         self.hold_peer_in_reset(slot, false);
-        self.board(slot).session = Default::default();
+        let board = self.board(slot);
+        board.output_drops += u64::from(board.session.is_working);
+        board.session = Default::default();
     }
 
     /// Puts bytes on the cable. They are lost unless the peer's firmware runs.

@@ -15,6 +15,38 @@ pub(crate) enum Device {
     Fram,
 }
 
+/// The time without a medium while another is fitted. No hand is faster.
+const SWAP_TIME: Duration = Duration::from_millis(100);
+
+/// How the card and the FRAM fail.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum MediumFault {
+    /// Each request fails at once.
+    Fails,
+    /// Each request holds the bus until its limit, and times out. A write sometimes lands all the same.
+    TimesOut,
+    /// Reads work, and writes fail.
+    ReadOnly,
+    /// The medium works and fails in turns, as with a loose contact. A failed write sometimes lands all the same.
+    Flaps {
+        /// How long it works.
+        up: Duration,
+        /// How long it fails.
+        down: Duration,
+    },
+}
+
+impl MediumFault {
+    fn affects(self, now: Instant, is_write: bool) -> bool {
+        match self {
+            Self::Fails | Self::TimesOut => true,
+            Self::ReadOnly => is_write,
+            Self::Flaps { up, down } => now.0 % (up + down).0.max(1) >= up.0,
+        }
+    }
+}
+
 /// What both boards have transferred to and from the card, in blocks of 4,096 bytes.
 #[derive(Clone, Default, Debug)]
 #[non_exhaustive]
@@ -97,7 +129,8 @@ impl World {
             Device::Fram => self.setup.fram_transfer.of(length),
         };
 
-        let request = self.begin_request(slot, device, offset, length, time, limit);
+        let fault = self.fault_of_request(slot, false);
+        let request = self.begin_request(fault, device, offset, length, time, limit);
         if let Ok(range) = &request.outcome {
             self.storage(device).traffic.reads += blocks(range).len() as u64;
         }
@@ -117,10 +150,15 @@ impl World {
             Device::Card => self.setup.card_write.of(bytes.len()),
             Device::Fram => self.setup.fram_transfer.of(bytes.len()),
         };
-        let request = self.begin_request(slot, device, offset, bytes.len(), time, limit);
-        let Ok(range) = &request.outcome else {
+        let fault = self.fault_of_request(slot, true);
+        let request = self.begin_request(fault, device, offset, bytes.len(), time, limit);
+        let range = &(offset as usize..(offset as usize).saturating_add(bytes.len()));
+        let lands_anyway = matches!(fault, Some(MediumFault::TimesOut | MediumFault::Flaps { .. }))
+            && range.end <= self.storage(device).bytes.len()
+            && self.random.next_u32().is_multiple_of(4);
+        if request.outcome.is_err() && !lands_anyway {
             return request;
-        };
+        }
 
         let storage = self.storage(device);
         for count in &mut storage.traffic.writes[blocks(range)] {
@@ -141,9 +179,27 @@ impl World {
         request
     }
 
+    /// Drops the content of the card and the FRAM, and the writes in flight.
+    pub(crate) fn fit_blank_medium(&mut self) {
+        self.medium_absent_until = self.now + SWAP_TIME;
+        for storage in [&mut self.card, &mut self.fram] {
+            storage.in_flight.clear();
+            storage.bytes.fill(0);
+        }
+    }
+
+    fn fault_of_request(&mut self, slot: Slot, is_write: bool) -> Option<MediumFault> {
+        let absence = (self.now < self.medium_absent_until).then_some(MediumFault::Fails);
+        let faults = [absence, self.board(slot).disk_fault, self.medium_fault];
+        faults
+            .into_iter()
+            .flatten()
+            .find(|fault| fault.affects(self.now, is_write))
+    }
+
     fn begin_request(
         &mut self,
-        slot: Slot,
+        fault: Option<MediumFault>,
         device: Device,
         offset: u64,
         length: usize,
@@ -151,7 +207,6 @@ impl World {
         limit: Duration,
     ) -> Request {
         let now = self.now;
-        let has_fault = self.board(slot).has_disk_fault;
         let waits_for_bus = device == Device::Fram || self.setup.has_shared_bus;
         let storage = self.storage(device);
 
@@ -161,7 +216,11 @@ impl World {
             now
         };
         let ends_at = start + time;
-        if ends_at.since(now) > limit {
+        let waits_in_vain = fault == Some(MediumFault::TimesOut);
+        if waits_in_vain {
+            storage.bus_free_at = storage.bus_free_at.max(now + limit);
+        }
+        if waits_in_vain || ends_at.since(now) > limit {
             return Request {
                 // Even a timeout takes time, so that a firmware that retries cannot stop the clock.
                 ends_at: now + limit.max(Duration(1)),
@@ -171,7 +230,7 @@ impl World {
 
         storage.bus_free_at = ends_at;
         let end = offset.saturating_add(length as u64);
-        let outcome = if has_fault || end > storage.bytes.len() as u64 {
+        let outcome = if fault.is_some() || end > storage.bytes.len() as u64 {
             Err(DiskError::Failed)
         } else {
             Ok(offset as usize..end as usize)

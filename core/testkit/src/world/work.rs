@@ -23,6 +23,8 @@ impl World {
         self.note(slot, if is_working { "STARTS WORK" } else { "STOPS WORK" });
         if is_working {
             self.check_start_of_work(slot);
+        } else {
+            self.board(slot).output_drops += 1;
         }
     }
 
