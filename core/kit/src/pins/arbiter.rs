@@ -239,7 +239,8 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         matches!(self.peer_state, PeerState::Stuck)
     }
 
-    /// Waits for the bus, and returns what is left of `limit`. Call [`release`](Self::release) afterwards.
+    /// Waits for the bus, and returns what is left of `limit`, but at most 7/8 of `hold_max`. Call
+    /// [`release`](Self::release) afterwards.
     ///
     /// # Errors
     /// After `limit`, if a pin or the clock fails, or if the peer's request stays high despite a reset.
@@ -310,7 +311,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         let _ = self.release();
     }
 
-    /// Holds the bus during `work`, which receives what is left of `limit`.
+    /// Holds the bus during `work`, which receives the result of [`acquire`](Self::acquire).
     ///
     /// # Errors
     /// As for [`acquire`](Self::acquire) and [`release`](Self::release).
@@ -327,7 +328,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     /// Returns the time left once this board holds the bus.
     fn poll(&mut self, clock: &impl Clock, wait: &mut Wait) -> Result<Option<Duration>, DiskError> {
         if self.is_kept {
-            return Ok(Some(wait.deadline.since(wait.start)));
+            return Ok(Some(wait.deadline.since(wait.start).min(self.call_time_max())));
         }
 
         // The wait counts from the end of its first poll to the start of this one. So the peer is not blamed if
@@ -375,7 +376,12 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
                 DiskError::TimedOut
             });
         }
-        Ok(is_held.then(|| wait.deadline.since(now)))
+        Ok(is_held.then(|| wait.deadline.since(now).min(self.call_time_max())))
+    }
+
+    /// A driver that waits for a dead medium must give up before the peer takes that for a hang.
+    const fn call_time_max(&self) -> Duration {
+        Duration(self.hold_max.0 - self.hold_max.0 / 8)
     }
 
     /// Notices a peer that takes the priority during a wait, and gives it back.

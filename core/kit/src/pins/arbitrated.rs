@@ -25,6 +25,20 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     }
 }
 
+/// Makes `time_left` also end after `limit` from now.
+#[cfg(any(feature = "blocking", feature = "embedded-hal-async"))]
+fn within(
+    clock: &impl Clock,
+    limit: Duration,
+    time_left: impl Fn() -> Result<Duration, DiskError>,
+) -> impl Fn() -> Result<Duration, DiskError> {
+    let end = clock.now() + limit;
+    move || match end.since(clock.now()) {
+        Duration::ZERO => Err(DiskError::TimedOut),
+        rest => Ok(time_left()?.min(rest)),
+    }
+}
+
 // A method that is not forwarded would silently fall back to the trait's default.
 #[cfg(feature = "shared-memory")]
 #[deny(clippy::missing_trait_methods)]
@@ -85,9 +99,9 @@ where
         bytes: &mut [u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
-        // The limit that `with_bus` passes on is not needed, because `time_left` reads the clock itself.
-        self.arbiter.with_bus(&self.clock, time_left()?, |_| {
-            self.driver.read_before(sector, bytes, time_left)
+        self.arbiter.with_bus(&self.clock, time_left()?, |limit| {
+            self.driver
+                .read_before(sector, bytes, within(&self.clock, limit, time_left))
         })?
     }
 
@@ -97,8 +111,9 @@ where
         bytes: &[u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
-        self.arbiter.with_bus(&self.clock, time_left()?, |_| {
-            self.driver.write_before(sector, bytes, time_left)
+        self.arbiter.with_bus(&self.clock, time_left()?, |limit| {
+            self.driver
+                .write_before(sector, bytes, within(&self.clock, limit, time_left))
         })?
     }
 
@@ -185,8 +200,11 @@ where
         bytes: &mut [u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
-        self.arbiter.acquire_async(&self.clock, time_left()?).await?;
-        let result = self.driver.read_before(sector, bytes, time_left).await;
+        let limit = self.arbiter.acquire_async(&self.clock, time_left()?).await?;
+        let result = self
+            .driver
+            .read_before(sector, bytes, within(&self.clock, limit, time_left))
+            .await;
         self.arbiter.release().and(result)
     }
 
@@ -196,8 +214,11 @@ where
         bytes: &[u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
-        self.arbiter.acquire_async(&self.clock, time_left()?).await?;
-        let result = self.driver.write_before(sector, bytes, time_left).await;
+        let limit = self.arbiter.acquire_async(&self.clock, time_left()?).await?;
+        let result = self
+            .driver
+            .write_before(sector, bytes, within(&self.clock, limit, time_left))
+            .await;
         self.arbiter.release().and(result)
     }
 

@@ -52,10 +52,49 @@ fn resets_hung_peer_and_deducts_wait_from_timeout() {
     for board in 0..2 {
         let plane = Backplane::default();
         plane.request[1 - board].set(true);
-        let left = plane.arbiter(board).acquire(&plane.clock(), LIMIT).unwrap();
-        assert_eq!((plane.resets.get(), left.0), (1, LIMIT.0 - plane.now_us.get()));
+        let limit = Duration::from_millis(80);
+        let left = plane.arbiter(board).acquire(&plane.clock(), limit).unwrap();
+        assert_eq!((plane.resets.get(), left.0), (1, limit.0 - plane.now_us.get()));
         assert!((50_000..50_200).contains(&plane.now_us.get()));
     }
+}
+
+/// Waits for as long as it may.
+struct DeadCard<'a>(&'a Backplane);
+
+impl ostrakon_kit::Driver for DeadCard<'_> {
+    fn sector_bytes(&self) -> u32 {
+        512
+    }
+    fn sectors(&self) -> u64 {
+        0
+    }
+    fn read(&mut self, _: u64, _: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        self.flush(limit)
+    }
+    fn write(&mut self, _: u64, _: &[u8], limit: Duration) -> Result<(), DiskError> {
+        self.flush(limit)
+    }
+    fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
+        self.0.now_us.update(|now_us| now_us + limit.0);
+        Err(DiskError::TimedOut)
+    }
+}
+
+#[test]
+fn driver_gives_up_on_a_dead_card_before_the_peer_would_reset_it() {
+    use ostrakon_kit::Driver;
+
+    let plane = Backplane::default();
+    let mut card = plane.arbiter(0).wrap(DeadCard(&plane), plane.clock());
+    assert_eq!(card.flush(LIMIT), Err(DiskError::TimedOut));
+    assert!(plane.now_us.take() < HOLD_MAX.0);
+
+    assert_eq!(
+        card.read_before(0, &mut [], || Ok(LIMIT)),
+        Err(DiskError::TimedOut)
+    );
+    assert!(plane.now_us.take() < HOLD_MAX.0);
 }
 
 #[test]
