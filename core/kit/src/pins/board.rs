@@ -132,7 +132,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool), W: OptionalWire>
 
         // The reset line cannot stop a third machine.
         let is_reset = request.victim.fence_param == fence_param(peer)
-            && self.line.sample(now, &mut self.reset)
+            && self.line.allows_fence(now, &mut self.reset)
             && self.reset.reset_peer();
         Some(if is_reset {
             self.outcome_after_reset

@@ -68,6 +68,8 @@ pub struct HeartbeatWire<O, I> {
     pulsing_until: Instant,
     /// The time of the last answered ask.
     peer_alive_at: Instant,
+    /// The first ask since which the peer's line has stayed high, or `NEVER`.
+    unanswered_since: Instant,
     /// `NEVER` while the reset line is high.
     reset_low_since: Instant,
     /// When the leader's line first did what a running leader's would not. `NEVER` if it has not.
@@ -93,6 +95,7 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
             asked_at: Instant(0),
             pulsing_until: Instant(0),
             peer_alive_at: Instant(0),
+            unanswered_since: Instant::NEVER,
             reset_low_since: Instant::NEVER,
             suspect_since: Instant::NEVER,
             trusts_from: Instant(0),
@@ -159,6 +162,7 @@ impl<O: OutputPin, I: InputPin> HeartbeatWire<O, I> {
             }
             Step::Asking if waited >= ASK_TIME.times(1 << self.unanswered) => {
                 self.unanswered = (self.unanswered + 1).min(UNANSWERED_MAX);
+                self.unanswered_since = self.unanswered_since.min(now);
                 self.enter(now, Step::Settling);
             }
             // After a withdrawn ask, an answer may still be on its way.
@@ -256,7 +260,15 @@ impl<O: OutputPin, I: InputPin> OptionalWire for HeartbeatWire<O, I> {
         }
 
         // A failed read counts as high, or one broken port expander would show both lines as low.
-        let is_high = self.peer.is_high().unwrap_or(true);
+        let level = self.peer.is_high().ok();
+        let is_high = level.unwrap_or(true);
+        if !is_high {
+            self.unanswered_since = Instant::NEVER;
+        }
+        // The level shows nothing if a running peer has not answered, because the line may be stuck.
+        let may_be_stuck = turn.peer_alive_at > self.unanswered_since;
+        monitor.note_wire(now, level == Some(true) && !may_be_stuck);
+
         if !reset.is_line_high() {
             self.reset_low_since = self.reset_low_since.min(now);
         } else if core::mem::replace(&mut self.reset_low_since, Instant::NEVER) != Instant::NEVER {

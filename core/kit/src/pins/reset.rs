@@ -142,6 +142,8 @@ pub struct LineMonitor {
     /// When a faulty line last went high. Its contact may be loose, so a low level counts again only once the peer
     /// has been seen alive since.
     recovered_at: Instant,
+    /// The peer's heartbeat wire was high when it was last read.
+    is_wire_high: bool,
 }
 
 impl LineMonitor {
@@ -150,6 +152,7 @@ impl LineMonitor {
         low_since: Instant::NEVER,
         peer_alive_at: Instant(0),
         recovered_at: Instant(0),
+        is_wire_high: false,
     };
 
     /// Records that the peer was running at this time.
@@ -157,7 +160,21 @@ impl LineMonitor {
         self.peer_alive_at = self.peer_alive_at.max(at);
     }
 
-    /// Reads the line, and returns whether a reset pulse would prove a fence.
+    /// Records the level of the peer's heartbeat wire, which only a running board drives high.
+    pub(super) fn note_wire(&mut self, now: Instant, is_high: bool) {
+        self.is_wire_high = is_high;
+        if is_high {
+            self.note_peer_alive(now);
+        }
+    }
+
+    /// Reads the line, and returns whether a reset pulse would prove a fence now. Unlike a fault, a peer that
+    /// is still powering down only delays that.
+    pub fn allows_fence(&mut self, now: Instant, line: &mut impl ResetPeer) -> bool {
+        self.sample(now, line) && (self.low_since == Instant::NEVER || !self.is_wire_high)
+    }
+
+    /// Reads the line, and returns whether it seems intact.
     pub fn sample(&mut self, now: Instant, line: &mut impl ResetPeer) -> bool {
         let was_low_beside_live_peer = self.peer_alive_at > self.low_since + POWER_DOWN_TIME;
 
