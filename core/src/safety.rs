@@ -127,21 +127,16 @@ rules! {
     HarmlessStatusRead = "fram-harmless-status-read" if feature = "rules-off",
     /// Firmware kit: the arbiter suspends a peer that keeps hanging on the bus.
     SuspendPeer = "fram-suspend-peer" if feature = "rules-off",
+    /// Firmware kit: a board that has worked through an outage keeps its ballot until its work has stopped.
+    KeepBallot = "outage-keep-ballot" if feature = "rules-off",
+    /// Firmware kit: a board fences its peer before it claims a volume that has had no server.
+    FenceFirst = "outage-fence-first" if feature = "rules-off",
 }
 
-/// Whether R12 holds. Only test builds name that rule, because the released [`Rule`] cannot grow.
-#[inline(always)]
-pub(crate) fn recovers_from_overflow() -> bool {
-    #[cfg(feature = "rules-off")]
-    return holds(Rule::OverflowRecovery);
-    #[cfg(not(feature = "rules-off"))]
-    true
-}
-
-/// Whether each rule for fenced clients holds. As for R12, only test builds name these rules.
-macro_rules! client_rules {
-    ($($function:ident = $rule:ident,)*) => {
-        $(#[cfg(feature = "store")]
+/// Whether each of these rules holds. Only test builds name them, because the released [`Rule`] cannot grow.
+macro_rules! later_rules {
+    ($($function:ident = $rule:ident $(if $only:meta)?,)*) => {
+        $($(#[cfg($only)])?
         #[inline(always)]
         pub(crate) fn $function() -> bool {
             #[cfg(feature = "rules-off")]
@@ -152,11 +147,14 @@ macro_rules! client_rules {
     };
 }
 
-client_rules! {
-    quarantines_clients = ClientQuarantine,
-    waits_after_close = ClientCloseWait,
-    delays_client_fences = ClientFenceDelay,
-    bounds_client_waits = ClientWaitBound,
+later_rules! {
+    recovers_from_overflow = OverflowRecovery,
+    keeps_ballot = KeepBallot,
+    fences_first = FenceFirst,
+    quarantines_clients = ClientQuarantine if feature = "store",
+    waits_after_close = ClientCloseWait if feature = "store",
+    delays_client_fences = ClientFenceDelay if feature = "store",
+    bounds_client_waits = ClientWaitBound if feature = "store",
 }
 
 /// Whether this rule holds.

@@ -83,10 +83,11 @@ pressButton(first, 1);
 
 console.log('\nThe standby resets during a read, which leaves SDA low');
 waitForZeroBit(first.peer);
+assert.equal(first.peer.boots, 2, "a chip's first leader resets its peer once");
 first.peer.reset();
 assert(!bus.level('sda'));
 run(2_500);
-assert.deepEqual([first.isLeader, first.boots, first.peer.boots], [true, 1, 2]);
+assert.deepEqual([first.isLeader, first.boots, first.peer.boots], [true, 1, 3]);
 console.log(`${first.name} still leads`);
 
 console.log('\nThe leader loses power');

@@ -201,7 +201,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
-#define OSTRAKON_ELECTOR_BYTES 11712
+#define OSTRAKON_ELECTOR_BYTES 11808
 
 // The `count` of SUPER_DAMAGED: a read failed, so the volume may still be intact.
 #define OSTRAKON_SUPER_UNREADABLE 1
@@ -268,7 +268,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_KIT)
 // Size of a kit, excluding its elector, mount and link.
-#define OSTRAKON_KIT_BASE_BYTES 608
+#define OSTRAKON_KIT_BASE_BYTES 672
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -278,7 +278,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_KIT)
 // Bytes of memory for `ostrakon_kit_init_formatting_elector`, aligned to `OSTRAKON_MOUNT_ALIGN`.
-#define OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES (2592 + OSTRAKON_ELECTOR_BYTES)
+#define OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES (2656 + OSTRAKON_ELECTOR_BYTES)
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
@@ -288,12 +288,12 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && defined(OSTRAKON_POINTERS_OF_64_BITS))
 // Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on 64-bit targets.
-#define OSTRAKON_KV_BASE_BYTES 35392
+#define OSTRAKON_KV_BASE_BYTES 35552
 #endif
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && !defined(OSTRAKON_POINTERS_OF_64_BITS))
 // Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
-#define OSTRAKON_KV_BASE_BYTES 33920
+#define OSTRAKON_KV_BASE_BYTES 34080
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
@@ -329,7 +329,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #if defined(OSTRAKON_KIT)
 // Bytes of memory for `ostrakon_kit_init_shared_memory`, aligned to `OSTRAKON_MOUNT_ALIGN`. This includes
 // the buffer of all transfers.
-#define OSTRAKON_KIT_SHARED_MEMORY_BYTES (5216 + OSTRAKON_ELECTOR_BYTES)
+#define OSTRAKON_KIT_SHARED_MEMORY_BYTES (5280 + OSTRAKON_ELECTOR_BYTES)
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -365,12 +365,12 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_POINTERS_OF_64_BITS)
 // Size of a mount without clients, on 64-bit targets. See `OSTRAKON_MOUNT_BYTES`.
-#define OSTRAKON_MOUNT_BASE_BYTES (16512 + OSTRAKON_MOUNT_STORE_BYTES)
+#define OSTRAKON_MOUNT_BASE_BYTES (16608 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 #if !defined(OSTRAKON_POINTERS_OF_64_BITS)
 // Size of a mount without clients, on smaller targets. See `OSTRAKON_MOUNT_BYTES`.
-#define OSTRAKON_MOUNT_BASE_BYTES (16256 + OSTRAKON_MOUNT_STORE_BYTES)
+#define OSTRAKON_MOUNT_BASE_BYTES (16352 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 // Bytes that each client of the volume adds.
@@ -1103,7 +1103,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_SMALL_DISK = 106,
     // `bits_per_second` is below 9600.
     OSTRAKON_KIT_ERROR_LINE_SPEED = 107,
-    // The fence parameter is all 0, or differs between the configuration and the board.
+    // The fence parameter is all 0, or differs between the configuration and the board. Or the peer's is the board's own.
     OSTRAKON_KIT_ERROR_FENCE_PARAM = 108,
     // The board's `random` failed, returned constant bytes, or repeated a mount's earlier node ID.
     OSTRAKON_KIT_ERROR_ENTROPY = 109,
@@ -1294,7 +1294,8 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_RTOS = 234,
     // A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
     OSTRAKON_KV_ERROR_CANNOT_LISTEN = 235,
-    // The other controller could not do the work alone: it is absent, not ready, or leaving.
+    // The other controller could not do the work alone: it is absent, not ready, or leaving. Or a disk request of
+    // the leader has failed in the last 10 s.
     OSTRAKON_KV_ERROR_PEER_NOT_READY = 236,
     // The active controller is no store node of release 0.10 or later, so it cannot grant a departure.
     OSTRAKON_KV_ERROR_PEER_TOO_OLD = 237,
@@ -1304,6 +1305,8 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_SWITCHOVER_FAILED = 239,
     // `ostrakon kv import` is running or was interrupted, so the store may lack keys.
     OSTRAKON_KV_ERROR_UNFINISHED_IMPORT = 240,
+    // The call has timed out, because the disk has failed. This controller keeps its work, and the node runs on.
+    OSTRAKON_KV_ERROR_DISK_UNAVAILABLE = 241,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -3285,6 +3288,21 @@ int32_t ostrakon_kit_link_counters(struct ostrakon_kit *kit,
 #endif
 
 #if defined(OSTRAKON_KIT)
+// Declares that this controller belongs to a pair without a third voter, and can fence the other one at any
+// time. `fence_param` is that controller's, of `OSTRAKON_FENCE_PARAM_BYTES` bytes. Call this once, before the
+// first turn or store call. A pin board knows its peer, so the call returns IN_USE for one.
+//
+// The kit then fences the peer once, before it becomes a volume's first leader. If both controllers do so, a
+// leader without a lease keeps working when the disk fails, unless its `keeps_working` is 0 instead of 1.
+// See docs/firmware/kit.md#if-the-card-fails.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...`; `fence_param` is null or valid.
+int32_t ostrakon_kit_set_peer(struct ostrakon_kit *kit,
+                              const uint8_t *fence_param,
+                              uint32_t keeps_working);
+#endif
+
+#if defined(OSTRAKON_KIT)
 // Completes `*board` for a controller that resets its peer through a pin. Fill in the board first, but
 // leave `fence`, `follow` and `fence_param` 0. Afterwards, change none of its callbacks or its context.
 //
@@ -3299,7 +3317,8 @@ int32_t ostrakon_pin_board_init(struct ostrakon_pin_board *pin_board,
 
 #if defined(OSTRAKON_KIT)
 // Holds the bus during `work`, for example to initialize a shared SD card. `work` receives the context of
-// `ostrakon_pins`, and what is left of `limit_us`. Returns its `ostrakon_disk_outcome`, or the arbiter's.
+// `ostrakon_pins`, and what is left of `limit_us`, but at most 7/8 of `hold_max_us`. Returns its
+// `ostrakon_disk_outcome`, or the arbiter's.
 //
 // `pin_board` is null or valid. No other task is using it or its kit.
 uint32_t ostrakon_pin_board_with_bus(struct ostrakon_pin_board *pin_board,
@@ -3364,6 +3383,14 @@ int32_t ostrakon_pin_board_set_progress_limit(struct ostrakon_pin_board *pin_boa
 // `pin_board` is null or valid. No other task is using it or its kit.
 void ostrakon_pin_board_note_wait(struct ostrakon_pin_board *pin_board,
                                   uint32_t time_us);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// Makes this controller stop its work when it loses the disk, and end its run with DISK_LOST. By default, a
+// leader keeps working: see docs/firmware/kit.md#if-the-card-fails. Call this after `ostrakon_pin_board_init`.
+//
+// `pin_board` is null or valid. No other task is using it or its kit.
+int32_t ostrakon_pin_board_stop_without_disk(struct ostrakon_pin_board *pin_board);
 #endif
 
 #if defined(OSTRAKON_KIT)

@@ -43,11 +43,11 @@ pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 0;
 
 /// Size of a mount without clients, on 64-bit targets. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(target_pointer_width = "64")]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16512 + OSTRAKON_MOUNT_STORE_BYTES;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16608 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Size of a mount without clients, on smaller targets. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16256 + OSTRAKON_MOUNT_STORE_BYTES;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16352 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes that each client of the volume adds.
 pub const OSTRAKON_MOUNT_CLIENT_BYTES: usize = 512;

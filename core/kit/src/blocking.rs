@@ -157,7 +157,7 @@ pub trait Driver {
 /// | Any other write, or a flush, fails | The leader steps down. The kit never repeats it, because it may still land |
 /// | The check just before a write fails | It is repeated for 250 ms, and at least three times. Then the write fails |
 /// | A request takes longer than W | It fails. A store node also passes `WriteTime` to `Board::warn`, at most once a minute |
-/// | All requests fail for W | The node ends with `DiskLost`. A store node allows at least 2 s |
+/// | All requests fail for W | The node ends with `DiskLost`. A store node allows at least 2 s. A leader that knows its [peer](crate::Board::peer) keeps working instead, also after a failed write |
 ///
 /// # Swapped disks
 ///
@@ -431,6 +431,10 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
+
+    fn may_return(&self) -> bool {
+        !self.guard.is_swapped
+    }
 
     fn is_lost(&self, _: &impl Clock) -> bool {
         if self.guard.is_swapped {

@@ -95,7 +95,12 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// [Driving a node](crate::Kit#driving-a-node) compares the alternatives.
     #[doc(alias = "tick")]
     pub fn turn_elector(&mut self, elector: &mut Elector) -> Option<Result<Unmounted, Error>> {
-        let how = elector.turn(&mut KitPlatform { kit: self });
+        let pairing = self.pairing(elector.take_promise());
+        elector.set_pairing(self.clock.now(), pairing);
+        let rid = elector.rid();
+        let how = elector.turn(&mut KitPlatform { kit: self, rid });
+
+        self.has_outage = elector.has_outage();
         let outcome = self.outcome(how)?;
         self.final_step_down();
         Some(outcome)
@@ -221,7 +226,7 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for KitPlatform<'_, C, D, B, (
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.kit.fence_victim(request)
+        self.kit.fence_for(self.rid, request)
     }
 
     fn has_power_fence(&self) -> bool {

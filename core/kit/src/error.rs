@@ -18,7 +18,8 @@ pub enum Error {
     NoVoter,
     /// A mount has a `voter` in its configuration, but the kit lacks the feature `voter`.
     VoterFeature,
-    /// The configured fence parameter differs from the board's, or is all zeros where one is required.
+    /// The configured fence parameter differs from the board's, or is all zeros where one is required. Or the
+    /// peer's is all zeros, or the board's own.
     FenceParam,
     /// The board's random source failed, returned constant bytes, or repeated a mount's earlier node ID.
     Entropy,
@@ -41,7 +42,8 @@ pub enum Error {
     /// The disk is read-only.
     ReadOnlyDisk,
     /// A timed-out request stayed outstanding, or all requests failed, for `write_time_max`. Or the disk
-    /// was swapped. Shared memory is lost after at least 4 s of failures, or when it is swapped.
+    /// was swapped. Shared memory is lost after at least 4 s of failures, or when it is swapped. A leader that
+    /// [keeps working](crate::Board::peer) gets this only after a swap, or once it has stepped down.
     DiskLost,
     /// The network interface's address configuration is invalid.
     Address,
@@ -139,7 +141,7 @@ impl fmt::Display for Error {
             Self::NoVoter => "an elector needs a voter configuration",
             Self::VoterFeature => "a voter needs the `voter` feature of ostrakon-kit",
             Self::FenceParam => {
-                "the fence parameter is all zeros or not the board's: set it in Board::fence_param"
+                "a fence parameter is all zeros or another board's: check Board::fence_param and Board::peer"
             }
             Self::Entropy => "the RNG failed, or its bytes are constant or repeat an earlier boot's: give \
                 Board::random or WithRng a hardware source",

@@ -60,7 +60,7 @@ const SIGNS_OF_LIFE: usize = 4;
 /// | A write stays in a cache | Durable writes are flushed. A flush that fails or runs out of time is retried before the next request. The virtio write cache is disabled |
 /// | A read leaves its buffer unfilled | `BlockingDisk` and `AsyncDisk` mark the buffer first, and fail a read that leaves any of the mark |
 /// | A write is late | No write starts after its deadline, and no request while a timed-out write is in flight |
-/// | The disk is lost | If all requests fail for W, or hang for twice W, the run tells the board to step down, and returns `DiskLost` |
+/// | The disk is lost | If all requests fail for W, or hang for twice W, the run tells the board to step down, and returns `DiskLost`. A leader that knows its [peer](Board::peer) keeps working instead |
 /// | The counter wraps unnoticed | Sleeps last at most a quarter of its period. The period must exceed twice the sum of W, lease and linger |
 /// | The counter goes backwards, or is not read for half a period | No write begins, and the board is told to step down. The run returns `ClockLost` |
 ///
@@ -75,11 +75,15 @@ const SIGNS_OF_LIFE: usize = 4;
 #[repr(C)]
 pub struct Kit<C, D, B, N = ()> {
     /// Set from `Leadership::Lead` until the board confirms that all its leader work has stopped.
-    leading_ballot: Option<Ballot>,
+    pub(crate) leading_ballot: Option<Ballot>,
     /// The most recent other leader seen alive. `fence_victim` uses it to detect duplicate parameters.
     pub(crate) last_seen_leader: Option<Rid>,
     /// That leader is a *twin*: a misconfigured peer with this board's fence parameter or slot.
-    has_twin: bool,
+    pub(crate) has_twin: bool,
+    /// Whether the last peer that this boot has seen has promised the first fence. It outlasts a run.
+    pub(crate) peer_promise: Option<bool>,
+    /// As of the last turn, the leader keeps its work although its medium has failed.
+    pub(crate) has_outage: bool,
     /// The last result of [`Board::check_fence`].
     can_fence: Option<bool>,
     /// The longest sleep that the heartbeat wire allows, or 0 without one.
@@ -153,6 +157,8 @@ pub struct Kit<C, D, B, N = ()> {
 /// ```
 pub(crate) struct KitPlatform<'a, C, D, B, N> {
     pub(crate) kit: &'a mut Kit<C, D, B, N>,
+    /// The node that takes the turn.
+    pub(crate) rid: Rid,
 }
 
 impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
@@ -162,6 +168,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             leading_ballot: None,
             last_seen_leader: None,
             has_twin: false,
+            peer_promise: None,
+            has_outage: false,
             can_fence: None,
             wire_poll_ms: 0,
             disk_health: DiskHealth::NEW,
@@ -240,6 +248,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             if voter.fence_param != self.board.fence_param() {
                 return Err(Error::FenceParam);
             }
+            self.check_peer()?;
             if let Some(lease) = voter.lease {
                 if !self.board.supports_lease() {
                     return Err(Error::Lease);
@@ -268,6 +277,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
         self.disk.restart(config.write_time_max);
         self.is_volume_bound = false;
+        self.has_outage = false;
         Ok(())
     }
 
@@ -307,6 +317,11 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         #[cfg(feature = "shared-memory")]
         if self.has_lost_chip {
             return Some(Err(Error::DiskLost));
+        }
+
+        if self.has_outage {
+            let works_on = how.is_none() && self.can_work_without_disk();
+            return (!works_on).then_some(Err(Error::DiskLost));
         }
 
         match how {
@@ -374,6 +389,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     pub(crate) fn note_leader(&mut self, leader: Rid) {
         if self.last_seen_leader.replace(leader) != Some(leader) {
             self.has_twin = false;
+            // Until its next message, it may be a board without the promise.
+            self.peer_promise = Some(false);
         }
     }
 

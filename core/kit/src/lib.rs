@@ -87,6 +87,7 @@ mod listener;
 #[cfg(feature = "client")]
 mod mount;
 mod open;
+mod peer;
 #[cfg(feature = "embedded-hal")]
 pub mod pins;
 #[cfg(any(feature = "blocking", feature = "async", feature = "shared-memory"))]
@@ -136,6 +137,7 @@ pub use kit::Kit;
 #[cfg(feature = "client")]
 pub use mount::Network;
 pub use open::StartError;
+pub use peer::Peer;
 /// The version of `rand_core` whose traits a generator must implement.
 #[cfg(feature = "rand_core")]
 pub use rand_core;

@@ -203,7 +203,14 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         &mut self,
         mount: &mut Mount<M, S>,
     ) -> Option<Result<Unmounted, Error>> {
-        let how = mount.turn(&mut KitPlatform { kit: self });
+        if cfg!(feature = "voter") {
+            let pairing = self.pairing(mount.take_promise());
+            mount.set_pairing(self.clock.now(), pairing);
+        }
+        let rid = mount.rid();
+        let how = mount.turn(&mut KitPlatform { kit: self, rid });
+
+        self.has_outage = mount.has_outage();
         let outcome = match self.outcome(how) {
             // The random source has repeated itself. Fail, because a caller would otherwise just start a new
             // mount, whose session keys may repeat too.
@@ -432,7 +439,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for KitPlatform<'_, C, D,
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.kit.fence_victim(request)
+        self.kit.fence_for(self.rid, request)
     }
 
     fn has_power_fence(&self) -> bool {

@@ -79,6 +79,10 @@ impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
         self.board.is_one_of_two()
     }
 
+    fn peer(&self) -> Option<crate::Peer> {
+        self.board.peer()
+    }
+
     fn is_fence_immediate(&self) -> bool {
         self.board.is_fence_immediate()
     }

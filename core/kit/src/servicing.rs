@@ -18,7 +18,7 @@ pub enum HandoverError {
     /// The elector has ended for another reason than the call.
     Stopped(Unmounted),
     /// The other controller is absent, not ready or leaving, or did not start to work after a handover for an
-    /// update. The elector runs on.
+    /// update. Or a disk request of the leader has failed in the last 10 s. The elector runs on.
     PeerNotReady,
     /// Only the active controller can switch over. Nothing has changed.
     NotActive,

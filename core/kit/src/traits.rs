@@ -7,7 +7,7 @@ use ostrakon_core::{
     FenceRequest, Instant, IoId, Leadership, PeerSignal, Remains,
 };
 
-use crate::{Error, WireStatus, WireTurn};
+use crate::{Error, Peer, WireStatus, WireTurn};
 
 /// Your controller's hooks for fencing, leadership, entropy, sleep and logging. Only
 /// [`sleep`](Self::sleep) may block.
@@ -61,6 +61,16 @@ pub trait Board {
     /// elector there, and two could then lead. A wrapper should forward this call.
     fn is_one_of_two(&self) -> bool {
         false
+    }
+
+    /// The other board, if this one belongs to a pair, and can fence it at any time. **No third voter may exist.**
+    /// The result must not change during a run. A wrapper should forward this call.
+    ///
+    /// The board then fences its peer once, before it becomes a volume's first leader. That request has the peer's
+    /// fence parameter, and otherwise describes this board. If both boards do so, a leader without a lease keeps
+    /// working when the disk fails: see `docs/firmware/kit.md#if-the-card-fails`.
+    fn peer(&self) -> Option<Peer> {
+        None
     }
 
     /// Applies the leadership state, by starting or stopping the leader's work. Called in every event
@@ -293,8 +303,14 @@ pub trait Disk {
     /// When to call [`complete`](Self::complete) if no interrupt occurs.
     fn next_deadline(&self) -> Option<Instant>;
 
-    /// Whether the disk has failed permanently, which ends the run.
+    /// Whether the disk has failed for so long that the run ends, unless its leader keeps working.
     fn is_lost(&self, clock: &impl Clock) -> bool;
+
+    /// Whether a disk that fails still takes requests, and has not found another medium. Only then does a leader
+    /// [keep working](Board::peer). A wrapper should forward this call.
+    fn may_return(&self) -> bool {
+        false
+    }
 
     /// A fault that only the disk can diagnose, which an elector's kit passes to [`Board::tell`]. A wrapper
     /// around another disk should forward this call.

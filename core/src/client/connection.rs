@@ -7,7 +7,7 @@ use crate::format::VERSION;
 use crate::format::hello::Offer;
 use crate::format::ids::VolumeId;
 use crate::format::wire::{
-    BODY_BYTES_MAX, Command, Greeting, Message, RequestId, Status, Welcome, decode_pong,
+    BODY_BYTES_MAX, Command, Greeting, Message, RequestId, SERVER_PROMISE, Status, Welcome, decode_pong,
 };
 use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault};
@@ -43,6 +43,8 @@ pub(super) struct Connection {
     greeting_due: bool,
     /// A pong has arrived since the kit last asked.
     pub(super) has_new_pong: bool,
+    /// The server's last ping has promised the first fence.
+    pub(super) has_promise: bool,
     ping_due: bool,
     pong_due: bool,
     /// The greeting that was sent says that the node leaves.
@@ -64,6 +66,7 @@ impl Connection {
             is_challenged: false,
             greeting_due: false,
             has_new_pong: false,
+            has_promise: false,
             ping_due: false,
             pong_due: false,
             greeted_leaving: false,
@@ -205,7 +208,10 @@ impl Client {
                     self.discovery.detection = Detection::of(silence_max);
                 }
             }
-            (_, Command::PING, false) => self.connection.pong_due = true,
+            (_, Command::PING, false) => {
+                self.connection.pong_due = true;
+                self.connection.has_promise = message.body.starts_with(SERVER_PROMISE);
+            }
             (_, Command::RESIGNING, false) => {
                 self.disconnect(now, Parting::Resigned);
             }
@@ -401,7 +407,7 @@ impl Client {
         if core::mem::take(&mut self.connection.ping_due) {
             // The leader counts its standbys from what voters report here.
             let body: &[u8] = if self.config.voter.is_some() {
-                self.readiness.encode()
+                self.readiness.encode(self.promises)
             } else {
                 &[]
             };

@@ -114,6 +114,8 @@ pub(crate) struct Client {
     farewell_held: bool,
     /// The state that a voter reports in its pings.
     pub(crate) readiness: Readiness,
+    /// Its pings promise the first fence.
+    pub(crate) promises: bool,
     pending_net: PendingNet,
     leaving: Option<Leaving>,
     phase: ConnPhase,
@@ -148,6 +150,7 @@ impl Client {
             leaving: None,
             farewell_held: false,
             readiness: Readiness::Unfit,
+            promises: false,
             ended: None,
             events: heapless::Deque::new(),
         }
@@ -576,6 +579,11 @@ impl Client {
     pub(crate) fn take_remote_pong(&mut self) -> bool {
         core::mem::take(&mut self.connection.has_new_pong)
             && matches!(self.connected_to(), Some((_, Some(_))))
+    }
+
+    /// Whether the server has promised the first fence. It does so before its first pong.
+    pub(crate) const fn has_promise_of_server(&self) -> bool {
+        self.connection.has_promise
     }
 
     /// When the current or lost server last responded.

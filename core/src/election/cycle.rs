@@ -9,8 +9,8 @@
 //! decides when the next cycle begins. A block that lists a ballot is a *carrier* of it.
 
 use crate::bounds::{
-    ACTIVITY_WINDOW, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE, HELPERS_MAX,
-    LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, STANDBY_PAUSE,
+    ACTIVITY_WINDOW, BELL_INTERVAL, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE,
+    HELPERS_MAX, LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, STANDBY_PAUSE,
 };
 use crate::election::rules::seal::Blocks;
 use crate::election::rules::votes::{CYCLES_MAX, Peer};
@@ -103,10 +103,13 @@ impl Election {
         if let Some(stage) = stage {
             self.stage = *stage;
         }
-        if now < self.no_writes_until && !matches!(self.stage, VoterStage::Lead(_)) {
+        if !matches!(self.stage, VoterStage::Lead(_)) {
+            self.drop_outage();
             // Only a leader keeps reading while its failed write may still land.
-            self.step = CycleStep::Hold(self.no_writes_until);
-            return;
+            if now < self.no_writes_until {
+                self.step = CycleStep::Hold(self.no_writes_until);
+                return;
+            }
         }
         self.take_step(now, *next);
     }
@@ -151,6 +154,7 @@ impl Election {
     fn begin(&mut self, now: Instant) {
         self.cycle_began = now;
         let wanted = self.voter.inputs.wanted;
+        let has_outage = self.has_outage();
         let voter = &mut self.voter;
         if matches!(self.stage, VoterStage::Off) && wanted {
             self.stage = VoterStage::enter(now, voter);
@@ -164,6 +168,7 @@ impl Election {
 
         let transition = match &mut self.stage {
             VoterStage::Off | VoterStage::Abandoned(_) => (None, Next::Sleep),
+            VoterStage::Lead(_) if has_outage => (None, Next::ReadSuper),
             VoterStage::Lead(lead) => (None, lead.next_check(now, &mut self.voter)),
             VoterStage::Stop(stop) => stop.next_try(now, &mut self.voter),
             stage if self.voter.skips_superblock(now, stage) => match self.block_to_probe(now) {
@@ -258,7 +263,7 @@ impl Election {
             }
             CycleStep::RingDue => {
                 let id = self.ids.next_id();
-                let first = self.encode_ring(&mut buffer[..BLOCK_BYTES])?;
+                let first = self.encode_ring(self.promises(supers), &mut buffer[..BLOCK_BYTES])?;
                 self.step = CycleStep::Ring(id);
                 Some(write_request(id, first, limit))
             }
@@ -298,6 +303,14 @@ impl Election {
             }
             CycleStep::Probe(issued, index) if issued == id => self.probed(now, index, outcome),
             CycleStep::Write(issued) if issued == id => self.write_ended(now, outcome, took, false),
+            CycleStep::Ring(issued) if issued == id && self.has_outage() => {
+                // Safety does not depend on the doorbell, so the next check need not wait for W.
+                self.pause(now, BELL_INTERVAL);
+                match outcome.write_error() {
+                    Some(_) => self.note_unwritable(now),
+                    None => self.doorbell_written(now),
+                }
+            }
             CycleStep::Ring(issued) if issued == id => self.write_ended(now, outcome, took, true),
             CycleStep::Bell(issued) if issued == id => {
                 self.voter.latency.io_took(now, took);
@@ -334,6 +347,9 @@ impl Election {
         voter.seen.may_write = voter.seen.collect_began >= self.no_writes_until;
         let transition = self.stage.decide(now, &mut self.voter);
         self.apply_transition(now, &transition);
+        if self.has_outage() {
+            self.continue_check(now);
+        }
         self.voter.seen.peers.settle();
     }
 
@@ -455,6 +471,9 @@ impl Election {
             return self.count_leader_failure(now);
         }
 
+        if is_second_failure {
+            self.give_leader_time(now);
+        }
         self.step = CycleStep::Hold(self.no_writes_until);
         self.leader_failed(now);
     }
@@ -479,19 +498,24 @@ impl Election {
 
     /// Counts a leader's I/O failure, and stops it after too many in a row.
     fn count_leader_failure(&mut self, now: Instant) {
-        if let VoterStage::Lead(lead) = &mut self.stage
+        if !self.has_outage()
+            && let VoterStage::Lead(lead) = &mut self.stage
             && lead.read_failed()
         {
-            // Writes of this host's program may have failed as well, and may still land.
-            self.voter.victims_quiet_at = self.voter.victims_quiet_at.max(self.write_expiry(now));
+            self.await_failed_writes(now);
             self.leader_failed(now);
         }
     }
 
-    /// Stops a leader whose device fails. Its server closes all connections at once. The ballot
-    /// stays live until the device works again or a successor silences it.
+    /// Delays the clean stop, because writes of this host's program may have failed as well, and may still land.
+    pub(super) fn await_failed_writes(&mut self, now: Instant) {
+        self.voter.victims_quiet_at = self.voter.victims_quiet_at.max(self.write_expiry(now));
+    }
+
+    /// Stops a leader whose device fails, unless it may begin an outage. Its server closes all connections at
+    /// once. The ballot stays live until the device works again or a successor silences it.
     fn leader_failed(&mut self, now: Instant) {
-        if matches!(self.stage, VoterStage::Lead(_)) {
+        if matches!(self.stage, VoterStage::Lead(_)) && !self.begin_outage(now) {
             self.voter.disk_failing = true;
             self.stop_leading(now);
         }

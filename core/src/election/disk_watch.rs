@@ -59,6 +59,7 @@ impl Election {
 
     /// Records the outcome of any request.
     pub(crate) fn disk_ended(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
+        let has_outage = self.has_outage();
         let watch = &mut self.disk_watch;
         if watch.sample != Some(id) {
             return;
@@ -73,7 +74,7 @@ impl Election {
             DiskOutcome::Failed(DiskError::Failed) => self.note_trouble(now, DiskTrouble::Fails),
             _ if took > SLOW_AFTER => self.note_trouble(now, DiskTrouble::Slow),
             // A medium error counts as healthy here: the disk did respond.
-            _ if now.since(watch.troubled_at) >= RECOVERY_TIME => {
+            _ if now.since(watch.troubled_at) >= RECOVERY_TIME && !has_outage => {
                 watch.troubled_from = Instant::NEVER;
                 if watch.reported.take().is_some() {
                     self.emit(Event::DiskReturned);
@@ -99,6 +100,16 @@ impl Election {
         if now.since(watch.troubled_from) >= RETRY_INTERVAL && watch.reported < Some(trouble) {
             watch.reported = Some(trouble);
             self.emit(Event::Fault(Fault::DiskTrouble(trouble)));
+        }
+    }
+
+    /// Reports an outage at once, unless its failures have raised an alarm already. No further one follows.
+    pub(super) fn report_outage(&mut self, now: Instant) {
+        let watch = &mut self.disk_watch;
+        watch.troubled_from = watch.troubled_from.min(now);
+        watch.troubled_at = now;
+        if watch.reported.replace(DiskTrouble::Fails) < Some(DiskTrouble::Hangs) {
+            self.emit(Event::Fault(Fault::DiskTrouble(DiskTrouble::Fails)));
         }
     }
 

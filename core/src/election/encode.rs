@@ -4,8 +4,8 @@
 use crate::format::ids::{BlockNo, Rid, WriteNr};
 use crate::format::{Doorbell, QuorumHead, VoteKind, encode_entries};
 
-use super::Election;
 use super::stages::VoterStage;
+use super::{Election, PROMISE};
 
 impl Election {
     /// Encodes the vote for block `index` of the region, under a new write number.
@@ -86,12 +86,12 @@ impl Election {
     }
 
     /// Encodes a ring. Its number is new, so that the leader can tell it from the previous one.
-    pub(super) fn encode_ring(&mut self, block: &mut [u8]) -> Option<BlockNo> {
+    pub(super) fn encode_ring(&mut self, promises: bool, block: &mut [u8]) -> Option<BlockNo> {
         let volume = self.voter.seen.volume?;
         self.voter.published.ring += 1;
         let bell = Doorbell {
             rid: Some(self.voter.config.rid),
-            ring: self.voter.published.ring,
+            ring: self.voter.published.ring | if promises { PROMISE } else { 0 },
             term: self.voter.published.term,
         };
         bell.encode(volume.doorbell, volume.id, self.voter.config.checksum, block);

@@ -12,11 +12,11 @@ use crate::platform::time::Instant;
 use crate::safety::{self, Rule};
 
 impl Election {
-    /// The ballot under which this node may act as leader now. `None` if it does not lead, or its lease
-    /// has expired.
+    /// The ballot under which this node may act as leader now. `None` if it does not lead, its lease
+    /// has expired, or it is in an outage.
     pub(crate) fn right(&self, now: Instant) -> Option<Ballot> {
         let acts = match &self.stage {
-            VoterStage::Lead(_) => true,
+            VoterStage::Lead(_) => !self.has_outage(),
             // Once the server is off, only the clean stop is left to write.
             VoterStage::Stop(_) => !self.voter.inputs.server_off,
             _ => false,

@@ -15,6 +15,7 @@ mod encode;
 mod failed_writes;
 mod lease;
 mod observed;
+mod outage;
 mod overflow;
 mod probe;
 mod purge;
@@ -39,6 +40,9 @@ use crate::superblock::SuperStore;
 
 use cycle::CycleStep;
 use disk_watch::DiskWatch;
+pub(crate) use outage::PROMISE;
+#[doc(hidden)]
+pub use outage::Pairing;
 use region_reader::Collect;
 use stages::VoterStage;
 use super_steps::Conversion;
@@ -220,6 +224,7 @@ impl Election {
         inputs.peer_was_alive |= matches!(signal, PeerSignal::Alive | PeerSignal::Pulsing);
         // One loose wire cannot fake a stop, so stops are not spaced out.
         if signal == PeerSignal::Stopped {
+            inputs.patient_until = Instant(0);
             return core::mem::take(&mut inputs.peer_was_alive);
         }
         let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
@@ -375,7 +380,7 @@ impl Election {
             .voter
             .victims
             .iter()
-            .filter(|victim| victim.fence_confirmed());
+            .filter(|victim| victim.fence_confirmed() && victim.ballot.rid != self.voter.config.rid);
         fenced.map(|victim| victim.ballot.rid)
     }
 
@@ -385,7 +390,7 @@ impl Election {
         self.voter
             .victims
             .iter()
-            .filter(|victim| victim.resists_fence())
+            .filter(|victim| victim.resists_fence() && victim.ballot.rid != self.voter.config.rid)
             .filter_map(|victim| self.voter.seen.log.of_rid(victim.ballot.rid))
             .find(|entry| !entry.fence_confirmed)
     }
@@ -522,6 +527,7 @@ impl Election {
     /// Begins the next cycle when it is due, and reports an expired lease.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant) {
+        self.voter.medium.end_bus_pause_if_due(now);
         self.step_poll(now);
         if let VoterStage::Lead(lead) = &mut self.stage {
             lead.report_lease_expiry(now, &mut self.voter);
@@ -540,9 +546,10 @@ impl Election {
 
     /// The latest time for the next call of [`poll`](Self::poll).
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        match self.step {
-            CycleStep::Pause(at) | CycleStep::Hold(at) | CycleStep::Reread(at) => at.if_ever(),
-            _ => None,
-        }
+        let step_due = match self.step {
+            CycleStep::Pause(at) | CycleStep::Hold(at) | CycleStep::Reread(at) => at,
+            _ => Instant::NEVER,
+        };
+        step_due.min(self.voter.medium.bus_pause_ends()).if_ever()
     }
 }

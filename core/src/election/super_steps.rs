@@ -89,6 +89,10 @@ impl Election {
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
             self.stage.overtaken(now, &mut self.voter);
         }
+        // Another shared memory chip has the same volume ID, but not this claim.
+        if self.has_outage() && self.elected().is_some_and(|own| !reading.names(own)) {
+            self.stop_leading(now);
+        }
 
         let transition = match &mut self.stage {
             stage if after => stage.decide_on_superblock(now, &reading, &mut self.voter),
@@ -138,7 +142,9 @@ impl Election {
         if self.conversion == Conversion::NotRequested {
             self.conversion = Conversion::Requested;
         }
-        self.elected().is_some() && supers.view().is_some_and(|view| self.converts(&view.state))
+        self.elected().is_some()
+            && !self.has_outage()
+            && supers.view().is_some_and(|view| self.converts(&view.state))
     }
 
     /// A volume with seats has no single writer of the superblock, so it keeps its version.

@@ -10,6 +10,7 @@ use zerocopy::IntoBytes;
 
 use super::failed_writes::FailedWrites;
 use super::observed::Observed;
+use super::outage::{MediumWatch, Pairing};
 use super::rules::seal::Blocks;
 use super::rules::timeouts::Pace;
 use super::rules::votes::Peer;
@@ -69,6 +70,9 @@ pub(super) struct Inputs {
     pub(super) alarm_until: Instant,
     /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
     pub(super) holds_back: bool,
+    pub(super) pairing: Pairing,
+    /// This voter's disk has failed, so the leader may be in an outage, and does not count as dead before then.
+    pub(super) patient_until: Instant,
     /// The named leader may have requested a power fence of this host, for one of its clients.
     pub(super) may_be_fenced: bool,
     /// The client table says that this node was evicted.
@@ -154,6 +158,7 @@ pub(super) struct Voter {
     pub(super) skips_candidacy: bool,
     pub(super) detection: Detection,
     pub(super) inputs: Inputs,
+    pub(super) medium: MediumWatch,
     pub(super) published: Published,
     pub(super) config: BaseConfig,
     rng: Xoshiro128PlusPlus,
@@ -212,6 +217,8 @@ impl Voter {
                 peer_was_alive: false,
                 alarm_until: Instant(0),
                 holds_back: false,
+                pairing: Pairing::default(),
+                patient_until: Instant(0),
                 may_be_fenced: false,
                 is_evicted: false,
                 lost: None,
@@ -219,6 +226,7 @@ impl Voter {
                 server_off: true,
                 may_use_seat: false,
             },
+            medium: MediumWatch::NEW,
             seen: Observed::new(limits),
             latency: Pace::new(config.write_time_max),
             published: Published {

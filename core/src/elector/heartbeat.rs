@@ -50,6 +50,7 @@ use core::num::NonZeroU64;
 
 use super::followers::{self, Farewell, Followers};
 use crate::bounds::{ALARM_INTERVAL, BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES};
+use crate::election::PROMISE;
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{Doorbell, SuperBlock};
 use crate::platform::config::BaseConfig;
@@ -171,6 +172,10 @@ pub(super) struct Heartbeat {
     pub(super) has_lost_standby: bool,
     /// A read has shown a new beat or report since the kit last asked.
     pub(super) has_sign_of_life: bool,
+    /// Whether a new beat or report has made the promise, until the elector takes that.
+    pub(super) new_promise: Option<bool>,
+    /// This elector's beats and reports make the promise.
+    pub(super) promises: bool,
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
     pub(super) would_lead: Option<bool>,
     /// This leader's platform does its work.
@@ -211,6 +216,8 @@ impl Heartbeat {
             followers: Followers::default(),
             has_lost_standby: false,
             has_sign_of_life: false,
+            new_promise: None,
+            promises: false,
             would_lead: Some(true),
             is_working: true,
             has_reported: false,
@@ -350,6 +357,18 @@ impl Heartbeat {
         matches!(self.step, Step::Write(_))
     }
 
+    /// Whether the last write to each doorbell has failed.
+    pub(super) fn cannot_write(&self) -> bool {
+        self.is_failing[WRITES] == [true; 2]
+    }
+
+    /// Whether this request is for a doorbell that keeps failing while the other works.
+    pub(super) fn is_for_bad_doorbell(&self, id: IoId) -> bool {
+        let is_write = self.step == Step::Write(id);
+        let is_failing = self.is_failing[usize::from(is_write)];
+        (is_write || self.step == Step::Read(id)) && is_failing == [!self.is_second_bell, self.is_second_bell]
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         match self.step {
             Step::Pause(at) if self.role != Role::Idle => Some(at),
@@ -433,6 +452,7 @@ impl Heartbeat {
         let limit = config.write_time_max;
         self.began = now;
         let written = self.written + 1;
+        let promise = if self.promises { PROMISE } else { 0 };
         // A leader writes a beat, and a follower a farewell or a report. If none is due, the doorbell is
         // read.
         let (term, ring) = match self.role {
@@ -441,7 +461,7 @@ impl Heartbeat {
                 let not_working = if self.is_working { 0 } else { NOT_WORKING };
                 (
                     own.term,
-                    written | self.detection.announcement() | slow | not_working,
+                    written | self.detection.announcement() | slow | not_working | promise,
                 )
             }
             Role::Watches(leader) if self.watch.rings_due > 0 && self.is_saying_farewell() => {
@@ -451,7 +471,7 @@ impl Heartbeat {
                 self.has_reported = true;
                 (
                     leader.term,
-                    followers::ring_number(written, self.would_lead == Some(true)),
+                    followers::ring_number(written, self.would_lead == Some(true)) | promise,
                 )
             }
             _ => {
@@ -598,7 +618,11 @@ impl Heartbeat {
         if self.is_second_bell {
             self.followers.note(rid, ring);
             self.has_sign_of_life = true;
-            self.has_lost_standby |= ring == followers::FAREWELL;
+            if ring == followers::FAREWELL {
+                self.has_lost_standby = true;
+            } else {
+                self.new_promise = Some(ring & PROMISE != 0);
+            }
             if followers::would_lead(ring) {
                 self.watch.peer_seen_at = now;
             }
@@ -628,7 +652,10 @@ impl Heartbeat {
             // The first beat that is found in a doorbell may be old. Only a change shows that the leader
             // writes.
             let has_changed = watch.beats[bell].replace(ring).is_some();
-            self.has_sign_of_life |= has_changed;
+            if has_changed {
+                self.has_sign_of_life = true;
+                self.new_promise = Some(ring.get() & PROMISE != 0);
+            }
             watch.verdict = match (watch.verdict, has_changed) {
                 (Verdict::Alive | Verdict::Confirmed, true) => Verdict::Confirmed,
                 (Verdict::Unknown | Verdict::Dead, true) => Verdict::Alive,

@@ -4,6 +4,7 @@
 
 use super::{Elector, Lifecycle};
 use crate::bounds::{DEPOSED_TIME, STEP_DOWN_LATE_MAX};
+use crate::election::Election;
 use crate::format::ids::Ballot;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::leadership::{AfterStepDown, Leadership, PlatformRole, Remains};
@@ -17,6 +18,11 @@ pub(super) struct LeaderState {
     role: PlatformRole,
     /// The election has ended this leadership.
     ends: bool,
+}
+
+/// True only after an outage, in a test that has disabled the rule that a working board keeps its ballot.
+fn works_without_ballot(election: &Election, now: Instant) -> bool {
+    !safety::keeps_ballot() && election.is_medium_in_doubt(now)
 }
 
 impl Elector {
@@ -35,7 +41,8 @@ impl Elector {
             return Leadership::None;
         };
         let election = &self.election;
-        platform_role.leadership(now, ballot, election.right_until(), election.is_replaced(ballot))
+        let is_replaced = election.is_replaced(ballot) && !works_without_ballot(election, now);
+        platform_role.leadership(now, ballot, election.right_until(), is_replaced)
     }
 
     /// The ballot under which this host may write, and the end of that right. A watchdog must reset
@@ -166,6 +173,8 @@ impl Elector {
             {
                 leading.role = PlatformRole::Leading;
             }
+        } else if works_without_ballot(election, now) {
+            election.set_server_off(now, true);
         // The election no longer has this ballot as leader. Ask the platform to step down, but only once.
         } else if !core::mem::replace(&mut leading.ends, true) {
             let by = now + DEPOSED_TIME + election.config().write_time_max;

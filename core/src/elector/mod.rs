@@ -123,7 +123,7 @@ mod tests;
 use core::mem::MaybeUninit;
 
 use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, Limits, VOTERS_MAX};
-use crate::election::{Eagerness, Election, LeaderFacts, Lost};
+use crate::election::{Eagerness, Election, LeaderFacts, Lost, Pairing};
 use crate::format::PackedEntry;
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::Config;
@@ -201,12 +201,16 @@ impl Elector {
         }
 
         self.election.disk_ended(now, id, outcome);
+        if !self.heartbeat.is_for_bad_doorbell(id) {
+            self.election.note_outcome(now, outcome);
+        }
         if Owner::of(id) == Some(Owner::Election) {
             self.election.handle_disk(now, &mut self.supers, id, outcome);
             return self.election.leave_bus_to_peer(now);
         }
 
         // Any other request is this elector's own read of the superblock, or else belongs to the heartbeat.
+        let was_writing = self.heartbeat.is_writing();
         let checksum = self.election.config().checksum;
         let mut note_named = |entry: &PackedEntry| self.election.note_named(entry);
         let fault = match self.supers.handle_read(id, outcome, checksum, &mut note_named) {
@@ -234,6 +238,17 @@ impl Elector {
             self.election.emit(Event::Fault(fault));
             // This host may have been fenced, and a bad doorbell would hide the successor's heartbeat.
             self.election.check_leadership(now);
+        }
+
+        if let Some(is_given) = self.heartbeat.new_promise.take() {
+            self.election.note_promise(now, is_given);
+        }
+        if was_writing && !self.heartbeat.is_writing() {
+            if self.heartbeat.cannot_write() {
+                self.election.note_unwritable(now);
+            } else if outcome.write_error().is_none() {
+                self.election.doorbell_written(now);
+            }
         }
     }
 
@@ -352,6 +367,24 @@ impl Elector {
         self.election.set_fence_faulty(is_faulty);
     }
 
+    /// For the kit, before each turn.
+    #[doc(hidden)]
+    pub fn set_pairing(&mut self, now: Instant, pairing: Pairing) {
+        self.election.set_pairing(now, pairing);
+    }
+
+    /// For the kit: whether the peer has promised the first fence, if it was heard since the last call.
+    #[doc(hidden)]
+    pub const fn take_promise(&mut self) -> Option<bool> {
+        self.election.take_promise()
+    }
+
+    /// For the kit: whether this leader keeps its work although its medium has failed.
+    #[doc(hidden)]
+    pub const fn has_outage(&self) -> bool {
+        self.election.has_outage()
+    }
+
     /// The disk's trouble, from [`Fault::DiskTrouble`] to [`Event::DiskReturned`].
     pub const fn disk_trouble(&self) -> Option<DiskTrouble> {
         self.election.disk_trouble()
@@ -448,8 +481,10 @@ impl Elector {
         };
         self.heartbeat.set_role(role);
         // The platform gets `Lead` before this turn's beat is issued, so a platform that hangs there writes none.
-        self.heartbeat.is_working =
-            matches!(self.leadership(now), Leadership::Lead { .. }) && self.disk_trouble().is_none();
+        self.heartbeat.is_working = matches!(self.leadership(now), Leadership::Lead { .. })
+            && self.disk_trouble().is_none()
+            && !self.election.is_medium_in_doubt(now);
+        self.heartbeat.promises = self.election.promises(&self.supers);
 
         // The leader may have stopped cleanly or been replaced, which only the superblock shows.
         if self.heartbeat.take_missed_beat() {
@@ -516,7 +551,10 @@ impl Elector {
         };
         // The deadline moves on while this leader may act. It is also set once at the claim, when the leader
         // may have no such right yet.
-        if self.election.right(now).is_some() || self.beats_until.is_none() {
+        // In an outage it moves on too, unless this leader can write but not read.
+        let is_checking = self.election.has_outage()
+            && (self.election.has_read_in_outage() || self.heartbeat.cannot_write());
+        if self.election.right(now).is_some() || is_checking || self.beats_until.is_none() {
             self.beats_until = Some(now + self.election.config().write_time_max.times(2));
         }
         (Some(now) < self.beats_until && !self.election.is_replaced(own)).then_some(own)

@@ -170,6 +170,10 @@ impl Elector {
             }
         }
 
+        if self.election.leaves_bus_free() {
+            self.lacks_buffer = true;
+            return;
+        }
         loop {
             let now = platform.now();
             let is_beat_due = self.heartbeat.is_write_due(now);

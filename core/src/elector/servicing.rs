@@ -37,7 +37,7 @@ pub enum Goal {
 pub enum Verdict {
     /// The switchover has succeeded.
     SwitchedOver,
-    /// The peer is absent, not ready or leaving. For a departure, also a failed handover.
+    /// The peer is absent, not ready or leaving, or the medium fails. For a departure, also a failed handover.
     PeerNotReady,
     /// A switchover was requested from an elector that does not lead.
     NotActive,
@@ -116,6 +116,7 @@ impl Elector {
         match self.call {
             CallStage::HandingOver { .. } => Break(fail_handover(now, goal, backoff)),
             _ if is_delayed || !self.has_ready_standby() => Break(Verdict::PeerNotReady),
+            _ if self.election.is_medium_in_doubt(now) => Break(Verdict::PeerNotReady),
             // Without a fence, it could not take the work back from a successor that hangs.
             _ if self.election.is_fence_faulty() => Break(Verdict::PeerNotReady),
             // A standby that has just lost its power or its disk still counts as ready for 20 s.

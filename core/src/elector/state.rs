@@ -43,7 +43,7 @@ pub struct Elector {
     pub(super) super_fails: bool,
     /// An input came during the turn, so the next turn is due at once.
     pub(super) has_input: bool,
-    /// Every disk buffer is in use. A request that is due waits for the end of another one.
+    /// Every disk buffer is in use, or the election leaves the bus free. A request that is due waits for that to end.
     pub(super) lacks_buffer: bool,
     pub(super) ids: IoIds,
     pub(super) lifecycle: Lifecycle,

@@ -483,6 +483,9 @@ pub fn decode_pong(body: &[u8]) -> Result<u16, WireError> {
         .ok_or(WireError::Field(Field::PingMs))
 }
 
+/// The body of a server's ping that promises the first fence.
+pub(crate) const SERVER_PROMISE: &[u8] = &[1];
+
 /// What a voter could do if its leader died. Sent as the body of its pings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[repr(u8)]
@@ -501,14 +504,20 @@ pub(crate) enum Readiness {
 }
 
 impl Readiness {
-    pub(crate) const fn encode(self) -> &'static [u8] {
-        match self {
-            Self::Unfit => &[0],
-            Self::Votes => &[1],
-            Self::Leads => &[2],
-            Self::Unknown => &[],
-            Self::Serves => &[2, 1],
-        }
+    /// The body of a voter's ping. Its third byte promises the first fence.
+    pub(crate) fn encode(self, promises: bool) -> &'static [u8] {
+        let (body, length): (&[u8; 3], usize) = match self {
+            Self::Unfit => (&[0, 0, 1], 1),
+            Self::Votes => (&[1, 0, 1], 1),
+            Self::Leads => (&[2, 0, 1], 1),
+            Self::Unknown => return &[],
+            Self::Serves => (&[2, 1, 1], 2),
+        };
+        if promises { body } else { &body[..length] }
+    }
+
+    pub(crate) const fn has_promise(body: &[u8]) -> bool {
+        matches!(body, [_, _, 1, ..])
     }
 
     pub(crate) const fn decode(body: &[u8]) -> Self {

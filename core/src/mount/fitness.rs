@@ -6,6 +6,7 @@ use super::Mount;
 #[cfg(all(feature = "store", feature = "voter"))]
 use super::region_scan::RegionScan;
 use super::shared_disk::SharedDiskCheck;
+use crate::election::Pairing;
 use crate::format::ids::Ballot;
 use crate::format::wire::Readiness;
 use crate::platform::detection::PeerSignal;
@@ -195,8 +196,39 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .as_mut()
             .is_some_and(|election| election.take_sign_of_life());
         let has_pong = self.client.take_remote_pong();
-        let has_ping = self.server.take_standby_ping();
-        has_write || has_pong || has_ping
+        let ping = self.server.take_standby_ping();
+
+        let promise = if has_pong {
+            Some(self.client.has_promise_of_server())
+        } else {
+            ping
+        };
+        if let (Some(is_given), Some(election)) = (promise, &mut self.election) {
+            election.note_promise(self.polled_at, is_given);
+        }
+        has_write || promise.is_some()
+    }
+
+    /// For the kit, before each turn.
+    #[doc(hidden)]
+    pub fn set_pairing(&mut self, now: Instant, pairing: Pairing) {
+        if let Some(election) = &mut self.election {
+            election.set_pairing(now, pairing);
+        }
+    }
+
+    /// For the kit: whether the peer has promised the first fence, if it was heard since the last call.
+    #[doc(hidden)]
+    pub fn take_promise(&mut self) -> Option<bool> {
+        self.election.as_mut()?.take_promise()
+    }
+
+    /// For the kit: whether this leader keeps its work although its medium has failed.
+    #[doc(hidden)]
+    pub fn has_outage(&self) -> bool {
+        self.election
+            .as_ref()
+            .is_some_and(|election| election.has_outage())
     }
 
     /// For the kit: keeps a standby whose fence would fail from counting as ready.
@@ -307,6 +339,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let is_suspect = self.client.meets_unknown_server();
         election.set_disk_is_clone(!sharing.is_shared.unwrap_or(!is_suspect));
         election.set_cannot_serve(self.fitness.lacks_backend || self.fitness.is_backend_unfit());
+        self.client.promises = election.promises(&self.supers);
+        self.server.promises = self.client.promises;
         self.client.readiness = self.readiness(now);
 
         if self.other_server().is_some() {
@@ -422,6 +456,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         };
 
         election.disk_ended(now, id, outcome);
+        election.note_outcome(now, outcome);
         #[cfg(all(feature = "store", feature = "voter"))]
         if self.fitness.region_scan.handle_disk(id, outcome) {
             election.note_trouble(now, DiskTrouble::Fails);

@@ -50,6 +50,11 @@ impl Election {
         set_disk_is_clone(&mut self, bool);
         set_cannot_serve(&mut self, bool);
         set_fence_faulty(&mut self, bool);
+        set_pairing(&mut self, Instant, crate::election::Pairing);
+        note_promise(&mut self, Instant, bool);
+        take_promise(&mut self) -> Option<bool>;
+        note_outcome(&mut self, Instant, DiskOutcome<'_>);
+        outlasts_server_failure(&mut self, Instant) -> bool;
         take_sign_of_life(&mut self) -> bool;
         disk_begun(&mut self, Instant, &DiskRequest);
         disk_ended(&mut self, Instant, IoId, DiskOutcome<'_>);
@@ -78,6 +83,9 @@ impl Election {
         right(&self, Instant) -> Option<Ballot>;
         is_rid_in_use(&self, &SuperStore) -> bool;
         has_lease(&self) -> bool;
+        has_outage(&self) -> bool;
+        promises(&self, &SuperStore) -> bool;
+        leaves_bus_free(&self) -> bool;
         is_off(&self) -> bool;
         stands_by_alone(&self) -> bool;
         is_alarmed(&self, Instant, Instant) -> bool;

@@ -220,7 +220,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
         }
 
-        loop {
+        while !self
+            .election
+            .as_ref()
+            .is_some_and(|election| election.leaves_bus_free())
+        {
             #[cfg(feature = "voter")]
             platform.prepare_disk(|now| self.is_write_due(now));
             let now = platform.now();

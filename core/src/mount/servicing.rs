@@ -14,7 +14,16 @@ impl<M: Memory, S: Service> Mount<M, S> {
     pub fn keeps_leading(&self, now: Instant) -> bool {
         matches!(self.leadership(now), Leadership::Lead { .. })
             && self.disk_trouble().is_none()
+            && !self.is_medium_in_doubt(now)
             && !self.fitness.seeks_successor()
+    }
+
+    /// Whether a disk request has failed so recently that no planned handover may begin.
+    #[doc(hidden)]
+    pub fn is_medium_in_doubt(&self, now: Instant) -> bool {
+        self.election
+            .as_ref()
+            .is_some_and(|election| election.is_medium_in_doubt(now))
     }
 
     /// Makes each connected voter respond at once, for [`has_standby_since`](Self::has_standby_since).

@@ -169,7 +169,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 }
             }
             (Some(served), Some(ballot)) if served.ballot == ballot => {
-                if self.server.state() == State::Failed {
+                if election.has_outage() {
+                    // Its pings would keep a standby that still reaches the medium from taking over.
+                    if self.server.state() != State::Failed {
+                        self.server.abort();
+                    }
+                } else if self.server.state() == State::Failed && !election.outlasts_server_failure(now) {
                     self.depose(now);
                     self.resign_and_hold_off(now);
                     self.start_failures = self.start_failures.saturating_add(1);

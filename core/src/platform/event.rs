@@ -55,9 +55,10 @@ pub enum Event {
         /// Why.
         why: GaveUp,
     },
-    /// A predecessor is being fenced.
+    /// A predecessor is being fenced. A board that knows its peer also fences that before it becomes a
+    /// volume's first leader.
     Fencing {
-        /// The predecessor.
+        /// The predecessor. For that first fence, this node's own ballot.
         victim: Ballot,
         /// 1 for the first attempt.
         attempt: u32,
@@ -156,7 +157,7 @@ pub enum DiskTrouble {
     Slow,
     /// Reads time out.
     Hangs,
-    /// Reads fail, or find no superblock.
+    /// Reads fail, or find no superblock. Also any failure that a leading board outlasts.
     Fails,
 }
 
@@ -326,7 +327,7 @@ pub enum Fault {
     #[cfg(feature = "store")]
     SeatTaken,
     /// This voter's disk has failed more than once. This comes again if the trouble gets worse, and
-    /// [`Event::DiskReturned`] ends it.
+    /// [`Event::DiskReturned`] ends it. A board that keeps working without its disk reports this at once.
     ///
     /// An idle voter probes its disk by reading two blocks every 5 s. A standby store node in firmware also reads
     /// the quorum region every 20 s, and reports this if it could not complete an election there.

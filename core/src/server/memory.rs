@@ -265,6 +265,8 @@ pub struct ConnSlot {
     pub(super) has_proof: bool,
     /// The state that the client reported in its last ping.
     pub(super) readiness: Readiness,
+    /// This server has promised the first fence to the connection's voter.
+    pub(super) has_promise: bool,
     /// The ping interval that the client was given, or 0 before the welcome.
     pub(super) ping_ms: u16,
     /// Encrypts and decrypts the messages of this connection.

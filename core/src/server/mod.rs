@@ -77,6 +77,8 @@ pub struct Server<M, S> {
     listener: Listener,
     /// The client table has more slots than this server's memory.
     too_small: bool,
+    /// This server's pings promise the first fence.
+    pub(crate) promises: bool,
     conns: Conns,
     config: BaseConfig,
     entropy: Entropy,
@@ -105,6 +107,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             listener: Listener::Closed,
             run: None,
             too_small: false,
+            promises: false,
             events: Events::new(),
         }
     }
@@ -126,6 +129,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             service: &mut self.service,
             entropy: &mut self.entropy,
             state: self.state,
+            promises: self.promises,
             conns: &mut self.conns,
             run,
             clients: &mut clients[..client_count],

@@ -16,6 +16,7 @@ pub(super) struct Parts<'a, S> {
     pub(super) service: &'a mut S,
     pub(super) entropy: &'a mut Entropy,
     pub(super) state: State,
+    pub(super) promises: bool,
     pub(super) conns: &'a mut Conns,
     pub(super) run: &'a mut Run,
     pub(super) clients: &'a mut [ClientSlot],

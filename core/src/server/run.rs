@@ -114,8 +114,8 @@ pub(super) struct Run {
     pub(super) has_backend_offer: bool,
     /// A voter has said farewell since the standbys were last counted.
     pub(super) has_lost_standby: bool,
-    /// Another node's voter has pinged since the kit last asked.
-    pub(super) has_standby_ping: bool,
+    /// Whether other nodes' voters have promised the first fence, if any has pinged since the kit last asked.
+    pub(super) standby_ping: Option<bool>,
     /// No slot below this one is free.
     pub(super) free_from: usize,
     /// Failed attempts to listen.
@@ -162,7 +162,7 @@ impl Run {
             released_all: false,
             has_backend_offer: false,
             has_lost_standby: false,
-            has_standby_ping: false,
+            standby_ping: None,
             #[cfg(feature = "store")]
             backend: super::backend::BackendRun::default(),
             timers: Timers::STOPPED,

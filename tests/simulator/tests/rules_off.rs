@@ -127,11 +127,12 @@ macro_rules! rules_off {
 
         #[test]
         fn every_safety_rule_has_a_negative_control() {
-            // `tests/boards/tests/rules_off.rs` has the last three.
+            // `tests/boards/tests/rules_off.rs` has the last five.
             let left_out = [
                 $(Rule::$rule,)* Rule::OverflowRecovery, Rule::ClientQuarantine,
                 Rule::ClientCloseWait, Rule::ClientFenceDelay, Rule::ClientWaitBound,
                 Rule::RepairChip, Rule::HarmlessStatusRead, Rule::SuspendPeer,
+                Rule::KeepBallot, Rule::FenceFirst,
             ];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();
             assert_eq!(kept, BY_EXHAUSTIVE_SEARCH);

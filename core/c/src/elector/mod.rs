@@ -19,7 +19,7 @@ pub(crate) use platform::ElectorAdapter;
 pub use platform::{ostrakon_elector_platform, ostrakon_elector_run, ostrakon_elector_turn};
 
 /// Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
-pub const OSTRAKON_ELECTOR_BYTES: usize = 11712;
+pub const OSTRAKON_ELECTOR_BYTES: usize = 11808;
 
 const _: () = assert!(
     OSTRAKON_ELECTOR_BYTES - size_of::<Guarded<ostrakon_elector>>() < 512,

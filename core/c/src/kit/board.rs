@@ -5,7 +5,8 @@ use core::ffi::c_void;
 use core::mem::offset_of;
 
 use ::ostrakon_kit::{
-    BlockingDisk, Board, Clock, CounterClock, Driver, Error, Kit, LinkState, Order, WireStatus, WireTurn,
+    BlockingDisk, Board, Clock, CounterClock, Driver, Error, Kit, LinkState, Order, Peer, WireStatus,
+    WireTurn,
 };
 use ostrakon_core::{
     Ballot, DiskError, DiskOutcome, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant,
@@ -151,6 +152,7 @@ impl ostrakon_board {
         BoardCalls {
             board: self.hooks(),
             link_changed: link.and_then(|link| Some((link.changed?, link.context))),
+            peer: None,
             peer_signal: None,
             reachable: None,
             is_fence_immediate: self.is_fence_immediate == 1,
@@ -302,6 +304,8 @@ pub(super) struct BoardCalls {
         unsafe extern "C" fn(*mut c_void, ostrakon_link_state),
         *mut c_void,
     )>,
+    /// From `ostrakon_kit_set_peer`. A pin board knows its own.
+    pub(super) peer: Option<Peer>,
     pub(super) peer_signal: Option<PeerSignal>,
     /// A pending `Order::Reachable`. Storing a full `Order` would exceed `OSTRAKON_KIT_BASE_BYTES`.
     pub(super) reachable: Option<bool>,
@@ -338,7 +342,7 @@ impl Board for BoardCalls {
         let Some(pin_board) = self.pin_board() else {
             return Some(true);
         };
-        Some(pin_board.check_fence(now, Some(peer_alive_at)))
+        Some(pin_board.check_fence(now, peer_alive_at))
     }
 
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
@@ -356,6 +360,10 @@ impl Board for BoardCalls {
 
     fn is_one_of_two(&self) -> bool {
         super::pins::is_pin_board(self.board.follow)
+    }
+
+    fn peer(&self) -> Option<Peer> {
+        self.pin_board().map(PinBoard::peer).or(self.peer)
     }
 
     fn poll_heartbeat_wire(&mut self, turn: WireTurn) -> Option<WireStatus> {

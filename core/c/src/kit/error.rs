@@ -29,7 +29,7 @@ pub enum ostrakon_kit_error {
     SmallDisk = 106,
     /// `bits_per_second` is below 9600.
     LineSpeed = 107,
-    /// The fence parameter is all 0, or differs between the configuration and the board.
+    /// The fence parameter is all 0, or differs between the configuration and the board. Or the peer's is the board's own.
     FenceParam = 108,
     /// The board's `random` failed, returned constant bytes, or repeated a mount's earlier node ID.
     Entropy = 109,

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Bytes of memory for `ostrakon_kit_init_formatting_elector`, aligned to `OSTRAKON_MOUNT_ALIGN`.
-pub const OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES: usize = 2592 + OSTRAKON_ELECTOR_BYTES;
+pub const OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES: usize = 2656 + OSTRAKON_ELECTOR_BYTES;
 const ELECTOR_OFFSET: usize = OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES - OSTRAKON_ELECTOR_BYTES;
 
 struct FormattingKit<C, D> {

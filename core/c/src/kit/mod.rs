@@ -13,6 +13,7 @@ mod formatting;
 mod kv;
 mod link;
 mod mount;
+mod peer;
 mod pins;
 mod servicing;
 mod shared_memory;
@@ -38,12 +39,13 @@ pub use formatting::*;
 pub use kv::*;
 pub use link::{ostrakon_link, ostrakon_link_counters, ostrakon_link_state};
 pub use mount::*;
+pub use peer::*;
 pub use pins::*;
 pub use servicing::*;
 pub use shared_memory::*;
 
 /// Size of a kit, excluding its elector, mount and link.
-pub const OSTRAKON_KIT_BASE_BYTES: usize = 608;
+pub const OSTRAKON_KIT_BASE_BYTES: usize = 672;
 
 /// A kit with its elector or its mount, in the caller's memory. The type is opaque. A kit lives
 /// until the machine is reset.

@@ -24,7 +24,7 @@ use crate::{
 
 /// Bytes of memory for `ostrakon_kit_init_shared_memory`, aligned to `OSTRAKON_MOUNT_ALIGN`. This includes
 /// the buffer of all transfers.
-pub const OSTRAKON_KIT_SHARED_MEMORY_BYTES: usize = 5216 + OSTRAKON_ELECTOR_BYTES;
+pub const OSTRAKON_KIT_SHARED_MEMORY_BYTES: usize = 5280 + OSTRAKON_ELECTOR_BYTES;
 const ELECTOR_OFFSET: usize = OSTRAKON_KIT_SHARED_MEMORY_BYTES - OSTRAKON_ELECTOR_BYTES - BUFFER_BYTES;
 
 /// The size of a shared memory area without settings. Each byte of settings needs two more.

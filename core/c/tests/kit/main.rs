@@ -6,6 +6,7 @@
 mod common;
 mod first_boot;
 mod misuse;
+mod outage;
 mod own_service;
 mod pins;
 mod rig;

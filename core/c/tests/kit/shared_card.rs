@@ -22,6 +22,7 @@ struct Hardware {
     /// The context of the board at the other end of the heartbeat wire.
     peer: Option<*mut c_void>,
     fails_every_other_write: bool,
+    fails_reads: bool,
     writes: u32,
     /// After this many more holds of the bus, the peer takes it for 2 s, and the card is swapped.
     swaps_after: Option<u32>,
@@ -91,6 +92,9 @@ unsafe extern "C" fn read(
     length: usize,
     limit_us: u64,
 ) -> u32 {
+    if hardware(context).fails_reads {
+        return ostrakon_disk_outcome::Failed as u32;
+    }
     // SAFETY: the kit passes a buffer of this length.
     let bytes = unsafe { slice::from_raw_parts_mut(bytes, length) };
     hardware(context)
@@ -154,6 +158,7 @@ impl Controller {
             is_off: false,
             peer: None,
             fails_every_other_write: false,
+            fails_reads: false,
             writes: 0,
             swaps_after: None,
             peer_holds_until_us: 0,
@@ -209,10 +214,8 @@ impl Controller {
     fn use_heartbeat_wire(&self, peer: &Self) {
         self.hardware().peer = Some(peer.context);
         // SAFETY: the pin board lives forever.
-        assert_eq!(
-            unsafe { ostrakon_pin_board_use_heartbeat_wire(self.pin_board) },
-            0
-        );
+        let error = unsafe { ostrakon_pin_board_use_heartbeat_wire(self.pin_board) };
+        assert_eq!(error, 0);
     }
 
     fn hardware(&self) -> &'static mut Hardware {
@@ -320,4 +323,21 @@ fn leader_without_the_heartbeat_wire_is_reported_and_not_fenced() {
         [ostrakon_kit_error::HeartbeatWire as i32]
     );
     assert!(leader.hardware().leads && !standby.hardware().leads);
+}
+
+#[test]
+fn leader_outlasts_the_card_unless_it_opts_out() {
+    for opts_out in [false, true] {
+        let (_, leader) = leader();
+        if opts_out {
+            // SAFETY: the pin board lives forever.
+            let error = unsafe { ostrakon_pin_board_stop_without_disk(leader.pin_board) };
+            assert_eq!(error, 0);
+        }
+        run(&[&leader], 11);
+
+        leader.hardware().fails_reads = true;
+        run(&[&leader], 20);
+        assert_eq!(leader.hardware().leads, !opts_out);
+    }
 }

@@ -385,6 +385,24 @@ static void an_unfinished_import_is_refused_until_a_factory_reset(void) {
     FAILS(ostrakon_kv_get(kit, "k/1000", value, sizeof value, &length), KV_ERROR_NOT_FOUND);
 }
 
+static void a_node_that_names_its_peer_outlasts_the_card(void) {
+    const uint8_t peer[OSTRAKON_FENCE_PARAM_BYTES] = {'B'};
+    char value[1];
+    size_t length;
+    memset(disk, 0, sizeof disk);
+    boot();
+    OK(ostrakon_kit_set_peer(kit, peer, 1));
+    OK(ostrakon_kv_put(kit, "k", "v", 1));
+    for (const uint64_t end = now + 20000000; now < end;) OK(ostrakon_kv_wait(kit, 1000000));
+
+    reads_fail = 1;
+    for (const uint64_t end = now + 20000000; now < end;) OK(ostrakon_kv_wait(kit, 1000000));
+    FAILS(ostrakon_kv_put(kit, "k", "w", 1), KV_ERROR_DISK_UNAVAILABLE);
+    reads_fail = 0;
+    OK(ostrakon_kv_get(kit, "k", value, sizeof value, &length));
+    assert(value[0] == 'v');
+}
+
 int main(void) {
     the_declared_memory_suffices();
     wrong_starts_are_refused();
@@ -401,5 +419,6 @@ int main(void) {
     a_repeated_random_source_ends_the_node();
     the_smallest_store_takes_44_puts_at_once();
     an_unfinished_import_is_refused_until_a_factory_reset();
+    a_node_that_names_its_peer_outlasts_the_card();
     return 0;
 }

@@ -184,6 +184,10 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         self.buffer.is_none()
     }
 
+    fn hangs(&self, clock: &impl Clock) -> bool {
+        matches!(self.state, RequestState::Abandoned(request) if clock.now() >= request.deadline + self.failures.grace_period())
+    }
+
     /// Whether a probe has just confirmed the volume for a write.
     pub(super) const fn is_write_cleared(&self) -> bool {
         if let RequestState::Completed(..) = self.state {
@@ -300,6 +304,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
                 Err(DiskError::TimedOut),
                 RequestState::Abandoned(request),
             ),
+            RequestState::Abandoned(_) => return self.failures.is_lost |= self.hangs(clock),
             _ => return,
         };
         self.state = state;
@@ -324,6 +329,8 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
             RequestState::Idle => None,
             RequestState::Paused(request) => Some(request.not_before),
             RequestState::Queued(request) | RequestState::InFlight(request) => Some(request.deadline),
+            // A leader that keeps working waits for the driver, however long that takes.
+            RequestState::Abandoned(_) if self.failures.is_lost => None,
             RequestState::Abandoned(request) => Some(request.deadline + self.failures.grace_period()),
             RequestState::Completed(..) => Some(Instant(0)),
         }
@@ -335,12 +342,15 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
 
     fn scrub_between_turns(&mut self, _: &impl Clock, _: &mut Elector) {}
 
+    fn may_return(&self) -> bool {
+        !self.guard.is_swapped
+    }
+
     fn is_lost(&self, clock: &impl Clock) -> bool {
         if self.guard.is_swapped {
             return true;
         }
-        let hangs = matches!(self.state, RequestState::Abandoned(request) if clock.now() >= request.deadline + self.failures.grace_period());
-        self.failures.is_lost || hangs
+        self.failures.is_lost || self.hangs(clock)
     }
 }
 

@@ -73,7 +73,7 @@ pub enum Error {
     /// [`Node::result`](super::Node::result) has no call to report on.
     NoCall,
     /// The other controller could not do the work alone: it is absent, not ready or leaving, or did not start
-    /// to work after a handover for an update. The node runs on.
+    /// to work after a handover for an update. Or a disk request of the leader has failed in the last 10 s. The node runs on.
     PeerNotReady,
     /// The active controller is no store node of release 0.10 or later, so it cannot grant a departure.
     PeerTooOld,
@@ -83,6 +83,8 @@ pub enum Error {
     SwitchoverFailed,
     /// `ostrakon kv import` is running or was interrupted, so the store may lack keys.
     UnfinishedImport,
+    /// The call has timed out, because the disk has failed. This controller keeps its work, and the node runs on.
+    DiskUnavailable,
 }
 
 impl From<crate::Error> for Error {
@@ -133,6 +135,7 @@ impl fmt::Display for Error {
             Self::UnfinishedImport => {
                 "an import has not finished: complete it, or erase all keys with a factory reset"
             }
+            Self::DiskUnavailable => "the disk has failed, and the work goes on without it: check the disk",
             Self::NoCall => "no call is in progress: begin one",
             Self::Stopped(_) => "the node has stopped: reset the board to restart it",
             Self::DiskTooSmall => "the disk is smaller than volume_bytes: declare a smaller volume",

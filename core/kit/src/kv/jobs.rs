@@ -153,12 +153,13 @@ pub(super) fn drive(
     now: Instant,
     timeout: Duration,
     may_send: bool,
+    has_outage: bool,
 ) -> Instant {
     let mut due = Instant::NEVER;
     for index in 0..LANES {
         let lane = Lane(index as u8);
         let job = &mut client.application.lanes[index];
-        due = due.min(job.tick(now, timeout, may_send));
+        due = due.min(job.tick(now, timeout, may_send, has_outage));
 
         // A job that has left its request frees the lane first, because it may begin the next one at once.
         let was_sent = job.is_sent();

@@ -72,7 +72,10 @@ fn no_message_or_disk_request_is_issued_after_clock_failure() {
         let mut buffer = [0; 4_096];
         let disk = BlockingDisk::new(Hardware::default(), &mut buffer).unwrap();
         let mut kit = Kit::new(clock, disk, Hardware::default(), Hardware::default());
-        let mut platform = KitPlatform { kit: &mut kit };
+        let mut platform = KitPlatform {
+            kit: &mut kit,
+            rid: Rid::new(1).unwrap(),
+        };
 
         counter.set(if has_failed { 0 } else { 2 });
         platform.disk(DiskRequest::Flush {

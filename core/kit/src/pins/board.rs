@@ -5,7 +5,7 @@ use ostrakon_core::volume::Slot;
 use ostrakon_core::{Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains};
 
 use super::{HeartbeatWire, LineMonitor, OptionalWire, ResetPeer};
-use crate::{Board, Error, WireStatus, WireTurn};
+use crate::{Board, Error, Peer, WireStatus, WireTurn};
 
 /// A suspended peer is reported at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -18,10 +18,11 @@ pub const fn fence_param(slot: Slot) -> FenceParam {
 }
 
 /// A [`Board`] for one of two controllers that can reset each other. It has no lease watchdog, so the
-/// kit refuses a lease.
+/// kit refuses a lease. It names its [peer](Board::peer), so its work outlasts a disk that fails.
 pub struct PinBoard<R, E, L, W = ()> {
     slot: Slot,
     is_leader: bool,
+    keeps_working: bool,
     reports_peer_from: Instant,
     line: LineMonitor,
     outcome_after_reset: FenceOutcome,
@@ -41,6 +42,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
         Self {
             slot,
             is_leader: false,
+            keeps_working: true,
             reports_peer_from: Instant(0),
             line: LineMonitor::NEW,
             outcome_after_reset: FenceOutcome::Done,
@@ -68,6 +70,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> PinBoard<R, E, L
         PinBoard {
             slot: self.slot,
             is_leader: self.is_leader,
+            keeps_working: self.keeps_working,
             reports_peer_from: self.reports_peer_from,
             line: self.line,
             outcome_after_reset: self.outcome_after_reset,
@@ -91,6 +94,13 @@ impl<R, E, L, W> PinBoard<R, E, L, W> {
         self
     }
 
+    /// Makes this board stop its work when it loses the disk, and end its run with [`Error::DiskLost`].
+    #[must_use]
+    pub const fn stopping_without_disk(mut self) -> Self {
+        self.keeps_working = false;
+        self
+    }
+
     /// Sets [`Board::sleep`]. Without it, the kit's blocking run loops busy-poll.
     #[must_use]
     pub const fn with_sleep(mut self, sleep: fn(Duration)) -> Self {
@@ -110,6 +120,14 @@ impl<R, E, L, W> PinBoard<R, E, L, W> {
     pub const fn is_leader(&self) -> bool {
         self.is_leader
     }
+
+    const fn peer_param(&self) -> FenceParam {
+        fence_param(if matches!(self.slot, Slot::First) {
+            Slot::Second
+        } else {
+            Slot::First
+        })
+    }
 }
 
 impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool), W: OptionalWire> Board
@@ -124,14 +142,8 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool), W: OptionalWire>
     }
 
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        let peer = if self.slot == Slot::First {
-            Slot::Second
-        } else {
-            Slot::First
-        };
-
         // The reset line cannot stop a third machine.
-        let is_reset = request.victim.fence_param == fence_param(peer)
+        let is_reset = request.victim.fence_param == self.peer_param()
             && self.line.allows_fence(now, &mut self.reset)
             && self.reset.reset_peer();
         Some(if is_reset {
@@ -147,6 +159,15 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool), W: OptionalWire>
 
     fn is_one_of_two(&self) -> bool {
         true
+    }
+
+    fn peer(&self) -> Option<Peer> {
+        let peer = Peer::new(self.peer_param());
+        Some(if self.keeps_working {
+            peer
+        } else {
+            peer.stopping_without_disk()
+        })
     }
 
     fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {

@@ -185,6 +185,26 @@ impl<M: Bus> Chip<'_, M> {
         }
     }
 
+    /// Fails unless a superblock copy shows that the chip is formatted.
+    fn find_superblock(
+        &mut self,
+        clock: &impl Clock,
+        operation: &mut Operation,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            for first in [SUPER_FRAME, SECOND_SUPER_FRAME] {
+                let payload = self
+                    .read_frames(clock, operation, BlockKind::Super, first)
+                    .await?;
+                // A format may mark the second copy long before it ends.
+                if payload.is_some_and(|payload| first == SUPER_FRAME || !payload.is_empty()) {
+                    return Ok(());
+                }
+            }
+            Err(DiskError::Failed)
+        }
+    }
+
     fn hash_of(&self, payload: Option<Range<usize>>) -> Option<u32> {
         self.buffer.get(payload?).map(hash)
     }
@@ -217,6 +237,12 @@ impl<M: Bus> Chip<'_, M> {
             }
             if swap.is_swapped {
                 return Err(DiskError::Failed);
+            }
+
+            // One write would turn a blank or partly formatted chip into foreign data.
+            if swap.may_be_blank && action != DiskOp::Read {
+                self.find_superblock(clock, operation).await?;
+                swap.may_be_blank = false;
             }
 
             // A superblock write also needs the current frame, for the order of its writes and for its

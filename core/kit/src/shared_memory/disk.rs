@@ -48,6 +48,8 @@ pub struct MemoryDisk<'a, M> {
     has_reported_layout: bool,
     /// The chip has refused a write since the last `take_fault`.
     pub(super) has_refused: bool,
+    /// The elector's last read has failed, and not for a corrupt frame.
+    pub(super) has_failed_read: bool,
     pub(super) reports_refusal_from: Instant,
     reported_status: u8,
     pub(super) write_time_max: Duration,
@@ -92,6 +94,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
             has_reported_swap: false,
             has_reported_layout: false,
             has_refused: false,
+            has_failed_read: false,
             reports_refusal_from: Instant(0),
             reported_status: 0,
             write_time_max: TRANSFER_TIME_MAX,
@@ -117,6 +120,7 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
                     .chip
                     .attempt(clock, pending, &mut self.swap, self.block)
                     .await;
+                self.swap.may_be_blank |= result.is_err_and(|error| error != DiskError::Medium);
                 let time_left = pending.operation.time_left(clock);
                 let Err(error) = time_left.and(result) else {
                     self.progress = Progress::Done(Ok(()));
@@ -223,7 +227,11 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
             }
         };
 
-        self.has_refused |= request.action != DiskOp::Read && result == Err(DiskError::Medium);
+        if request.action == DiskOp::Read {
+            self.has_failed_read = result.is_err_and(|error| error != DiskError::Medium);
+        } else {
+            self.has_refused |= result == Err(DiskError::Medium);
+        }
         on_complete(request.id, request.outcome(result.map(|()| &*self.block)));
         self.failures.record(clock, result.err());
         self.pending = None;
@@ -234,6 +242,10 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
             Progress::Paused(until) => until,
             Progress::Submitted | Progress::Done(_) => Instant(0),
         })
+    }
+
+    fn may_return(&self) -> bool {
+        !self.swap.is_swapped
     }
 
     fn is_lost(&self, _: &impl Clock) -> bool {

@@ -20,6 +20,9 @@
 //! | The chip becomes write-protected | `Fault::WriteProtected`, once a minute. The leader stays, but saves fail with `Unwritable`, and no failover is possible until writes work again |
 //! | An SPI chip's status register protects a part of the area | Also `Fault::BlockProtection`, with the bits. The kit never clears them |
 //!
+//! A leader that knows its [peer](crate::Board::peer) keeps working in all these cases, until that peer fences it. It
+//! reports `Fault::DiskTrouble`, and saves fail with [`Error::Bus`] until the chip works again.
+//!
 //! The log also shows a refused write as a `Medium` error, and can show a dead bus as `TimedOut`. On a
 //! write-protected chip, `Elector::resign` leaves no leader until writes work again.
 //!

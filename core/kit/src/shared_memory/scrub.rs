@@ -80,8 +80,9 @@ impl Scrub {
     }
 }
 
+/// Whether this board may write data.
 fn leads(now: Instant, elector: &Elector) -> bool {
-    matches!(elector.leadership(now), Leadership::Lead { .. })
+    matches!(elector.leadership(now), Leadership::Lead { .. }) && !elector.has_outage()
 }
 
 impl<M: Bus> MemoryDisk<'_, M> {

@@ -45,6 +45,14 @@ struct Newest {
     is_incomplete: bool,
 }
 
+/// A leader in an outage keeps its work, but writes no data.
+fn check_medium(elector: &Elector) -> Result<(), Error> {
+    if elector.has_outage() {
+        return Err(DiskError::Failed.into());
+    }
+    Ok(())
+}
+
 impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
     /// Reads the settings into `buffer`, on either board. Returns `None` if none were ever saved. The
     /// result is never older than an acknowledged save, or than an earlier load on either board.
@@ -130,6 +138,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
             if found > capacity {
                 return Err(Error::TooLong { found, capacity });
             }
+            check_medium(elector)?;
             let ballot = self.leads_under(elector).ok_or(Error::NotLeader)?;
 
             let newest = self.read_newest(elector, &mut []).await?;
@@ -233,6 +242,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                 let mut at = 0;
                 while at < length || is_verified {
                     self.run_due_turns(elector).await?;
+                    check_medium(elector)?;
                     // Those turns may have ended the leadership. A successor may be saving, or may have
                     // saved, so one more chunk could corrupt its record.
                     if self.leads_under(elector) != Some(ballot) {
@@ -390,6 +400,10 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     elector.force();
                     self.has_lost_chip |= error == crate::Error::DiskLost;
                     return Err(error.into());
+                }
+                // Each further timeout would keep a standby that still reaches the chip off the bus.
+                if self.disk.has_failed_read {
+                    check_medium(elector)?;
                 }
                 // The disk has a deadline only while a request is pending.
                 if self.disk.next_deadline().is_none() {

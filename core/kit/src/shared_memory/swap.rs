@@ -27,6 +27,8 @@ pub(super) struct SwapDetector {
     pub(super) is_swapped: bool,
     /// The last check found another history.
     is_suspect: bool,
+    /// A transfer has failed, so the chip may have been replaced since.
+    pub(super) may_be_blank: bool,
     pub(super) claim: Option<Claim>,
     check_at: Instant,
     /// The sequence number that each copy had last.
@@ -37,6 +39,7 @@ impl SwapDetector {
     pub(super) const NEW: Self = Self {
         is_swapped: false,
         is_suspect: false,
+        may_be_blank: false,
         claim: None,
         check_at: Instant(0),
         sequences: [0; _],

@@ -4,6 +4,9 @@
 //! to stop by itself. Then the platform fences it, or this node waits for its lease to expire. If neither
 //! works, the candidate withdraws. W is the longest time that a write may take.
 //!
+//! A board that knows its peer also fences that peer before it claims a volume that has had no server. This
+//! *first fence* is a victim with the candidate's own ballot, for which the kit substitutes the peer.
+//!
 //! The *seal* is the step before this one: the winner writes its ballot to so many blocks that every later
 //! candidate sees it. The `safety` module describes the numbered rules and assumptions.
 
@@ -224,6 +227,10 @@ impl Silence {
             return (Some(voter.begin_seal(self.ballot)), Next::Vote);
         }
 
+        if self.owes_first_fence(voter) {
+            return self.begin_first_fence(now, voter);
+        }
+
         debug_assert!(
             self.is_over(voter),
             "R7: sealed and all victims silent before the claim"
@@ -231,6 +238,34 @@ impl Silence {
         (
             Some(VoterStage::Claim(Claim::begin(self.ballot))),
             Next::ReadSuperAgain,
+        )
+    }
+
+    /// The peer may work on in an outage of a medium that this one has replaced.
+    fn owes_first_fence(&self, voter: &Voter) -> bool {
+        voter.fences_first()
+            && voter.seen.server().is_none()
+            && voter
+                .victims
+                .last()
+                .is_none_or(|victim| victim.ballot != self.ballot)
+            && safety::fences_first()
+    }
+
+    fn begin_first_fence(&self, now: Instant, voter: &mut Voter) -> Transition {
+        // Cannot fail: this list is as large as the log, whose entry for this ballot is no victim.
+        let _ = voter.victims.push(Victim {
+            ballot: self.ballot,
+            quiet_ms: 0,
+            state: VictimState::FenceDue { attempt: 1 },
+            due: now,
+        });
+
+        let until = now + voter.settings.fence_time_max;
+        // The fence's answer ends the pause.
+        (
+            Some(VoterStage::Silence(Self { until, ..*self })),
+            Next::Pause(voter.latency.cycle()),
         )
     }
 
@@ -330,6 +365,10 @@ impl VoterStage {
                 victim.state = VictimState::Fenced;
                 if outcome == FenceOutcome::Done {
                     voter.victims_quiet_at = voter.victims_quiet_at.max(now + voter.victims_write_time);
+                }
+                // In the log, a confirmed first fence would end this node's own ballot.
+                if ballot.rid == voter.config.rid {
+                    return;
                 }
                 voter.seen.log.confirm_fence(ballot);
                 voter.seen.purge.has_new_fence = true;

@@ -64,10 +64,10 @@ use crate::bounds::{
     PONG_TIME, RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_CHECK_INTERVAL, STALLED_MIN, TURN_MAX,
     UNREACHABLE_AFTER, VOTER_JOIN_TIME, YIELD_MEMORY_TIME,
 };
-use crate::election::LeaderFacts;
 use crate::election::rules::succession;
 use crate::election::rules::timeouts::HIGH_LATENCY;
 use crate::election::voter::Voter;
+use crate::election::{LeaderFacts, PROMISE};
 use crate::format::ids::{Ballot, Rid};
 use crate::format::{Answer, BlockError, Doorbell, VoteKind};
 use crate::platform::event::{Event, Fault};
@@ -175,6 +175,11 @@ impl Lead {
         // Each arriving voter waits for the write of its record. The time is fixed now, so a later
         // stall of the disk does not extend it.
         self.counts_from = now + VOTER_JOIN_TIME + voter.latency.answer_interval();
+    }
+
+    /// For how long this leader has served, or else has been starting.
+    pub(in crate::election) fn age(&self, now: Instant) -> Duration {
+        now.since(self.since)
     }
 
     /// Reports each lease expiry once, while the server is serving.
@@ -465,6 +470,10 @@ impl Lead {
         if ring.is_some() && ring != self.bell {
             if self.ringing_until <= now || ring.map(|(rid, _)| rid) != self.bell.map(|(rid, _)| rid) {
                 self.ringer_since = now;
+            }
+            // The first ring that a leader finds may be old. An elector's heartbeat reads the promise itself.
+            if let (Some(_), Some((_, number)), false) = (self.bell, ring, voter.inputs.has_heartbeat) {
+                voter.medium.note_promise(now, number & PROMISE != 0);
             }
             self.bell = ring;
             self.owes_answer = true;

@@ -77,7 +77,9 @@ impl Election {
         // The named leader had all its answers before its claim, and fences only clients since. Any other
         // predecessor may have requested a fence until this ballot was sealed, and that request outlives a crash.
         let may_fence = |victim: &&Victim| {
-            !victim.is_silent() && (voter.inputs.may_be_fenced || voter.seen.server() != Some(victim.ballot))
+            !victim.is_silent()
+                && victim.ballot != silence.ballot
+                && (voter.inputs.may_be_fenced || voter.seen.server() != Some(victim.ballot))
         };
         let victim = voter.victims.iter().find(may_fence)?;
         (now < until).then_some((victim.ballot, until))

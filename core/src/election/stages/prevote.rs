@@ -256,6 +256,9 @@ impl PreVote {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;
         };
+        if now < voter.inputs.patient_until {
+            return LeaderSeen::MayAnswer;
+        }
         if voter.has_died(leader) {
             voter.dead = Some((leader, now));
             return LeaderSeen::Dead;

@@ -6,7 +6,9 @@
 
 use super::slots;
 use crate::format::hello::Offer;
-use crate::format::wire::{BODY_BYTES_MAX, Command, Message, RequestId, Status, Welcome, encode_pong};
+use crate::format::wire::{
+    BODY_BYTES_MAX, Command, Message, RequestId, SERVER_PROMISE, Status, Welcome, encode_pong,
+};
 use crate::platform::event::{Event, Fault};
 use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
@@ -136,7 +138,12 @@ impl<S: Service> Parts<'_, S> {
             return response(Command::STREAM, Status::UnknownCommand, RequestId(0), &[]).encode(buffer);
         }
         if core::mem::take(&mut due.ping) {
-            return frame(Command::PING).encode(buffer);
+            let body = if self.promises { SERVER_PROMISE } else { &[] };
+            return Message {
+                body,
+                ..frame(Command::PING)
+            }
+            .encode(buffer);
         }
         if core::mem::take(&mut due.pong) {
             let body = encode_pong(self.next_ping(slot));

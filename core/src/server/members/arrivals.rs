@@ -267,6 +267,7 @@ impl<S: Service> Parts<'_, S> {
         conn.client = client;
         conn.last_seen = now;
         conn.readiness = Readiness::Unfit;
+        conn.has_promise = false;
         self.run.farewells.changed = true;
     }
 
@@ -314,9 +315,13 @@ impl<S: Service> Parts<'_, S> {
                         Readiness::Unfit
                     };
                     self.run.has_backend_offer |= conn.readiness == Readiness::Serves;
+                    // A pong has no room for the promise, so a ping precedes it when that changes.
+                    if stays && core::mem::replace(&mut conn.has_promise, self.promises) != self.promises {
+                        conn.due.ping = true;
+                    }
                     self.conns.mark(self.slots, slot, |due| due.pong = true);
                     if stays && slots::conn_id(slot, self.slots.len()) != ConnId::LOCAL {
-                        self.run.has_standby_ping = true;
+                        *self.run.standby_ping.get_or_insert(true) &= Readiness::has_promise(message.body);
                         #[cfg(feature = "store")]
                         self.notify_backend(crate::server::stream::Membership::VoterHeard(now));
                     }

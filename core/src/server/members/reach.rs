@@ -85,11 +85,9 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Whether another node's voter has pinged since the last call.
-    pub(crate) fn take_standby_ping(&mut self) -> bool {
-        self.run
-            .as_mut()
-            .is_some_and(|run| core::mem::take(&mut run.has_standby_ping))
+    /// Whether other nodes' voters have promised the first fence, if any has pinged since the last call.
+    pub(crate) fn take_standby_ping(&mut self) -> Option<bool> {
+        self.run.as_mut()?.standby_ping.take()
     }
 
     /// Whether a voter has said farewell since the last call.

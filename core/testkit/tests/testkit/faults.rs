@@ -44,7 +44,8 @@ fn board_stays_off_until_its_power_returns() {
 
     pair.power_on(active);
     pair.run(SECOND);
-    assert_eq!((pair.boots(active), pair.boots(peer(active))), (2, 1));
+    // The volume's first leader has reset its peer too.
+    assert_eq!((pair.boots(active), pair.boots(peer(active))), (2, 2));
 }
 
 #[test]

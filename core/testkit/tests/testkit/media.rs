@@ -37,7 +37,8 @@ fn check_failover(mut pair: Pair) {
     pair.hang(active);
 
     assert_eq!(pair.run_until_working(), peer(active));
-    assert_eq!((pair.boots(active), pair.boots(peer(active))), (2, 1));
+    // The volume's first leader has reset its peer too.
+    assert_eq!((pair.boots(active), pair.boots(peer(active))), (2, 2));
 }
 
 #[test]

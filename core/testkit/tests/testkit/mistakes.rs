@@ -8,7 +8,7 @@ use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::pins::{PinBoard, ResetPeer};
 use ostrakon_kit::{BlockingDisk, Board, Clock, Disk, Duration, Kit, Network};
 use ostrakon_testkit::hardware::sleep;
-use ostrakon_testkit::{Hardware, Pair, for_each_power_cut};
+use ostrakon_testkit::{Hardware, Pair, for_each_power_cut, peer};
 
 use crate::{assert_contains, failure_of};
 
@@ -27,6 +27,7 @@ fn board(hw: Hardware, reset: impl ResetPeer, on_leadership: impl FnMut(bool)) -
         move |bytes: &mut [u8]| hw.random.fill(bytes),
         on_leadership,
     )
+    .stopping_without_disk()
     .with_sleep(sleep)
 }
 
@@ -77,7 +78,7 @@ fn work_that_goes_on_after_follow_has_stopped_it() {
         let message = failure_of(|| {
             let mut pair = Pair::new(1, firmware);
             let active = pair.run_until_working();
-            pair.pull_cable();
+            pair.cut_power(peer(active));
             pair.fail_disk(active);
             pair.run(Duration::from_secs(60));
         });

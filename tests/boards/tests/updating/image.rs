@@ -78,6 +78,10 @@ impl Board for ImageBoard<'_> {
         true
     }
 
+    fn peer(&self) -> Option<ostrakon_kit::Peer> {
+        self.inner.peer()
+    }
+
     fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
         self.inner.check_fence(now, peer_alive_at)
     }

@@ -66,6 +66,9 @@ impl<B: Board> Board for Recorder<'_, B> {
     fn is_fence_immediate(&self) -> bool {
         true
     }
+    fn peer(&self) -> Option<Peer> {
+        self.0.peer()
+    }
     fn check_fence(&mut self, now: Instant, peer_alive_at: Instant) -> Option<bool> {
         if self.2 == Wiring::Unchecked {
             return None;

@@ -238,9 +238,10 @@ fn episode(rig: &mut Rig, kind: Kind, dice: &mut fastrand::Rng) {
     rig.assert_undisturbed(leader, Duration(dice.u64(100_000..SECOND.0)));
     let losses: [fn(&mut Pair, Slot); 3] = [Pair::cut_power, Pair::hang, Pair::reset];
     losses[dice.usize(..losses.len())](&mut rig.pair, leader);
+    // Stalls stretch a voter's timeout to 13 s, and a leader that succeeds its own earlier boot then waits for W.
     let has_leader = rig
         .pair
-        .run_for(SECOND.times(15), |pair| pair.working().is_some());
+        .run_for(SECOND.times(20), |pair| pair.working().is_some());
     assert!(has_leader, "{fault:?}\n{}", rig.pair.timeline());
 
     rig.pair.connect_heartbeat_wire(slot);

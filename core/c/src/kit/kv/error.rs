@@ -87,7 +87,8 @@ pub enum ostrakon_kv_error {
     Rtos = 234,
     /// A warning: `listen` has failed. The node retries, and leads only if its peer cannot.
     CannotListen = 235,
-    /// The other controller could not do the work alone: it is absent, not ready, or leaving.
+    /// The other controller could not do the work alone: it is absent, not ready, or leaving. Or a disk request of
+    /// the leader has failed in the last 10 s.
     PeerNotReady = 236,
     /// The active controller is no store node of release 0.10 or later, so it cannot grant a departure.
     PeerTooOld = 237,
@@ -97,6 +98,8 @@ pub enum ostrakon_kv_error {
     SwitchoverFailed = 239,
     /// `ostrakon kv import` is running or was interrupted, so the store may lack keys.
     UnfinishedImport = 240,
+    /// The call has timed out, because the disk has failed. This controller keeps its work, and the node runs on.
+    DiskUnavailable = 241,
 }
 
 impl ostrakon_kv_error {
@@ -146,6 +149,7 @@ impl ostrakon_kv_error {
             238 => c"this controller is not active: switch over on the active one",
             239 => c"the standby did not take over, so this controller leads again: check the standby",
             240 => c"an import has not finished: complete it, or erase all keys with a factory reset",
+            241 => c"the disk has failed, and the work goes on without it: check the disk",
             _ => return None,
         })
     }
@@ -169,6 +173,7 @@ impl From<Error> for ErrorCode {
             Error::TooManySteps { .. } | Error::TransactionLength { .. } => Kv::TransactionLength,
             Error::Busy => Kv::Busy,
             Error::Unavailable => Kv::Unavailable,
+            Error::DiskUnavailable => Kv::DiskUnavailable,
             Error::OutcomeUnknown => Kv::OutcomeUnknown,
             Error::Interrupted => Kv::Interrupted,
             Error::Full => Kv::Full,

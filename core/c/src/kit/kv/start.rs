@@ -26,11 +26,11 @@ use crate::{
 
 /// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on 64-bit targets.
 #[cfg(target_pointer_width = "64")]
-pub const OSTRAKON_KV_BASE_BYTES: usize = 35392;
+pub const OSTRAKON_KV_BASE_BYTES: usize = 35552;
 
 /// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_KV_BASE_BYTES: usize = 33920;
+pub const OSTRAKON_KV_BASE_BYTES: usize = 34080;
 
 /// Part of `OSTRAKON_KV_BYTES`: one cache page.
 pub const OSTRAKON_KV_PAGE_BYTES: usize = 4128;
@@ -47,7 +47,7 @@ pub(super) const TASKS_OFFSET: usize =
 
 /// End of the hooks. They are followed by [`Fixed`], the network buffers, the cache frames, the request
 /// slots and the byte buffers.
-const FIXED_OFFSET: usize = 1280 + LARGE_STORE_BYTES / 8;
+const FIXED_OFFSET: usize = 1344 + LARGE_STORE_BYTES / 8;
 
 /// Cargo's feature unification may enable core's `store-large`. The store is then larger than the header
 /// says, and starting with too little memory fails.

@@ -93,7 +93,7 @@ pub(super) unsafe extern "C" fn fence(
     let (state, request): (&State, &ostrakon_fence_request) = unsafe { (&*state.cast(), &*request) };
     // The reset line cannot stop a third machine.
     let is_reset = request.fence_param == fence_param(state.body.peer).0
-        && state.check_fence(Instant(now_us), None)
+        && state.allows_fence(Instant(now_us))
         && Gpio(&state.pins).reset_peer();
     match (is_reset, state.pins.is_drained) {
         (false, _) => ostrakon_fence_outcome::Failed as u32,

@@ -13,7 +13,7 @@ use core::mem::{MaybeUninit, offset_of};
 use ::ostrakon_kit::pins::{
     Arbiter, EitherPin, HeartbeatWire, LineMonitor, Lines, Progress, ProgressPin, ResetPeer, fence_param,
 };
-use ::ostrakon_kit::{Clock, WireStatus, WireTurn};
+use ::ostrakon_kit::{Clock, Peer, WireStatus, WireTurn};
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{DiskError, Duration, Instant};
 
@@ -101,6 +101,7 @@ type PollWire = fn(&'static State, WireTurn) -> Option<WireStatus>;
 struct Body {
     peer: Slot,
     is_leader: Cell<bool>,
+    keeps_working: Cell<bool>,
     has_transfer_failed: Cell<bool>,
     block_protection: Cell<u8>,
     /// The second from which a suspended peer is reported again.
@@ -135,12 +136,27 @@ impl State {
             .is_ok_and(|arbiter| arbiter.is_peer_suspended())
     }
 
-    /// See `Board::check_fence`. `None` keeps the time at which the peer was last known to run.
-    pub(super) fn check_fence(&'static self, now: Instant, peer_alive_at: Option<Instant>) -> bool {
-        let mut line = self.body.line.get();
-        if let Some(at) = peer_alive_at {
-            line.note_peer_alive(at);
+    /// See `Board::peer`.
+    pub(super) fn peer(&self) -> Peer {
+        let peer = Peer::new(fence_param(self.body.peer));
+        if self.body.keeps_working.get() {
+            peer
+        } else {
+            peer.stopping_without_disk()
         }
+    }
+
+    fn allows_fence(&'static self, now: Instant) -> bool {
+        let mut line = self.body.line.get();
+        let is_allowed = line.allows_fence(now, &mut Gpio(&self.pins));
+        self.body.line.set(line);
+        is_allowed
+    }
+
+    /// See `Board::check_fence`.
+    pub(super) fn check_fence(&'static self, now: Instant, peer_alive_at: Instant) -> bool {
+        let mut line = self.body.line.get();
+        line.note_peer_alive(peer_alive_at);
         let can_fence = line.sample(now, &mut Gpio(&self.pins));
         self.body.line.set(line);
         can_fence
@@ -294,6 +310,7 @@ unsafe fn init_pin_board(
         (&raw mut (*state).body).write(Body {
             peer,
             is_leader: Cell::new(false),
+            keeps_working: Cell::new(true),
             has_transfer_failed: Cell::new(false),
             block_protection: Cell::new(0),
             reports_peer_from_s: Cell::new(0),
@@ -337,7 +354,8 @@ fn arbiter(slot: Slot, gpio: Gpio, progress: &'static Progress<Pin>) -> PinArbit
 }
 
 /// Holds the bus during `work`, for example to initialize a shared SD card. `work` receives the context of
-/// `ostrakon_pins`, and what is left of `limit_us`. Returns its `ostrakon_disk_outcome`, or the arbiter's.
+/// `ostrakon_pins`, and what is left of `limit_us`, but at most 7/8 of `hold_max_us`. Returns its
+/// `ostrakon_disk_outcome`, or the arbiter's.
 ///
 /// # Safety
 /// `pin_board` is null or valid. No other task is using it or its kit.

@@ -1,4 +1,4 @@
-//! The optional parts of a pin board: the heartbeat wire, and progress on the bus.
+//! The optional parts of a pin board: the heartbeat wire, progress on the bus, and a stop without the disk.
 
 use ::ostrakon_kit::pins::{HeartbeatWire, OptionalWire};
 use ::ostrakon_kit::{WireStatus, WireTurn};
@@ -88,4 +88,15 @@ pub unsafe extern "C" fn ostrakon_pin_board_note_wait(pin_board: *mut ostrakon_p
     if let Ok(state) = unsafe { initialized(pin_board) } {
         state.progress.note_wait(time_us);
     }
+}
+
+/// Makes this controller stop its work when it loses the disk, and end its run with DISK_LOST. By default, a
+/// leader keeps working: see docs/firmware/kit.md#if-the-card-fails. Call this after `ostrakon_pin_board_init`.
+///
+/// # Safety
+/// `pin_board` is null or valid. No other task is using it or its kit.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_pin_board_stop_without_disk(pin_board: *mut ostrakon_pin_board) -> i32 {
+    // SAFETY: the caller guarantees the pointer.
+    code(unsafe { initialized(pin_board) }.map(|state| state.body.keeps_working.set(false)))
 }

@@ -350,9 +350,16 @@ impl Engine {
 
         let mount = expect_mount(self.mount);
         let leader = mount.connected_to();
+        let has_outage = mount.has_outage();
         let service = mount.service();
         let is_released = leader.is_some_and(|(leader, _)| service.check_leader(leader));
-        let due = jobs::drive(&mut service.client, now, self.options.timeout, leader.is_some());
+        let due = jobs::drive(
+            &mut service.client,
+            now,
+            self.options.timeout,
+            leader.is_some(),
+            has_outage,
+        );
         if is_released || has_acted { now } else { due }
     }
 

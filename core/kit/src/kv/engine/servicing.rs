@@ -134,6 +134,7 @@ impl Engine {
         match (self.servicing.stage, role) {
             (Stage::Leaving(_), _) => Ok(false),
             (_, Role::Active) if is_handing_over => Err(self.fail_handover(goal)),
+            (_, Role::Active) if mount.is_medium_in_doubt(self.polled_at) => Err(Error::PeerNotReady),
             (_, Role::Active) => self.hand_over(goal),
             _ if goal == Goal::SwitchOver && !is_handing_over => Err(Error::NotActive),
             (Stage::Refused(at), _) if self.polled_at < at + REFUSAL_DELAY => Ok(false),

@@ -280,7 +280,7 @@ impl Job {
                     error,
                     Error::Volume(_) | Error::VolumeMismatch | Error::StoreFormat(_) | Error::Damaged
                 ),
-                Operation::Handover => matches!(error, Error::Unavailable),
+                Operation::Handover => matches!(error, Error::Unavailable | Error::DiskUnavailable),
                 _ => self.is_write() && self.is_sent(),
             };
             self.state.stage = Stage::Ended(Err(if is_in_doubt { Error::OutcomeUnknown } else { error }));
@@ -341,7 +341,13 @@ impl Job {
     }
 
     /// Applies the retry delay and the timeout. Returns the next deadline.
-    pub(super) fn tick(&mut self, now: Instant, timeout: Duration, is_connected: bool) -> Instant {
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        timeout: Duration,
+        is_connected: bool,
+        has_outage: bool,
+    ) -> Instant {
         if !self.is_active() {
             return Instant::NEVER;
         }
@@ -361,7 +367,11 @@ impl Job {
             *self.state.deadline.get_or_insert(now + timeout)
         };
         if now >= deadline {
-            self.abort(Error::Unavailable);
+            self.abort(if has_outage {
+                Error::DiskUnavailable
+            } else {
+                Error::Unavailable
+            });
         }
 
         if now < self.state.not_before {
