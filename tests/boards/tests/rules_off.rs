@@ -1,7 +1,34 @@
-//! Switches off each of the kit's rules for shared memory, and checks that `sim-memory` notices.
+//! Switches off each of the kit's rules, and checks that `sim-memory` or the search of outages notices.
 //! `cargo xtask ci rules-off` runs this.
 
+#[allow(
+    dead_code,
+    reason = "only the directed tests read all that the firmware records"
+)]
+#[path = "outage/firmware.rs"]
+mod firmware;
+#[path = "outage/search.rs"]
+mod search;
+
 use std::process::Command;
+
+use ostrakon_core::safety::{self, Rule};
+
+/// The rules are switched off in the whole process, so no other test here may run boards.
+#[test]
+fn search_of_outages_finds_two_working_boards_without_each_rule() {
+    let has_split_brain = |seed| {
+        let panic = std::panic::catch_unwind(|| search::run(seed)).err();
+        let message = panic.and_then(|panic| panic.downcast::<String>().ok());
+        message.is_some_and(|message| message.starts_with("split brain"))
+    };
+
+    for rule in [Rule::KeepBallot, Rule::FenceFirst] {
+        safety::switch_off(rule);
+        assert!((0..search::SEEDS).any(has_split_brain), "{rule:?}");
+        safety::switch_on_all();
+    }
+}
 
 #[test]
 fn search_finds_the_fault_that_each_rule_prevents() {
