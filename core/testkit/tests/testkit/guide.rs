@@ -74,6 +74,24 @@ fn standby_replaces_a_hung_board() {
     }
 }
 
+use ostrakon_testkit::MediumFault;
+
+#[test]
+fn work_outlasts_the_card() {
+    let (mut pair, panel) = fan_pair(1);
+    let active = pair.run_until_working();
+    pair.run(Duration::from_secs(15));
+
+    pair.fail_medium(MediumFault::Fails);
+    pair.run(Duration::from_secs(600));
+    assert_eq!((pair.working(), pair.output_drops(active)), (Some(active), 0));
+
+    pair.restore_medium();
+    pair.run(Duration::from_secs(30));
+    panel.edited.set(Some((40, 80)));
+    pair.run_until(|_| panel.applied.get() == (40, 80));
+}
+
 #[test]
 fn limits_survive_a_power_cut_at_each_write_of_a_failover() {
     for_each_power_cut(|cut| {

@@ -31,7 +31,7 @@ fn manual_shows_the_tested_programs() {
     let readme = include_str!("../../../../README.md");
 
     for (page, source, count) in [
-        (guide, include_str!("guide.rs"), 7),
+        (guide, include_str!("guide.rs"), 8),
         (readme, include_str!("readme.rs"), 1),
     ] {
         let blocks: Vec<_> = page
