@@ -139,6 +139,20 @@ impl Election {
         self.has_outage() || now < self.voter.medium.in_doubt_until
     }
 
+    /// Makes a leader write to the region. An idle one only reads, and would miss that its card is read-only.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) fn begin_test_write(&mut self, now: Instant) {
+        if let VoterStage::Lead(lead) = &mut self.stage {
+            lead.owes_test_write = true;
+            self.wake(now);
+        }
+    }
+
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) const fn owes_test_write(&self) -> bool {
+        matches!(&self.stage, VoterStage::Lead(lead) if lead.owes_test_write)
+    }
+
     /// Whether no request may be issued now.
     pub(crate) fn leaves_bus_free(&self) -> bool {
         self.voter.medium.bus_pause_ends != Instant::NEVER

@@ -26,6 +26,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .is_some_and(|election| election.is_medium_in_doubt(now))
     }
 
+    /// Makes this leader write once. A failure puts the medium [in doubt](Self::is_medium_in_doubt).
+    #[doc(hidden)]
+    pub fn begin_test_write(&mut self, now: Instant) {
+        if let Some(election) = self.election.as_mut() {
+            election.begin_test_write(now);
+        }
+    }
+
+    /// Whether that write has yet to end.
+    #[doc(hidden)]
+    pub fn owes_test_write(&self) -> bool {
+        self.election
+            .as_ref()
+            .is_some_and(|election| election.owes_test_write())
+    }
+
     /// Makes each connected voter respond at once, for [`has_standby_since`](Self::has_standby_since).
     #[doc(hidden)]
     pub fn ping_standbys(&mut self) {

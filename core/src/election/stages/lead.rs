@@ -115,6 +115,8 @@ pub(in crate::election) struct Lead {
     ringer_since: Instant,
     /// No write has followed the last ring yet.
     owes_answer: bool,
+    /// A planned handover waits for the outcome of a write.
+    pub(in crate::election) owes_test_write: bool,
     /// When the doorbell was last read.
     bell_read_at: Instant,
     /// When the last cycle began.
@@ -160,6 +162,7 @@ impl Lead {
             ringing_until: now,
             ringer_since: now,
             owes_answer: false,
+            owes_test_write: false,
             bell_read_at: now,
             checked_at: now,
             reseal_at: now + RESEAL_INTERVAL,
@@ -243,8 +246,8 @@ impl Lead {
         }
     }
 
-    /// Whether this leader must write to the region: while it starts, answers the doorbell, or renews its
-    /// seal or its published latencies.
+    /// Whether this leader must write to the region: while it starts, answers the doorbell, tests the
+    /// medium, or renews its seal or its published latencies.
     fn must_write(&self, now: Instant, voter: &Voter) -> bool {
         let age = now.since(self.since);
         // Region reads would delay the server's start, so defer them while no other voter is watching.
@@ -254,7 +257,7 @@ impl Lead {
         // A standby without a network rings for as long as the fault lasts. It gets one write per ring.
         let is_routine = voter.one_voter_fences() && now.since(self.ringer_since) >= STALLED_MIN;
         let answers = now < self.ringing_until && (self.owes_answer || !is_routine);
-        starting || answers || self.reseal_at.min(self.refresh_at) <= now
+        starting || answers || self.owes_test_write || self.reseal_at.min(self.refresh_at) <= now
     }
 
     /// The pause until the next doorbell poll or lease renewal.

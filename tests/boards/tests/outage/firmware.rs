@@ -79,6 +79,8 @@ pub(crate) enum Variant {
 pub(crate) struct Side {
     pub(crate) variant: Cell<Variant>,
     pub(crate) order: Cell<Option<Order>>,
+    /// The work neither reads nor writes the counter.
+    pub(crate) is_idle: Cell<bool>,
     /// Only a blocking firmware reads these two.
     pub(crate) wants_handover: Cell<bool>,
     pub(crate) wants_to_resign: Cell<bool>,
@@ -206,7 +208,7 @@ impl Boot<'_> {
 
     fn is_write_due(&self) -> bool {
         let now = self.hw.clock.now();
-        let is_due = now >= self.writes_at.get() && self.hw.output.is_set();
+        let is_due = now >= self.writes_at.get() && self.hw.output.is_set() && !self.side.is_idle.get();
         if is_due {
             self.writes_at.set(now + WRITE_INTERVAL);
         }

@@ -271,6 +271,19 @@ fn no_handover_begins_on_a_failing_medium() {
 }
 
 #[test]
+fn idle_store_leader_tests_its_card_before_a_handover() {
+    let (mut rig, leader) = Rig::settled(Firmware::numbered(2));
+    rig.side(leader).is_idle.set(true);
+    rig.pair.run(SETTLE_TIME);
+    rig.pair.fail_medium(MediumFault::ReadOnly);
+
+    rig.side(leader).wants_handover.set(true);
+    rig.pair.run(SETTLE_TIME);
+    assert_eq!(rig.side(leader).handover_results.take(), ["Err(PeerNotReady)"; 2]);
+    assert_eq!(rig.pair.output_drops(leader), 0);
+}
+
+#[test]
 fn resign_and_unmount_stop_the_work_and_end_the_run() {
     for firmware in Firmware::blocking() {
         for resigns in [false, true] {

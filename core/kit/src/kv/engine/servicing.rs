@@ -1,6 +1,7 @@
 //! A switchover, and a departure for an update. **A controller leaves only while its peer works:**
 //!
-//! - A leader resigns if its standby is ready, and responds to a new ping. It is then a standby itself.
+//! - A leader resigns if its disk takes a write, and its standby is ready and responds to a new ping. It is
+//!   then a standby itself.
 //! - A standby asks the leader, which agrees only while it works, and then stops counting on that standby. The
 //!   standby's pings say "not ready" from the request on, so the leader does not hand over to it meanwhile.
 //!
@@ -43,6 +44,8 @@ impl Procedure {
 enum Stage {
     #[default]
     Start,
+    /// The leader waits for a write that tests the disk, because its successor could not win without writes.
+    TestingDisk,
     /// The leader waits for a response to the ping that it sent at this time.
     Pinging(Instant),
     /// The standby waits for the response to this request, which it made under this node ID.
@@ -165,8 +168,11 @@ impl Engine {
             return Err(Error::PeerNotReady);
         }
 
-        let Stage::Pinging(since) = self.servicing.stage else {
-            return self.ping_standby();
+        let since = match self.servicing.stage {
+            Stage::Pinging(since) => since,
+            Stage::TestingDisk if expect_mount(self.mount).owes_test_write() => return Ok(false),
+            Stage::TestingDisk => return self.ping_standby(),
+            _ => return self.test_disk(),
         };
         if !self.has_standby_responded(since)? {
             return Ok(false);
@@ -219,8 +225,15 @@ impl Engine {
         expect_mount(self.mount).super_view()?.state.server
     }
 
-    /// A standby that has just lost its power still counts as ready for some seconds. One that is not ready gets
-    /// no ping, because a caller's retries would flood the link.
+    /// Without a ready standby, nothing is written, because a caller's retries would wear the card.
+    fn test_disk(&mut self) -> Result<bool, Error> {
+        self.require_standby()?;
+        expect_mount(self.mount).begin_test_write(self.polled_at);
+        self.servicing.stage = Stage::TestingDisk;
+        Ok(true)
+    }
+
+    /// A standby that has just lost its power still counts as ready for some seconds.
     fn ping_standby(&mut self) -> Result<bool, Error> {
         self.require_standby()?;
         expect_mount(self.mount).ping_standbys();
