@@ -402,9 +402,6 @@ impl Election {
         // Taken before this write changes the estimate, because other voters know only the published value.
         let published_cycle = voter.latency.cycle();
         voter.latency.io_took(now, took);
-        if let VoterStage::Lead(lead) = &mut self.stage {
-            lead.owes_test_write = false;
-        }
 
         if let Some(error) = outcome.write_error() {
             let at = if is_ring {

@@ -140,17 +140,17 @@ impl Election {
     }
 
     /// Makes a leader write to the region. An idle one only reads, and would miss that its card is read-only.
-    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) fn begin_test_write(&mut self, now: Instant) {
         if let VoterStage::Lead(lead) = &mut self.stage {
-            lead.owes_test_write = true;
+            lead.publish_now(now);
             self.wake(now);
         }
     }
 
-    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) const fn owes_test_write(&self) -> bool {
-        matches!(&self.stage, VoterStage::Lead(lead) if lead.owes_test_write)
+        matches!(&self.stage, VoterStage::Lead(lead) if lead.is_publishing())
     }
 
     /// Whether no request may be issued now.

@@ -55,7 +55,6 @@ impl Election {
         take_promise(&mut self) -> Option<bool>;
         note_outcome(&mut self, Instant, DiskOutcome<'_>);
         outlasts_server_failure(&mut self, Instant) -> bool;
-        begin_test_write(&mut self, Instant);
         take_sign_of_life(&mut self) -> bool;
         disk_begun(&mut self, Instant, &DiskRequest);
         disk_ended(&mut self, Instant, IoId, DiskOutcome<'_>);
@@ -85,7 +84,6 @@ impl Election {
         is_rid_in_use(&self, &SuperStore) -> bool;
         has_lease(&self) -> bool;
         has_outage(&self) -> bool;
-        owes_test_write(&self) -> bool;
         promises(&self, &SuperStore) -> bool;
         leaves_bus_free(&self) -> bool;
         is_off(&self) -> bool;

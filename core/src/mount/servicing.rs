@@ -34,7 +34,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Whether that write has yet to end.
+    /// Whether that write has yet to succeed.
     #[doc(hidden)]
     pub fn owes_test_write(&self) -> bool {
         self.election

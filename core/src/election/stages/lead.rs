@@ -115,8 +115,6 @@ pub(in crate::election) struct Lead {
     ringer_since: Instant,
     /// No write has followed the last ring yet.
     owes_answer: bool,
-    /// A planned handover waits for the outcome of a write.
-    pub(in crate::election) owes_test_write: bool,
     /// When the doorbell was last read.
     bell_read_at: Instant,
     /// When the last cycle began.
@@ -162,7 +160,6 @@ impl Lead {
             ringing_until: now,
             ringer_since: now,
             owes_answer: false,
-            owes_test_write: false,
             bell_read_at: now,
             checked_at: now,
             reseal_at: now + RESEAL_INTERVAL,
@@ -234,6 +231,19 @@ impl Lead {
         };
     }
 
+    /// Begins the last step of a refresh, which lasts until a write has succeeded.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(in crate::election) const fn publish_now(&mut self, now: Instant) {
+        self.refresh = Refresh::Publishes;
+        self.refresh_at = now;
+        self.refreshed_us = u32::MAX;
+    }
+
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(in crate::election) const fn is_publishing(&self) -> bool {
+        matches!(self.refresh, Refresh::Publishes)
+    }
+
     /// Cancels a repeated refresh if its reads show that the disk is about as slow as published. An idle
     /// leader would otherwise keep writing to a disk that is always slow.
     fn skip_needless_refresh(&mut self, now: Instant, voter: &Voter) {
@@ -246,8 +256,8 @@ impl Lead {
         }
     }
 
-    /// Whether this leader must write to the region: while it starts, answers the doorbell, tests the
-    /// medium, or renews its seal or its published latencies.
+    /// Whether this leader must write to the region: while it starts, answers the doorbell, or renews its
+    /// seal or its published latencies.
     fn must_write(&self, now: Instant, voter: &Voter) -> bool {
         let age = now.since(self.since);
         // Region reads would delay the server's start, so defer them while no other voter is watching.
@@ -257,7 +267,7 @@ impl Lead {
         // A standby without a network rings for as long as the fault lasts. It gets one write per ring.
         let is_routine = voter.one_voter_fences() && now.since(self.ringer_since) >= STALLED_MIN;
         let answers = now < self.ringing_until && (self.owes_answer || !is_routine);
-        starting || answers || self.owes_test_write || self.reseal_at.min(self.refresh_at) <= now
+        starting || answers || self.reseal_at.min(self.refresh_at) <= now
     }
 
     /// The pause until the next doorbell poll or lease renewal.
