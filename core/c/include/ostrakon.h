@@ -293,7 +293,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && !defined(OSTRAKON_POINTERS_OF_64_BITS))
 // Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
-#define OSTRAKON_KV_BASE_BYTES 34080
+#define OSTRAKON_KV_BASE_BYTES 34112
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))

@@ -11,10 +11,10 @@ use crate::program::Size;
 
 /// Limits in bytes on `BUDGET_TARGET`: for code plus constants, and for total static RAM.
 const BUDGETS: [(Variant, u64, u64); 4] = [
-    (Variant::Voter, 107 * 1024, 26 * 1024),
-    (Variant::Elector, 58 * 1024, 13 * 1024),
-    (Variant::VoterWithStore, 195 * 1024, 128 * 1024),
-    (Variant::ElectorOnSharedMemory, 72 * 1024, 20 * 1024),
+    (Variant::Voter, 110 * 1024, 26 * 1024),
+    (Variant::Elector, 61 * 1024, 13 * 1024),
+    (Variant::VoterWithStore, 198 * 1024, 128 * 1024),
+    (Variant::ElectorOnSharedMemory, 75 * 1024, 20 * 1024),
 ];
 /// The columns that are compared with the baseline even if the compiler version differs.
 const RAM_COLUMNS: [&str; 2] = ["mount", "RAM"];

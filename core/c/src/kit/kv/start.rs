@@ -30,7 +30,7 @@ pub const OSTRAKON_KV_BASE_BYTES: usize = 35552;
 
 /// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_KV_BASE_BYTES: usize = 34080;
+pub const OSTRAKON_KV_BASE_BYTES: usize = 34112;
 
 /// Part of `OSTRAKON_KV_BYTES`: one cache page.
 pub const OSTRAKON_KV_PAGE_BYTES: usize = 4128;
