@@ -21,7 +21,9 @@ fn run(
 
     loop {
         if let Some((min, max)) = edited() {
-            store.transaction(&[Step::Put(b"fan/min", &[min]), Step::Put(b"fan/max", &[max])])?;
+            let steps = [Step::Put(b"fan/min", &[min]), Step::Put(b"fan/max", &[max])];
+            // A failed save must not end the work. The watch shows whether it took effect.
+            store.transaction(&steps).ok();
         }
         match store.next_change(&watch)? {
             Some(Change::Reset) => staged = (0, 0),
