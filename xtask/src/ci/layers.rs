@@ -86,7 +86,7 @@ const HIERARCHIES: [Hierarchy; 6] = [
             &["boot"],
             &["hardware"],
             &["pair"],
-            &["power_cuts"],
+            &["medium", "power_cuts"],
             &["lib"],
         ],
     },
