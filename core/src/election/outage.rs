@@ -141,9 +141,11 @@ impl Election {
 
     /// Makes a leader write to the region. An idle one only reads, and would miss that its card is read-only.
     #[cfg(all(feature = "store", feature = "voter"))]
-    pub(crate) fn begin_test_write(&mut self, now: Instant) {
+    pub(crate) fn request_test_write(&mut self, now: Instant) {
         if let VoterStage::Lead(lead) = &mut self.stage {
             lead.publish_now(now);
+        }
+        if now >= self.no_writes_until {
             self.wake(now);
         }
     }

@@ -27,10 +27,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Makes this leader write once. A failure puts the medium [in doubt](Self::is_medium_in_doubt).
+    /// Repeat the call while the write is owed, because it also ends the pause after a read in flight.
     #[doc(hidden)]
-    pub fn begin_test_write(&mut self, now: Instant) {
+    pub fn request_test_write(&mut self, now: Instant) {
         if let Some(election) = self.election.as_mut() {
-            election.begin_test_write(now);
+            election.request_test_write(now);
         }
     }
 

@@ -170,7 +170,7 @@ impl Engine {
 
         let since = match self.servicing.stage {
             Stage::Pinging(since) => since,
-            Stage::TestingDisk if expect_mount(self.mount).owes_test_write() => return Ok(false),
+            Stage::TestingDisk if expect_mount(self.mount).owes_test_write() => return self.test_disk(),
             Stage::TestingDisk => return self.ping_standby(),
             _ => return self.test_disk(),
         };
@@ -228,9 +228,9 @@ impl Engine {
     /// Without a ready standby, nothing is written, because a caller's retries would wear the card.
     fn test_disk(&mut self) -> Result<bool, Error> {
         self.require_standby()?;
-        expect_mount(self.mount).begin_test_write(self.polled_at);
-        self.servicing.stage = Stage::TestingDisk;
-        Ok(true)
+        expect_mount(self.mount).request_test_write(self.polled_at);
+        let previous = core::mem::replace(&mut self.servicing.stage, Stage::TestingDisk);
+        Ok(!matches!(previous, Stage::TestingDisk))
     }
 
     /// A standby that has just lost its power still counts as ready for some seconds.

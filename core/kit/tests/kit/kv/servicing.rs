@@ -150,11 +150,26 @@ fn either_controller_may_leave_and_then_the_other_may_not() {
     }
 }
 
+/// The leader tests its disk and pings its standby first.
+fn steps_until_a_leaving_leader_resigns() -> i32 {
+    let (chassis, active, _) = ready_pair();
+    chassis.node(active).begin(Request::LeaveForUpdate).unwrap();
+
+    let mut steps = 0;
+    while chassis.node(active).board().leads {
+        assert_eq!(chassis.node(active).result(|_| ()), None);
+        chassis.step(STEP);
+        steps += 1;
+    }
+    steps
+}
+
 #[test]
 fn exactly_one_of_two_simultaneous_requests_succeeds() {
     let mut leavers = Vec::new();
+    let resigns_at = steps_until_a_leaving_leader_resigns();
     // The steps by which the leader asks before the standby.
-    for head_start in -2..=4 {
+    for head_start in (-2..=1).chain(resigns_at - 6..=resigns_at + 2) {
         let (chassis, active, standby) = ready_pair();
         let mut results = [None; 2];
         for step in -2.. {
