@@ -68,8 +68,9 @@ pub(super) struct Args {
     /// The value_bytes that the firmware declares, for --kv-volume-bytes [default: 256]
     #[arg(long, value_name = "S", value_parser = parse_size, requires = "kv_volume_bytes")]
     kv_value_bytes: Option<u64>,
-    /// Limit a volume for firmware to 4 voters, which speeds up its elections. Nothing can stop a fifth
-    /// elector, so use this only if the hardware serves exactly two boards
+    /// Limit a volume for firmware to 4 voters, which speeds up its elections
+    ///
+    /// Nothing can stop a fifth elector, so use this only if the hardware serves exactly two boards
     #[arg(long)]
     pair: bool,
 }
