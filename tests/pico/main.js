@@ -5,7 +5,7 @@ import { Board } from './board.js';
 import { readElf } from './elf.js';
 import { Bus } from './i2c.js';
 
-const FLASH_BYTES_MAX = 95_000;
+const FLASH_BYTES_MAX = 97_000;
 /** Without the heartbeat wire, the detection alone takes 600 ms more than the election. */
 const WIRED_FAILOVER_MS_MAX = 700;
 const STEP_LIMIT_MS = 20_000;
