@@ -6,10 +6,11 @@
 
 use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, getsid, test_kill_process_group};
+use rustix::process::{Pid, Signal, getpid, test_kill_process_group};
 
 use super::stop::{self, Stop, WaitNotice};
 use super::wire::{Ending, Report};
+use crate::sys::kernel;
 use crate::sys::processes::{self, Process};
 
 /// How long daemons may run on after the job's own processes.
@@ -189,16 +190,18 @@ impl JobRemainder {
     /// In another session, only the root of a tree counts, because a daemon's children are part of it.
     fn has_own_process(&self, remaining: &[Process]) -> bool {
         remaining.iter().any(|process| {
-            process.session == self.session
+            process.session == Some(self.session)
                 || (process.parent.is_none()
-                    && self.has_waited_for(process.session)
+                    && process.session.is_some_and(|leader| self.has_waited_for(leader))
                     && !process.is_detached())
         })
     }
 
     /// `su` waits for the leader of the session that it starts. A daemon's leader lives on, or ends as an orphan.
     fn has_waited_for(&self, leader: Pid) -> bool {
-        getsid(Some(leader)) == Err(Errno::SRCH) && !self.orphaned.0.contains(&leader)
+        let has_ended =
+            kernel::session_of(leader).is_err_and(|error| error.raw_os_error() == Some(libc::ESRCH));
+        has_ended && !self.orphaned.0.contains(&leader)
     }
 
     /// A job that is cut short must not report success.

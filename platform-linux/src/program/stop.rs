@@ -62,7 +62,7 @@ impl Stop {
 
     /// Asks a process group to end.
     pub(super) fn signal_group(&mut self, group: Pid, signal: Signal) {
-        self.record(|process| process.group == group);
+        self.record(|process| process.group == Some(group));
         signal_group(group, signal);
     }
 

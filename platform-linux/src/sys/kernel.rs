@@ -232,6 +232,26 @@ pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(leave) }
 }
 
+/// The process group of a process, or `None` if its leader is outside our pid namespace. The kernel then
+/// returns 0, which rustix takes for a pid.
+pub(crate) fn group_of(process: Pid) -> io::Result<Option<Pid>> {
+    // SAFETY: the call takes a number, and touches no memory.
+    visible_leader(unsafe { libc::getpgid(process.as_raw_pid()) })
+}
+
+/// Like [`group_of`], for the session.
+pub(crate) fn session_of(process: Pid) -> io::Result<Option<Pid>> {
+    // SAFETY: the call takes a number, and touches no memory.
+    visible_leader(unsafe { libc::getsid(process.as_raw_pid()) })
+}
+
+fn visible_leader(result: libc::pid_t) -> io::Result<Option<Pid>> {
+    if result < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(Pid::from_raw(result))
+}
+
 /// Starts `command` with this user, primary group and supplementary groups.
 pub(crate) fn as_user(command: &mut Command, uid: Uid, gid: Gid, groups: Vec<Gid>) -> &mut Command {
     let change = move || {

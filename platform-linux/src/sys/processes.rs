@@ -6,6 +6,7 @@ use std::{fmt, fs, io};
 use rustix::process::{Pid, Signal};
 
 use super::inspect::{self, entries};
+use super::kernel;
 use super::pipes::{self, PipeEnd};
 use crate::untrusted::printable;
 
@@ -23,8 +24,10 @@ pub(crate) struct Process {
     pub(crate) id: ProcessId,
     /// `None` for the root of the tree.
     pub(crate) parent: Option<Pid>,
-    pub(crate) group: Pid,
-    pub(crate) session: Pid,
+    /// `None` if the group's leader is outside our pid namespace.
+    pub(crate) group: Option<Pid>,
+    /// `None` if the session's leader is outside our pid namespace.
+    pub(crate) session: Option<Pid>,
 }
 
 impl Process {
@@ -38,15 +41,15 @@ impl Process {
         Some(Self {
             id: ProcessId { pid, start_ticks },
             parent,
-            group: rustix::process::getpgid(Some(pid)).ok()?,
-            session: rustix::process::getsid(Some(pid)).ok()?,
+            group: kernel::group_of(pid).ok()?,
+            session: kernel::session_of(pid).ok()?,
         })
     }
 
     /// Whether this is the end of a pipeline that has all its input, and so is about to finish by itself. The
     /// leader of a session never counts.
     pub(crate) fn drains_a_pipe(&self) -> bool {
-        self.session != self.id.pid
+        self.session != Some(self.id.pid)
             && PipeEnd::stdin_of(self.id.pid)
                 .filter(PipeEnd::is_input)
                 .and_then(|stdin| stdin.open())
@@ -226,6 +229,23 @@ mod tests {
         assert_eq!(parents, [None, Some(shell)]);
         assert_eq!(search_children(shell), children(shell));
         child.wait().unwrap();
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn finds_children_whose_session_is_outside_the_pid_namespace() {
+        let in_namespace = |program: &std::path::Path, arguments: &[&str]| {
+            let mut command = Command::new("unshare");
+            command.args(["--pid", "--fork", "--mount-proc"]).arg(program);
+            ostrakon_harness::processes::output(command.args(arguments))
+        };
+        if in_namespace("true".as_ref(), &[]).is_err() {
+            return ostrakon_harness::skipped::note("a pid namespace", "needs root");
+        }
+
+        let test = "sys::processes::tests::finds_children_with_and_without_the_kernels_list";
+        let printed = in_namespace(&std::env::current_exe().unwrap(), &["--exact", test]).unwrap();
+        assert!(printed.contains("1 passed"), "{printed}");
     }
 
     #[test]
