@@ -12,23 +12,23 @@ const RULES: [(Rule, Episode, u64); 24] = [
     (Rule::NamedWitness, Episode::PermanentLoss, 3),
     (Rule::Consent, Episode::LostWitness, 0),
     (Rule::ConsentDurable, Episode::FaultBurst, 422),
-    (Rule::ForwardInResync, Episode::LostHost, 1),
+    (Rule::ForwardInResync, Episode::LostHost, 3),
     (Rule::RangeLock, Episode::LostHost, 7),
     (Rule::FlushSyncPoint, Episode::InterruptedResync, 59),
-    (Rule::HealReads, Episode::Corruption, 3),
+    (Rule::HealReads, Episode::Corruption, 18),
     (Rule::KeepIntact, Episode::Corruption, 0),
-    (Rule::BothBitmaps, Episode::NetworkFailure, 5),
-    (Rule::SharedPoint, Episode::LostHost, 1),
+    (Rule::BothBitmaps, Episode::NetworkFailure, 11),
+    (Rule::SharedPoint, Episode::LostHost, 3),
     (Rule::SaveFirst, Episode::InterruptedResync, 0),
-    (Rule::NewerWins, Episode::LostWrite, 447),
+    (Rule::NewerWins, Episode::LostWrite, 117),
     (Rule::HaltOnSplit, Episode::SplitBrain, 0),
     (Rule::OwnHistory, Episode::Promotion, 2),
-    (Rule::Ancestry, Episode::CarelessOperator, 0),
+    (Rule::Ancestry, Episode::CarelessOperator, 4),
     (Rule::ForkPosition, Episode::CarelessOperator, 43),
     (Rule::LogEnd, Episode::LostLogTail, 3),
     (Rule::RequireUndo, Episode::FullUndoDisk, 0),
-    (Rule::BranchLease, Episode::CarelessOperator, 387),
-    (Rule::LateWrites, Episode::CarelessOperator, 17),
+    (Rule::BranchLease, Episode::CarelessOperator, 456),
+    (Rule::LateWrites, Episode::CarelessOperator, 36),
     (Rule::TermLeap, Episode::CarelessOperator, 28),
     (Rule::KeepLeader, Episode::CarelessOperator, 36),
     (Rule::ExportFirst, Episode::CarelessOperator, 1),
@@ -90,8 +90,8 @@ fn simulation_detects_deposed_leader_and_needless_split_brain_after_a_late_boot(
         .into_iter()
         .fold(Rules::ALL, Rules::without);
     for (first, violation) in [
-        (49, "after a late boot, the clients"),
-        (23, "after a late boot, the idle host"),
+        (56, "after a late boot, the clients"),
+        (30, "after a late boot, the idle host"),
     ] {
         let fails = |seed| {
             run(&config(seed, Episode::CarelessOperator, rules)).is_err_and(|it| it.contains(violation))
