@@ -58,7 +58,7 @@ const TARGETS: [Target; 3] = [
     },
 ];
 
-/// The step of CI: `ostrakon` compiles for both Arm targets. This needs no cross compiler.
+/// The step `arm` of `cargo xtask ci`: `ostrakon` compiles for both Arm targets. This needs no cross compiler.
 pub(crate) fn check(mut command: Command) -> Result<Vec<String>> {
     let mut skipped = Vec::new();
     // The first two targets are the Arm ones.

@@ -30,6 +30,8 @@ enum Check {
     Api,
     /// The format commands of the previous release's guides make volumes that its firmware leads. CI runs this one too
     Guides,
+    /// cargo xtask ci --for-release: Arm, big-endian, the safety rules one by one, and each search at its full size
+    Ci,
     /// cargo xtask book: the manual builds as HTML, and its links work. Needs mdBook
     Book,
     /// Builds the previous release, and upgrades its clusters
@@ -62,6 +64,7 @@ fn run(check: Check) -> Result<()> {
     match check {
         Check::Api => programs::check(),
         Check::Guides => guides::check(),
+        Check::Ci => succeed(&mut cargo("xtask ci --for-release")),
         Check::Book => succeed(&mut cargo("xtask book")),
         Check::Mixed => mixed::check(),
         Check::Git => installs::check(installs::from_git),

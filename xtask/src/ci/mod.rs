@@ -1,4 +1,4 @@
-//! `cargo xtask ci`: the checks before a merge. Each step can run alone.
+//! `cargo xtask ci`: the checks before a merge, and some before a release. Each step can run alone.
 
 mod layers;
 mod manual;
@@ -40,6 +40,8 @@ enum Lane {
     /// Like `Lints`, but each step does its long builds in a directory of its own. One compiler seldom keeps
     /// two cores busy.
     Builds,
+    /// Long, and seldom broken by a change. These steps run last, and only on request.
+    Release,
 }
 
 const STEPS: &[Step] = &[
@@ -83,18 +85,6 @@ const STEPS: &[Step] = &[
         lane: Lane::Lints,
         about: "core and the kit without warnings for bare targets; core as a plain client, and with its logs",
         run: bare_targets,
-    },
-    Step {
-        name: "arm",
-        lane: Lane::Lints,
-        about: "the program ostrakon compiles for aarch64 with musl, and for armv7",
-        run: || crate::cross::check(cargo_for_checks("check")),
-    },
-    Step {
-        name: "big-endian",
-        lane: Lane::Lints,
-        about: "core's encoding tests pass on an emulated big-endian machine",
-        run: big_endian,
     },
     Step {
         name: "demos",
@@ -151,16 +141,34 @@ const STEPS: &[Step] = &[
         run: crate::pico::check,
     },
     Step {
-        name: "rules-off",
+        name: "test",
         lane: Lane::Main,
+        about: "every test of `cargo xtask test --all` passes with small searches, and the simulator and the model checker find nothing",
+        run: || tests_and_searches(Extent::Merge, &MERGE_MODEL_ARGUMENTS),
+    },
+    Step {
+        name: "arm",
+        lane: Lane::Release,
+        about: "the program ostrakon compiles for aarch64 with musl, and for armv7",
+        run: || crate::cross::check(cargo_for_checks("check")),
+    },
+    Step {
+        name: "big-endian",
+        lane: Lane::Release,
+        about: "core's encoding tests pass on an emulated big-endian machine",
+        run: big_endian,
+    },
+    Step {
+        name: "rules-off",
+        lane: Lane::Release,
         about: "the simulator finds a violation for each safety rule that is left out of core",
         run: rules_off,
     },
     Step {
-        name: "test",
-        lane: Lane::Main,
-        about: "every test passes (`cargo xtask test --all`), and the simulator and the exhaustive search find nothing",
-        run: tests_and_searches,
+        name: "searches",
+        lane: Lane::Release,
+        about: "the step `test`, with each search at its full size",
+        run: || tests_and_searches(Extent::All, &[]),
     },
 ];
 
@@ -169,11 +177,15 @@ const STEPS: &[Step] = &[
 const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "1000"];
 const HALF_DEAD_ARGUMENTS: [&str; 5] = ["--half-dead", "--seed", "1", "--runs", "300"];
 
+/// This bounds the larger worlds, which take most of the model checker's time.
+const MERGE_MODEL_ARGUMENTS: [&str; 2] = ["--states", "1000000"];
+
 /// A user of the crate etcd-client. It is a separate cargo workspace.
 const ETCD_CLIENT: &str = "tests/etcd/client";
 
 const KEEP_GOING: &str = "--keep-going";
 const STRICT: &str = "--strict";
+const FOR_RELEASE: &str = "--for-release";
 
 #[derive(Clone, Copy)]
 struct Options {
@@ -189,10 +201,12 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
     let names = arguments
         .iter()
-        .filter(|word| ![KEEP_GOING, STRICT].contains(word));
+        .filter(|word| ![KEEP_GOING, STRICT, FOR_RELEASE].contains(word));
     let mut chosen = names.map(|name| step(name)).collect::<Result<Vec<_>>>()?;
-    if chosen.is_empty() {
-        chosen.extend(STEPS);
+    if arguments.contains(&FOR_RELEASE) {
+        chosen.extend(STEPS.iter().filter(|step| step.lane == Lane::Release));
+    } else if chosen.is_empty() {
+        chosen.extend(STEPS.iter().filter(|step| step.lane != Lane::Release));
     }
 
     run_steps(&chosen, options)
@@ -200,15 +214,16 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
 pub(crate) fn help() -> String {
     let mut text = String::from(
-        "cargo xtask ci [--keep-going] [--strict] [STEP …]\n\nRuns the named steps, or all of them. Stops at the \
-         first that fails, unless --keep-going is given. With --strict, a step also fails if it skips a\ncheck that \
-         .ci/allowed-skips does not list.\n",
+        "cargo xtask ci [--keep-going] [--strict] [--for-release] [STEP …]\n\nRuns the named steps, or all that a \
+         merge needs. Stops at the first that fails, unless --keep-going is given.\nWith --strict, a step also fails \
+         if it skips a check that .ci/allowed-skips does not list.\n",
     );
     for (lane, title) in [
         (Lane::First, "First"),
         (Lane::Main, "Then"),
         (Lane::Lints, "Beside those, at the lowest priority"),
         (Lane::Builds, "And beside both, at the lowest priority"),
+        (Lane::Release, "Only if named, or with --for-release"),
     ] {
         text.push_str(&format!("\n{title}:\n"));
         for step in STEPS.iter().filter(|step| step.lane == lane) {
@@ -239,8 +254,9 @@ fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
         || run(Lane::Main),
         || with_background(|| run(Lane::Lints), || run(Lane::Builds)),
     );
+    let release = run(Lane::Release);
 
-    eprint!("== steps\n{first}{lints}{builds}{main}");
+    eprint!("== steps\n{first}{lints}{builds}{main}{release}");
     ensure(!failed.into_inner(), || {
         "a step has FAILED: see the list above".to_owned()
     })
@@ -306,7 +322,7 @@ fn demos() -> Result<Vec<String>> {
 }
 
 /// The tests mostly wait, so the searches run in parallel, at the lowest priority.
-fn tests_and_searches() -> Result<Vec<String>> {
+fn tests_and_searches(extent: Extent, model_arguments: &[&str]) -> Result<Vec<String>> {
     // Reuse the test build: nothing else is compiled, and assertions are enabled.
     succeed(&mut cargo("test --workspace --no-run --quiet"))?;
 
@@ -314,11 +330,10 @@ fn tests_and_searches() -> Result<Vec<String>> {
     let searches = [
         (programs.join("sim"), &SIM_ARGUMENTS[..]),
         (programs.join("sim"), &HALF_DEAD_ARGUMENTS),
-        (programs.join("model"), &[]),
+        (programs.join("model"), model_arguments),
     ];
     let search = |(program, arguments): &(PathBuf, &[&str])| succeed(Command::new(program).args(*arguments));
-    let (tested, searched) =
-        with_background(|| test::run(Extent::All), || searches.iter().try_for_each(search));
+    let (tested, searched) = with_background(|| test::run(extent), || searches.iter().try_for_each(search));
 
     let report = tested?;
     println!("\n{}", report.totals);

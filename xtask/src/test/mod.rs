@@ -26,17 +26,20 @@ Builds the tests, and runs them side by side. Prints one line per suite, why tes
 each failure with the command that repeats it. The whole output is in target/test-logs.
 
   --all   also long searches and waits (modules named `slow`), tests that need root, tests that
-          build the C library, and tests with short timeouts, which need an idle machine
+          build the C library, and tests with short timeouts, which need an idle machine. Searches
+          have their full size
 
 Other arguments go to `cargo test --workspace`, which runs one suite after the other.
 ";
 
 const INCLUDE_IGNORED: &str = "--include-ignored";
 
-/// Which classes of tests run.
+/// Which classes of tests run, and how large their searches are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     Quick,
+    /// Every test, with the small searches of `Quick`.
+    Merge,
     All,
 }
 
@@ -83,7 +86,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
         }
         lane(Class::Computing);
         lane(Class::Compiling);
-        if extent == Extent::All && without_protoc().is_none() {
+        if extent != Extent::Quick && without_protoc().is_none() {
             // Only to overlap with the other lanes. Its test builds it again, and reports a failure.
             let _ = build_etcd_client();
         }

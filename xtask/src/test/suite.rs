@@ -54,12 +54,19 @@ const TIMED_MODULE: &str = "timed::";
 /// In any suite, the tests in a module of this name run only with `--all`. They keep their class.
 const SLOW_MODULE: &str = "slow::";
 
-/// The name prefix of the simulator's suites.
-const SIMULATOR: &str = "tests/simulator:";
+/// The suites whose searches take minutes at their default size, by name prefix.
+const WITH_LONG_SEARCHES: [&str; 5] = [
+    "core/kit: adapters",
+    "core/kit: shared_memory",
+    "platform-linux: ostrakon_linux",
+    "tests/clusters: plain",
+    "tests/simulator:",
+];
 
 const SCALE_VARIABLE: &str = "OSTRAKON_SCALE";
 
-/// Without `--all`, each simulator scenario runs three seeds and two power cuts, unless the user sets a scale.
+/// Their scale without `--all`, unless the user sets one. A simulator scenario then runs three seeds and two
+/// power cuts.
 const QUICK_SCALE: &str = "0.25";
 
 impl Class {
@@ -184,7 +191,7 @@ impl Suite {
                 filter: &["--skip", TIMED_MODULE, "--skip", SLOW_MODULE],
                 ..self.clone()
             }),
-            Extent::Quick | Extent::All => Some(self.clone()),
+            Extent::Quick | Extent::Merge | Extent::All => Some(self.clone()),
         }
     }
 
@@ -243,8 +250,10 @@ impl Suite {
         let mut command = self.command();
         // The filter selects the tests, and those that lack root or a tool are counted as skipped.
         command.arg(INCLUDE_IGNORED);
-        if extent == Extent::Quick
-            && self.name.starts_with(SIMULATOR)
+        if extent != Extent::All
+            && WITH_LONG_SEARCHES
+                .iter()
+                .any(|start| self.name.starts_with(start))
             && std::env::var_os(SCALE_VARIABLE).is_none()
         {
             command.env(SCALE_VARIABLE, QUICK_SCALE);
@@ -324,7 +333,7 @@ mod tests {
         fn slow_test_counts_as_omitted_in_quick_run() {
             let manifest = workspace().join("Cargo.toml");
             let suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());
-            for (extent, expected) in [(Extent::Quick, 1), (Extent::All, 0)] {
+            for (extent, expected) in [(Extent::Quick, 1), (Extent::Merge, 0), (Extent::All, 0)] {
                 let selected = suite.select(extent);
                 assert_eq!(suite.count_left_out(selected.as_ref()).unwrap(), expected);
             }

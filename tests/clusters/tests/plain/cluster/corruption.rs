@@ -10,6 +10,7 @@ use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_seeds::Scale;
 
 use crate::common::support::{Rng, leader, volume, voters, without};
 
@@ -236,7 +237,10 @@ mod slow {
         // The doorbell and the first records are after the region.
         let last = region.last().copied().unwrap_or_default() + 8;
         let supers = SUPER_COPIES.map(|block| block.0);
-        for block in supers.into_iter().chain(region[0]..=last) {
+        // The blocks of the region are all alike, so a smaller scale samples only these.
+        let sample = region.iter().copied().step_by(Scale::from_env().stride(1));
+        let others = (region[0]..=last).filter(|block| !region.contains(block));
+        for block in supers.into_iter().chain(sample).chain(others) {
             let before = read_block(&cluster, block)?;
             write_block(&cluster, block, &rng.bytes(BLOCK_BYTES))?;
             status_and_dump_do_not_panic(&cluster, &format!("block {block} overwritten"))?;
