@@ -53,6 +53,9 @@ pub(in crate::cli) enum Command {
         /// The name of the host. The default is this host
         #[arg(long, value_name = "NAME", value_parser = parse_node)]
         node: Option<String>,
+        /// Proceed even if the service cannot stop cleanly on that host. The host is then fenced
+        #[arg(long, conflicts_with = "off")]
+        force: bool,
     },
     /// Suspend management of a service on all hosts.
     ///
@@ -114,8 +117,13 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
                 switch_over(&cluster, host.as_deref(), wait_limit, is_replicated, unclean_stop),
             )
         }
-        Command::Standby { off, node, .. } => {
-            let (node, was_connected) = standby::set(&cluster, node.as_deref(), !off, wait_limit)?;
+        Command::Standby { off, node, force, .. } => {
+            let node = node.clone().unwrap_or_else(|| cluster.own_node());
+            if !off && !force {
+                standby::require_clean_stop(&cluster, &node)?;
+            }
+
+            let was_connected = standby::set(&cluster, &node, !off, wait_limit)?;
             follow(&cluster, wait_limit, |bulletin| {
                 await_standby(bulletin, &node, !off, was_connected)
             })

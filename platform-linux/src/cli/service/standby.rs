@@ -10,19 +10,31 @@ use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::entropy;
 use crate::placement::roster::ARRIVAL_TIME;
-use crate::placement::{MountId, Progress, StandbyCommand, StateDir};
+use crate::placement::{ClusterView, MountId, Progress, StandbyCommand, StateDir};
 use crate::untrusted::printable;
 
-/// Turns standby mode on or off for `node`, by default this host. Returns the host's name, and whether it
-/// is connected to the leader.
-pub(super) fn set(
-    cluster: &Cluster,
-    node: Option<&str>,
-    on: bool,
-    timeout: Duration,
-) -> Result<(String, bool), Exit> {
+/// Fails if `node` runs the service, and has reported that a stop would end in its fence. Without a reply from
+/// the leader it succeeds, because an operator must be able to bar the hosts of a cluster that is down.
+pub(super) fn require_clean_stop(cluster: &Cluster, node: &str) -> Result<(), Exit> {
+    let has_leader_report = |view: &ClusterView<'_>| view.leader().is_some_and(|host| host.voter.is_some());
+    let Ok(Some(reply)) = cluster
+        .status_client()
+        .await_view(ARRIVAL_TIME, has_leader_report)
+    else {
+        return cluster.fail_if_interrupted();
+    };
+
+    let view = reply.view();
+    if view.leader().is_none_or(|leader| leader.node() != node) {
+        return Ok(());
+    }
+    view.require_clean_stop("standby")
+        .map_err(|why| Exit::Refused.because(printable(why)))
+}
+
+/// Turns standby mode on or off for `node`. Returns whether that host is connected to the leader.
+pub(super) fn set(cluster: &Cluster, node: &str, on: bool, timeout: Duration) -> Result<bool, Exit> {
     let own = cluster.own_node();
-    let node = node.unwrap_or(&own);
     let state = StateDir::of(cluster.open(Access::Read)?.state().volume, node);
     let save_locally = || state.set_standby(on).map_err(|error| Exit::Failed.because(error));
     if node == own {
@@ -51,13 +63,13 @@ pub(super) fn set(
                 show::print_line(&format!(
                     "saved on this host only; the setting applies if this host is {node}"
                 ));
-                return Ok((node.to_owned(), false));
+                return Ok(false);
             }
         }
     }
 
     show::print_line(&format!("{node} is {}on standby", if on { "" } else { "not " }));
-    Ok((node.to_owned(), host.is_some()))
+    Ok(host.is_some())
 }
 
 /// Sends the setting through the leader, and waits until the host has persisted it.

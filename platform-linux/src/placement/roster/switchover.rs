@@ -217,7 +217,7 @@ impl AdminClient<'_> {
         let view: ClusterView<'_> = reply.view();
         let target: HostView<'_> = view.move_target(name).map_err(MoveError::Refused)?;
         if unclean_stop == UncleanStop::Refused && !target.leads {
-            view.require_clean_stop().map_err(MoveError::Refused)?;
+            view.require_clean_stop("move").map_err(MoveError::Refused)?;
         }
         if !target.leads
             && let Some(leader) = view.leader()

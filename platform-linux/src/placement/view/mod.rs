@@ -301,8 +301,8 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Fails if the leader has reported that a switchover would end in its fence.
-    pub(crate) fn require_clean_stop(&self) -> Result<(), String> {
+    /// Fails if the leader has reported that a stop would end in its fence. `command` can override that.
+    pub(crate) fn require_clean_stop(&self, command: &str) -> Result<(), String> {
         let obstacle = self
             .leader()
             .and_then(|host| Some((host, host.voter?.stop_obstacle.as_ref()?)));
@@ -311,7 +311,7 @@ impl<'a> ClusterView<'a> {
         };
         Err(format!(
             "{} cannot stop cleanly, so it would be fenced: {why}. Repair that first, or accept the fence with \
-             `move --force`",
+             `{command} --force`",
             self.name_of(leader)
         ))
     }

@@ -257,6 +257,15 @@ fn move_that_would_fence_needs_force() {
         refusal.contains("I/O statistics disabled") && refusal.contains("--force"),
         "{refusal}"
     );
+    let (_, refusal) = rig.fixture.expect(3, &["standby", "IMAGE", "--node", "a"]);
+    assert!(refusal.contains("`standby --force`"), "{refusal}");
+    // The refusal has saved nothing, and does not apply to a host that runs nothing.
+    rig.fixture.expect(0, &["standby", "IMAGE", "--node", "b"]);
+    let (status, _) = rig
+        .fixture
+        .expect(0, &["standby", "IMAGE", "--node", "b", "--off"]);
+    assert!(!status.contains("a: on standby"), "{status}");
+
     rig.fixture.expect(0, &["move", "IMAGE", "b", "--force"]);
     assert_eq!(first.wait("program_gone")["in_time"], json!(false));
     second.wait("program_started");

@@ -114,7 +114,7 @@ impl Drill {
         view.move_target(None)
             .and(view.move_target(Some(&home)))
             .map_err(refused)?;
-        view.require_clean_stop().map_err(refused)?;
+        view.require_clean_stop("move").map_err(refused)?;
         // Each host hands over once during the drill, so check all of them and not only the leader.
         for &host in &view.hosts {
             view.require_undo_file(host).map_err(refused)?;

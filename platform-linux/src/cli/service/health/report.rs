@@ -357,7 +357,9 @@ impl Health<'_> {
 
         let stop_obstacle = host.voter.and_then(|voter| voter.stop_obstacle.as_ref());
         lines.extend(
-            stop_obstacle.map(|why| format!("a stop would end in a fence, so `move` is refused: {why}")),
+            stop_obstacle.map(|why| {
+                format!("a stop would end in a fence, so `move` and `standby` are refused: {why}")
+            }),
         );
         add_risks(&mut lines, host, has_unfit);
 
