@@ -17,6 +17,8 @@ use crate::program::service::Address;
 use crate::setup::{Finding, Options, ReplicatedVolume, Setup, Topic, leader};
 use crate::{clock, machine};
 
+const NEXT_START_FAILS: &str = "ostrakon will not start on this host after a restart or a reboot";
+
 /// The settings that this host publishes to the other hosts.
 pub(super) fn profile(options: &Options) -> Profile {
     let io_timeout = humantime::format_duration(clock::std_duration(options.io_timeout));
@@ -105,12 +107,24 @@ fn texts(findings: &[Finding]) -> Vec<Reason> {
             text: finding.to_string(),
             key: finding.key(),
             needs_confirmation: false,
-            effect: match finding.hazard {
-                Some(hazard) if finding.is_accepted => Effect::Accepted(hazard.to_string()),
-                _ => Effect::BlocksTakeover,
-            },
+            effect: Effect::BlocksTakeover,
         })
         .collect()
+}
+
+/// A finding of the checks that a running voter repeats.
+fn risk(finding: &Finding) -> Reason {
+    let (effect, text) = match finding.hazard {
+        Some(hazard) if finding.is_accepted => (Effect::Accepted(hazard.to_string()), finding.to_string()),
+        _ if finding.blocks_start() => (Effect::BlocksStart, format!("{NEXT_START_FAILS}: {finding}")),
+        _ => (Effect::BlocksTakeover, finding.to_string()),
+    };
+    Reason {
+        text,
+        key: finding.key(),
+        effect,
+        needs_confirmation: false,
+    }
 }
 
 /// Builds the check that a standby runs on itself. `param` is the fence parameter that this host publishes.
@@ -132,9 +146,9 @@ pub(super) fn self_check(
         let leader = volume.as_ref().and_then(leader);
 
         let (findings, has_failed_query) = match scope {
-            CheckScope::Risks => return texts(&setup.risks(replicated)),
-            CheckScope::ToolRisks => return texts(&setup.tool_risks()),
-            CheckScope::DiskRisks => return texts(&setup.disk_risks()),
+            CheckScope::Risks => return setup.risks(replicated).iter().map(risk).collect(),
+            CheckScope::ToolRisks => return setup.tool_risks().iter().map(risk).collect(),
+            CheckScope::DiskRisks => return setup.disk_risks().iter().map(risk).collect(),
             CheckScope::Stop => return setup.stop_obstacle().into_iter().map(Reason::from).collect(),
             CheckScope::StandbyFence(standby) => {
                 let found = setup.fence_problems(&standby);

@@ -7,7 +7,6 @@
 //! either fails or hangs, or if reads take over a second. A vote is a disk write, so that host no longer counts
 //! towards the quorum.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -51,6 +50,8 @@ pub(crate) enum Effect {
     /// The host cannot write to the volume.
     BlocksVote,
     BlocksTakeover,
+    /// The voter keeps running, but would refuse to start again.
+    BlocksStart,
     /// A fence agent fails, but another agent or a lease would replace it.
     WeakensFence,
     /// Nothing, because the operator has accepted the hazard of this name.
@@ -66,29 +67,6 @@ impl From<String> for Reason {
             needs_confirmation: false,
         }
     }
-}
-
-/// Merges all accepted hazards into one line. `status` shows only a few risks, so separate lines could hide
-/// a new risk, or each other.
-fn summarize_accepted<'a>(reasons: impl Iterator<Item = &'a Reason>) -> Option<Reason> {
-    let mut texts = BTreeMap::new();
-    for reason in reasons {
-        if let Effect::Accepted(name) = &reason.effect {
-            texts.entry(name.as_str()).or_insert(reason);
-        }
-    }
-
-    if texts.len() <= 1 {
-        return texts.into_values().next().cloned();
-    }
-    let names: Vec<_> = texts.into_keys().collect();
-    Some(
-        format!(
-            "accepted hazards: {}. `ostrakon check` explains each",
-            names.join(", ")
-        )
-        .into(),
-    )
 }
 
 /// The texts of the reasons, except those that only weaken the fence.
@@ -282,20 +260,19 @@ impl SelfCheck {
                 periodic.running.is_busy() && now.since(*periodic.began.get_or_insert(now)) >= HANGS_AFTER;
         }
 
-        let found = self
+        let mut risks: Vec<Reason> = self
             .risks
             .iter()
-            .flat_map(|periodic| periodic.found.iter().flatten());
-        let accepted = summarize_accepted(found.clone());
-        let others = found
-            .filter(|reason| !matches!(reason.effect, Effect::Accepted(_)))
+            .flat_map(|periodic| periodic.found.iter().flatten())
             .chain(
                 (self.fence.found.iter().flatten())
                     .filter(|reason| self.leader.is_some() && reason.effect == Effect::WeakensFence),
             )
             .cloned()
-            .chain(hangs.then(|| RISKS_UNKNOWN.to_owned().into()));
-        let risks: Vec<_> = accepted.into_iter().chain(others).collect();
+            .chain(hangs.then(|| RISKS_UNKNOWN.to_owned().into()))
+            .collect();
+        // `status` shows only the first few.
+        risks.sort_by_key(|risk| risk.effect != Effect::BlocksStart);
 
         if risks == self.reported_risks {
             return None;
@@ -480,34 +457,19 @@ mod tests {
     }
 
     #[test]
-    fn accepted_hazards_take_one_line_before_the_other_risks() {
-        let accepted = |name: &str| Reason {
-            text: format!("accepted hazard {name}"),
-            key: name.to_owned(),
-            effect: Effect::Accepted(name.to_owned()),
-            needs_confirmation: false,
+    fn risk_that_blocks_the_next_start_comes_first() {
+        let hazard = Reason {
+            effect: Effect::BlocksStart,
+            ..Reason::from("hazard".to_owned())
         };
-        let found = vec![
-            "new".to_owned().into(),
-            accepted("b"),
-            accepted("a"),
-            accepted("b"),
-        ];
-        let mut check = finding(&Arc::new(Mutex::new(found)));
+        let mut check = finding(&Arc::new(Mutex::new(vec!["other".to_owned().into(), hazard])));
 
         until("the results", || {
             check.poll_risks(Instant(0), false);
-            check.reported_risks.len() > 2
+            check.reported_risks.len() == 4
         });
-        assert!(
-            check.reported_risks[0]
-                .text
-                .starts_with("accepted hazards: a, b. ")
-        );
-        assert_eq!(
-            check.reported_risks[1..],
-            ["new", "new"].map(|text| Reason::from(text.to_owned()))
-        );
+        let texts: Vec<_> = check.reported_risks.iter().map(|risk| &risk.text).collect();
+        assert_eq!(texts, ["hazard", "hazard", "other", "other"]);
     }
 
     #[test]

@@ -131,6 +131,11 @@ impl Finding {
         }
     }
 
+    /// Whether a voter would refuse to start with this finding. A running one has judged its hazards as risks.
+    pub(crate) const fn blocks_start(&self) -> bool {
+        matches!(self.level, Level::Refusal(_)) || (self.hazard.is_some() && !self.is_accepted)
+    }
+
     /// The same for this finding in every check.
     pub(crate) fn key(&self) -> String {
         self.key.as_ref().unwrap_or(&self.text).clone()

@@ -68,7 +68,7 @@ use super::successors::SuccessorWatch;
 use super::{Member, MountId, SelfCheckFn, ServiceSnapshot, VoterMount};
 use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steering};
 use crate::placement::CloneRecord;
-use crate::placement::Reason;
+use crate::placement::{Effect, Reason};
 
 const NO_STORE_MEMORY: &str = "cannot allocate memory for the store. Raise the memory and locked-memory \
     limits, or lower --store-cache. This node keeps retrying";
@@ -405,10 +405,22 @@ impl HealthMonitor {
         false
     }
 
+    /// An accepted hazard is only a note. As a risk, it would keep the alert firing, and so hide a later one.
+    fn set_setup_risks(&mut self, found: Vec<Reason>) {
+        self.own.accepted_hazards.clear();
+        self.setup_risks.clear();
+        for reason in found {
+            match reason.effect {
+                Effect::Accepted(name) => drop(self.own.accepted_hazards.insert(name)),
+                _ => self.setup_risks.push(reason),
+            }
+        }
+    }
+
     /// Updates the findings that put data at risk, and returns an event if they have changed.
     fn poll_risks(&mut self, now: Instant, may_read_disks: bool) -> Option<Notice> {
         match self.self_check.poll_risks(now, may_read_disks) {
-            Some(found) => self.setup_risks = found,
+            Some(found) => self.set_setup_risks(found),
             None if self.has_response => {}
             None => return None,
         }

@@ -112,6 +112,9 @@ pub(crate) struct Voter {
     /// Findings that put data at risk, with their remedies. Not in `impaired`, which blocks a switchover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) risks: Vec<String>,
+    /// The names of the hazards that this host has, and that its operator has accepted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) accepted_hazards: BTreeSet<String>,
     /// The index in `risks` of the finding that is also in `unfit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit_risk: Option<usize>,
@@ -228,6 +231,7 @@ impl Voter {
             settings: Settings::new(),
             gateway: None,
             risks: Vec::new(),
+            accepted_hazards: BTreeSet::new(),
             unfit_risk: None,
             fence_timeout_ms: None,
             listens: false,

@@ -93,6 +93,11 @@ impl<'a> HostView<'a> {
         self.voter.map_or(&[], |voter| &voter.risks)
     }
 
+    pub(crate) fn accepted_hazards(self) -> Vec<&'a str> {
+        let names = self.voter.into_iter().flat_map(|voter| &voter.accepted_hazards);
+        names.map(String::as_str).collect()
+    }
+
     pub(crate) fn release(self) -> Option<&'a str> {
         self.voter?.release.as_deref()
     }

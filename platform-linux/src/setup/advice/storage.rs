@@ -11,7 +11,7 @@ use crate::offline::{StoreHead, Volume};
 use crate::setup::{Findings, Hazard, Options, Topic};
 
 /// Vendor name prefixes of virtual disks.
-const VIRTUAL_VENDORS: [&str; 5] = ["QEMU", "VMware", "Msft", "VBOX", "Google"];
+const VIRTUAL_VENDORS: [&str; 4] = ["QEMU", "VMware", "Msft", "VBOX"];
 
 const AT_THE_HYPERVISOR: &str =
     "Turn the cache off in the hypervisor (under QEMU: `cache=directsync`): see docs/storage.md#shared-disks";
@@ -61,7 +61,12 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
         || text("device/model").starts_with("QEMU")
         || ["vd", "xvd"].iter().any(|start| name.starts_with(start));
 
-    if is_virtual {
+    // Linux reports a cache on every NVMe controller that has one, even if it is off.
+    if name.starts_with("nvme") || text("device/vendor").starts_with("Google") {
+        "No setting clears this report. If the storage keeps acknowledged writes through a power failure, accept \
+         the hazard. Otherwise use another disk: see docs/storage.md#write-caches"
+            .to_owned()
+    } else if is_virtual {
         AT_THE_HYPERVISOR.to_owned()
     } else if name.starts_with("loop") {
         "Use the image file directly, or a shared disk".to_owned()
@@ -69,8 +74,6 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
         "Turn the cache off at the target (tgt: `write-cache off`; LIO: `emulate_write_cache=0`), and log in \
          again: see docs/storage.md#write-caches"
             .to_owned()
-    } else if name.starts_with("nvme") && hypervisor(&options.root).is_none() {
-        format!("Turn the cache off at the storage, or run `nvme set-feature /dev/{name} -f 6 -v 0 --save`")
     } else if name.starts_with("sd") && hypervisor(&options.root).is_none() {
         format!("Turn the cache off at the storage, or run `sdparm --clear=WCE --save /dev/{name}`")
     } else {

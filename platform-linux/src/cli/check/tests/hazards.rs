@@ -82,6 +82,12 @@ impl Host {
             return;
         }
         assert!(
+            while_running(&setup)
+                .iter()
+                .filter(is_it)
+                .all(Finding::blocks_start)
+        );
+        assert!(
             setup
                 .obstacles(None)
                 .findings
@@ -94,6 +100,7 @@ impl Host {
         // A leader shows it too, although it does not read the data disks.
         let (leader, _) = Setup::examine_for_start(accepting);
         let risks = [leader.risks(None), leader.tool_risks()].concat();
+        assert!(!risks.iter().filter(is_it).any(Finding::blocks_start));
         let shown = risks.iter().find(is_it).map(Finding::to_string);
         assert!(
             shown.is_some_and(|shown| shown.starts_with("accepted hazard")),

@@ -22,6 +22,10 @@ fn checks_volume_and_device() {
             "hazard volatile-cache: in the hypervisor",
             "fact sda/queue/write_cache 'write back'; fact sda/device/vendor QEMU",
         ),
+        (
+            "hazard volatile-cache: No setting clears",
+            "fact sda/queue/write_cache 'write back'; fact sda/device/vendor Google",
+        ),
         ("warning write_time: wait for only", "fact sda/device/timeout 30"),
     ] {
         host.changes(

@@ -44,6 +44,7 @@ impl Health<'_> {
                 "leads": host.leads,
                 "impaired": voter.impaired,
                 "risks": host.risks(),
+                "accepted_hazards": host.accepted_hazards(),
                 "release": host.release(),
                 "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
                 "exports": voter.copies.as_ref().map(|copies| &copies.exports),
@@ -93,6 +94,7 @@ pub(in crate::cli::service) fn service_document(
         entry["impaired"] = json!(host.profile.map(|profile| &profile.impaired));
         entry["settings"] = json!(host.profile.map(|profile| &profile.settings));
         entry["risks"] = json!(host.risks());
+        entry["accepted_hazards"] = json!(host.accepted_hazards());
         entry["release"] = json!(host.release());
         Some(entry)
     });

@@ -85,6 +85,7 @@ impl Health<'_> {
             sections.push(table.join("\n"));
             sections.push(self.versions());
         }
+        sections.extend(self.accepted_hazards());
         sections.extend(self.exports());
         if !advice.is_empty() {
             sections.push(format!("What to do:\n- {}", advice.join("\n- ")));
@@ -125,6 +126,22 @@ impl Health<'_> {
             text += &format!("\nNot checked: {what}");
         }
         text
+    }
+
+    /// One line for each host that has accepted hazards. They do not affect the verdict.
+    fn accepted_hazards(&self) -> Option<String> {
+        let view = self.view();
+        let mut lines = Vec::new();
+        for &host in &view.hosts {
+            let names = host.accepted_hazards().join(", ");
+            if !names.is_empty() {
+                lines.push(printable(format!(
+                    "Accepted hazards on {}: {names}",
+                    view.name_of(host)
+                )));
+            }
+        }
+        (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
     /// The files with writes that a promotion gave up. They do not affect the verdict.

@@ -106,6 +106,21 @@ fn risk_is_left_out_only_if_its_host_says_that_it_is_repeated() {
 }
 
 #[test]
+fn accepted_hazard_is_a_note_in_a_healthy_status() {
+    let accept = |reply: &mut LeaderReply| {
+        let voter = reply.roster.as_mut().unwrap().voters.get_mut(&2).unwrap();
+        voter.accepted_hazards = ["suspend", "volatile-cache"].map(str::to_owned).into();
+    };
+
+    let text = inspect(accept, |health| health.text());
+    assert!(text.starts_with("test: healthy"), "{text}");
+    assert!(
+        text.ends_with("\nAccepted hazards on h2: suspend, volatile-cache"),
+        "{text}"
+    );
+}
+
+#[test]
 fn unsupported_release_is_named_once_and_degrades_the_verdict() {
     for host in 1..=3 {
         assert_eq!(
