@@ -20,6 +20,7 @@ use ostrakon_linux::gateway_support::{Heartbeat, Limit, REQUEST_BYTES_MAX, log};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::api::admission::refused_client;
 use crate::api::{Caller, Gateway, auth, cluster};
 use crate::compaction;
 use crate::http::{Port, ServedApis, Server};
@@ -52,7 +53,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         () = auth::publish_token_uses(&itself) => {}
         () = gateway.store.link.supervise(gateway.settings.no_leader_timeout) => {}
         () = compaction::run(&gateway.store, &itself.account, gateway.settings.retention()) => {}
-        () = keep_reporting(&gateway.settings, target.voter, tls, gateway.is_auth_off()) => {}
+        () = keep_reporting(&gateway.settings, target.voter, tls, gateway.is_auth_off(), refused_client) => {}
         () = stop.wait(&gateway) => {}
     }
 

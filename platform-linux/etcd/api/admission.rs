@@ -8,12 +8,14 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
-use ostrakon_linux::cli::front::Audience;
+use ostrakon_linux::cli::front::{Audience, Problem};
 use ostrakon_linux::gateway_support::{user_name, user_of_client};
 use tokio::net::TcpStream;
 
+use super::refused_users::RefusedUsers;
 use crate::error::{Error, Result};
 use crate::log::RateLimitedLog;
 
@@ -70,11 +72,31 @@ impl Admission {
         match &self.0 {
             None => Ok(()),
             Some(refusal) => {
+                if let Cause::User(uid) = refusal.cause {
+                    refused_users().note_call(uid, Instant::now());
+                }
+
                 let message = refusal.message.get_or_init(|| refusal.explain().into());
                 Err(Error::NotAdmitted(Arc::clone(message)))
             }
         }
     }
+}
+
+fn refused_users() -> MutexGuard<'static, RefusedUsers> {
+    static USERS: Mutex<RefusedUsers> = Mutex::new(RefusedUsers::NONE);
+    USERS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The finding for `ostrakon status`, if a local user keeps calling in vain. A client on the network never
+/// counts, because anybody there could then degrade the verdict.
+pub(crate) fn refused_client() -> Option<Problem> {
+    let uid = refused_users().persistent(Instant::now())?;
+    let name = user_name(uid);
+    Some(Problem::new(
+        format!("the etcd gateway keeps refusing the local user {name}, because authentication is off"),
+        format!("Add {name} to allow-local-users, and restart the gateway. Or stop that client"),
+    ))
 }
 
 fn local_user(socket: &TcpStream, peer: SocketAddr) -> io::Result<u32> {

@@ -14,6 +14,7 @@ pub(crate) mod lock;
 pub(crate) mod maintenance;
 mod pipeline;
 mod queue;
+mod refused_users;
 mod registry;
 pub(crate) mod snapshot;
 mod standing;

@@ -25,11 +25,13 @@ pub(crate) fn examine(settings: &Settings) -> Result<(), String> {
 }
 
 /// Logs each change, and sends it to the parent, whose socket is stdin. Never returns.
+/// `refused_client` tells of a client that the gateway keeps refusing.
 pub(crate) async fn keep_reporting(
     settings: &Settings,
     voter: Option<SocketAddr>,
     tls: Option<Arc<Acceptor>>,
     mut is_auth_off: watch::Receiver<bool>,
+    refused_client: fn() -> Option<Problem>,
 ) {
     let mut found: Option<Certificates> = None;
     let mut sent = String::new();
@@ -44,7 +46,14 @@ pub(crate) async fn keep_reporting(
             found = Some(now);
         }
 
-        let line = report_line(settings, voter, found.as_ref(), *is_auth_off.borrow_and_update());
+        let is_off = *is_auth_off.borrow_and_update();
+        let line = report_line(
+            settings,
+            voter,
+            found.as_ref(),
+            is_off,
+            refused_client().filter(|_| is_off),
+        );
         if line != sent && rustix::io::write(io::stdin(), line.as_bytes()) == Ok(line.len()) {
             sent = line;
         }

@@ -57,12 +57,18 @@ pub fn report_line(
     voter: Option<SocketAddr>,
     found: Option<&Certificates>,
     is_auth_off: bool,
+    refused_client: Option<Problem>,
 ) -> String {
     let files = report(settings, voter, found, is_auth_off);
     let report = GatewayReport {
         access: files.access,
         fault: files.fault.map(String::from),
-        risk: files.risk.map(String::from),
+        risks: files
+            .risk
+            .into_iter()
+            .chain(refused_client)
+            .map(String::from)
+            .collect(),
     };
     // The first newline ends whatever a killed predecessor has left.
     format!("\n{}\n", serde_json::json!(report))

@@ -16,8 +16,8 @@ pub(crate) struct GatewayReport {
     pub(crate) access: ClientAccess,
     /// Why no client can connect with TLS.
     pub(crate) fault: Option<String>,
-    /// A finding that only degrades the verdict.
-    pub(crate) risk: Option<String>,
+    /// Findings that only degrade the verdict.
+    pub(crate) risks: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

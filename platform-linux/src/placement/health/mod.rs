@@ -427,11 +427,9 @@ impl HealthMonitor {
 
         let mut found = self.setup_risks.clone();
         found.extend(self.fence_devices.risks());
-        found.extend(
-            self.gateway
-                .report()
-                .and_then(|report| Some(report.risk.clone()?.into())),
-        );
+        if let Some(report) = self.gateway.report() {
+            found.extend(report.risks.iter().cloned().map(Reason::from));
+        }
         found.extend(
             self.roster
                 .as_ref()

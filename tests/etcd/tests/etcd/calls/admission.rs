@@ -92,6 +92,31 @@ async fn another_local_user_gets_only_the_probes() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn status_names_a_user_who_keeps_being_refused_until_authentication_is_on() {
+    if !is_root() {
+        return;
+    }
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let is_named = || {
+        let output = fixture.command(&["status", "IMAGE"]).output().unwrap();
+        String::from_utf8_lossy(&output.stdout).contains("Add 54321 to allow-local-users")
+    };
+
+    let began = std::time::Instant::now();
+    while !is_named() {
+        assert!(began.elapsed() < TEST_TIMEOUT);
+        let stranger = client_of(STRANGER, &gateway).await;
+        assert_eq!(stranger.try_call("kv/put", key("a")).await.0, 403);
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+
+    enable(&gateway.client().await).await;
+    find("the finding to clear", || (!is_named()).then_some(()));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn options_admit_more_local_users() {
     if !is_root() {
         return;
